@@ -72,3 +72,15 @@ def test_listed_commands_are_refused_to_an_agent(host, token, words):
     refused = host.cli(*words.split(), token=token)
     assert refused.code == 3
     assert "operator" in refused.err
+
+
+def test_pause_of_a_removed_agent_can_be_lifted_as_the_hint_says():
+    with Fleet(None, "solo") as fleet:
+        host = fleet["solo"]
+        send(host, "human", token=attach(host, "runaway"))
+        host.ok("pause", "runaway")
+        host.ok("stop", "runaway")
+        (gid,) = set(re.findall(r"fleettrio resume ([\w-]+)", output(host.cli("doctor"))))
+        host.ok("resume", gid)
+        assert len(host.ok("inbox", "--take", "--json").json()["messages"]) == 1
+        assert host.cli("resume", gid).code == 3

@@ -27,7 +27,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId, TraceId, short_id
 from fleettrio.schema import pauses as schema
-from fleettrio.wire.gids import is_trace_id
+from fleettrio.wire.gids import is_gid, is_trace_id
 
 __all__ = ("PauseMethods",)
 
@@ -135,6 +135,8 @@ class PauseMethods:
             return found.gid, roster.address(found.gid, found.host), hosts, False
         if (host := HostId(name.removeprefix("@"))) in {self._me, *roster.fleet_hosts, *roster.peers}:
             return host, f"host {host}", list(dict.fromkeys((self._me, host))), True
+        if is_gid(name) and any(pause.target == name for pause in self._gateway.pauses):  # it has been removed
+            return name, name, [self._me], False
         if "@" not in name and (trace_id := await self._trace(name, gid)):
             return trace_id, f"trace {trace_id}", self._all_hosts(), False
         raise CallError(
