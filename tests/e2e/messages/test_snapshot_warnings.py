@@ -31,7 +31,7 @@ def damaged(repo):
 
 def test_no_warning_if_the_snapshot_is_taken_or_none_is_expected(host, repo, tmp_path):
     for folder in (repo.folder, tmp_path, Repo.new(tmp_path / "empty").folder):
-        sent = host.ok("send", "reader", "see a.py", "--json", cwd=folder)
+        sent = host.ok("send", "reader@desk", "see a.py", "--json", cwd=folder)
         assert (sent.err, list(sent.json())) == ("", ["trace_id", "messages"])
 
 
@@ -40,6 +40,13 @@ def test_cli_warns(host, damaged, options):
     sent = host.ok("send", "reader", "see a.py", "--json", *options, cwd=damaged.folder)
     assert ["ls-files" in warning for warning in sent.json()["warnings"]] == [True]
     assert "ls-files" in host.ok("send", "reader", "see a.py", *options, cwd=damaged.folder).err
+
+
+def test_drop_warns_if_the_recipient_has_no_worktree(host, repo):
+    host.ok("attach", "--name", "inside", "--takes", "pull", cwd=repo.folder)
+    host.ok("token", "create", "--name", "nowhere")
+    sent = host.ok("send", "inside,nowhere", "see a.py", "--on-stale", "drop", "--json", cwd=repo.folder)
+    assert [warning.split()[0] for warning in sent.json()["warnings"]] == ["nowhere@desk"]
 
 
 def test_send_that_needs_the_snapshot_fails(host, damaged):

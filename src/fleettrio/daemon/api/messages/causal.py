@@ -7,9 +7,12 @@ and a caller on the token socket none.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import trio
 
 from fleettrio import schema
+from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.events import TreeMoved
 from fleettrio.daemon.api.auth.callers import Caller
@@ -52,6 +55,16 @@ class WorktreeSnapshots:
                 problem = str(error)
         warnings.append(f"no snapshot of {params.cwd} is attached, so drift will not be detected: {problem}")
         return self._without_snapshot(params, problem)
+
+    def unchecked(self, addresses: Iterable[str]) -> list[str]:
+        """Return a warning for each recipient whose messages cannot be checked for drift."""
+        roster = self._roster
+        targets = [found for found in map(roster.resolve, addresses) if isinstance(found, Target)]
+        return [
+            f"{roster.address(each.gid, each.host)} is not known to be in a git worktree, so it may get a stale message"
+            for each in targets
+            if not roster.repo_and_head(each.gid)[0]
+        ]
 
     async def _snapshot(self, params: schema.Send, caller: Caller) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
         trees = await worktree_roots([params.cwd, *(e.cwd for e in self._roster.entities.values() if e.cwd)])

@@ -227,6 +227,8 @@ class SendMethods:
             project = snapshot.repo if snapshot else await project_of(caller, params.directory or "", self._gateway)
             addresses = within_project(params, project, self._gateway, warnings.setdefault(call, []))
         to = self._unique_recipients(self._expand_roles(addresses) if params.claim else addresses)
+        if params.on_stale == "drop":
+            warnings.setdefault(call, []).extend(self._snapshots.unchecked(to))
         supersedes = await self._lookup.replaced(params.supersedes, sender, to) if params.supersedes else None
         files = await self._attachments.field(params.files, snapshot) if params.files else None
         request = ask.SendRequested(
