@@ -23,7 +23,9 @@ from fleettrio.identity.private_files import make_private_folder, write_private
 
 __all__ = ("add_broker", "broker_config_problems", "config")
 
-_SECTIONS = ("host", "broker", "coordinator", "limits", "store", "timers", "clients", "notify", "log", "metrics")
+_PLAIN_SECTIONS = ("bridge", "limits", "loops", "store", "files", "timers", "clients", "relaunch", "log", "metrics")
+"""The sections that have nothing to hide."""
+_SECTIONS = ("host", "broker", "coordinator", *_PLAIN_SECTIONS, "notify")
 
 
 class ConfigView(msgspec.Struct):
@@ -36,7 +38,11 @@ class ConfigView(msgspec.Struct):
     broker: dict[str, Any]
     coordinator: dict[str, Any]
     regions: dict[str, Any]
+    bridge: dict[str, Any]
     limits: dict[str, Any]
+    loops: dict[str, Any]
+    files: dict[str, Any]
+    relaunch: dict[str, Any]
     store: dict[str, Any]
     timers: dict[str, Any]
     clients: dict[str, Any]
@@ -213,13 +219,8 @@ def _view(config_: Config) -> ConfigView:
         broker=broker,
         coordinator=coordinator,
         regions=regions,
-        limits=msgspec.to_builtins(config_.limits),
-        store=msgspec.to_builtins(config_.store),
-        timers=msgspec.to_builtins(config_.timers),
-        clients=msgspec.to_builtins(config_.clients),
         notify=notify,
-        log=msgspec.to_builtins(config_.log),
-        metrics=msgspec.to_builtins(config_.metrics),
+        **{section: msgspec.to_builtins(getattr(config_, section)) for section in _PLAIN_SECTIONS},
         profiles=[_without_values(profile) for profile in config_.profiles],
     )
 

@@ -1,9 +1,11 @@
 """`config check` and `config show` on a relay."""
 
+import json
+
 import pytest
 
 from fleettrio.config.paths import resolve_paths
-from fleettrio.config.settings import load_config
+from fleettrio.config.settings import Config, load_config
 from fleettrio.identity.keys import make_host_key, public_key
 from fleettrio.identity.owner import add_host, create_fleet
 from fleettrio.identity.private_files import write_private
@@ -92,3 +94,8 @@ def test_show_prints_a_loadable_section_without_passwords(cli, paths):
     assert "secret" not in cli("config", "show", "--json").text
     paths.config_file.write_text(cli("config", "show").text)
     assert load_config().regions == expected
+
+
+def test_config_show_has_every_section(cli):
+    sections = {name.removesuffix("_section") for name in Config.__struct_fields__} - {"paths"}
+    assert sections <= json.loads(cli("config", "show", "--json").text).keys()
