@@ -19,7 +19,9 @@ PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 DOCUMENTED = [
     pytest.param(text, id=f"{page.stem}-{place}")
     for page in PAGES
-    for place, text in enumerate(re.findall(r"^```toml\n(\[.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL))
+    for place, text in enumerate(
+        re.findall(r"^```toml\n(\[(?!project\.).*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)
+    )
 ]
 
 

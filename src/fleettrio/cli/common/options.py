@@ -108,7 +108,7 @@ def delivery_options(command: _F) -> _F:
             type=click.Choice(["idle", "turn", "now"]),
             default="idle",
             show_default=True,
-            help="Deliver once the agent is waiting for input (idle, turn), or even while it is working (now).",
+            help="Deliver when the agent waits for input (idle), as its turn ends (turn), or at once (now).",
         ),
         click.option(
             "--intent",

@@ -47,7 +47,7 @@ STOPPED = "stopped"
 NOT_STOPPED = "not-stopped"
 KEEPS_RUNNING = "its program keeps running because it was attached, not spawned"
 TRANSPORT_DETAILS = {
-    "process": "its command will not be run again",
+    "process": "its command will not be run again, but a run that has begun is not ended",
     "stream": "its program was terminated",
     "pull": "its token is no longer valid",
 }

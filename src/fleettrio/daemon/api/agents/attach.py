@@ -252,7 +252,7 @@ def _check_program(program: str, cwd: str, env: Mapping[str, str]) -> None:
     """Raise `CallError` now if the program is missing, instead of failing at the first delivery."""
     if find_program(program, cwd, env.get("PATH")) is None:
         text = f"--command: the daemon cannot find an executable {program!r}"
-        hint = "use its full path; for a shell command: --command \"sh -c 'cat; date'\""
+        hint = "use its full path, and `chmod +x` it; for a shell command: --command \"sh -c 'cat; date'\""
         raise CallError(USAGE, "no-program", text, hint)
 
 
