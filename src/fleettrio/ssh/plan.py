@@ -17,6 +17,8 @@ from fleettrio.wire.fleet import OWN_GRANTS, STEERING_GRANTS
 
 __all__ = ("GrantChange", "Plan", "Request", "can_steer", "grant_changes", "is_newer", "make_plan")
 
+_REVOKED = "host {} was revoked, and its id cannot be used again"
+
 _CONTROL = STEERING_GRANTS | OWN_GRANTS
 
 
@@ -58,6 +60,10 @@ def make_plan(request: Request, me: Description, peer: Description, links: Mappi
         hint = "connect to another machine; one that shares this home folder needs its own FLEETTRIO_HOME"
         raise ConnectError("shared-home", f"{where} has this host's own key and store", hint)
     _check_fleets(where, me, peer)
+    for machine, one, other, option in ((where, peer, me, "--name"), ("this host", me, peer, "--host")):
+        if one.fleet and one.host in other.revoked:
+            hint = f"run `fleettrio uninstall --purge` on {machine}, which keeps worktrees; then pass {option} NEW-ID"
+            raise ConnectError("revoked", _REVOKED.format(one.host), hint)
     known = next((host for host, link in links.items() if link.ssh == where), "")
     host = _choose_id("this host", "--host", request.host, me, me.host)
     name = _choose_id(where, "--name", request.name, peer, known or _default_id(where, peer.node))
@@ -77,9 +83,7 @@ def make_plan(request: Request, me: Description, peer: Description, links: Mappi
     is_owner = not peer.broker
     owner, member, member_id, option = (me, peer, name, "--name") if is_owner else (peer, me, host, "--host")
     if member_id in owner.revoked:
-        fix = "remove its state folder, then " if member.fleet else ""
-        message = f"host {member_id} was revoked, and its id cannot be used again"
-        raise ConnectError("revoked", message, f"{fix}choose another id with {option}")
+        raise ConnectError("revoked", _REVOKED.format(member_id), f"choose another id with {option}")
     listed = owner.members.get(member_id)
     is_listed = listed is not None and member.key in listed.keys
     is_taken = listed is not None and not is_listed

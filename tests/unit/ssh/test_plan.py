@@ -51,6 +51,8 @@ def test_default_id(destination, name):
         (OWNER, BARE, {"name": "desk", "replace": True}, "id-taken"),
         (LONE, OWNER, {"host": "box"}, "id-taken"),
         (but(OWNER, revoked=frozenset({"old"})), BARE, {"name": "old", "replace": True}, "revoked"),
+        (but(OWNER, revoked=frozenset({"box"})), BOX, {"name": "other"}, "revoked"),
+        (BOX, but(OWNER, revoked=frozenset({"box"})), {"host": "other"}, "revoked"),
         (OWNER, BOX, {"name": "other"}, "other-host"),
         (OWNER, BOX, {"host": "other"}, "other-host"),
         (OWNER, but(OWNER, node="twin"), {}, "shared-home"),

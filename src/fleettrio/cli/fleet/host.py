@@ -330,7 +330,8 @@ def remove_host(host_id: str, yes: bool, login_only: bool) -> None:
         remove_unlisted_login(config, before, host_id)
         return
     if host_id in before.hosts:
-        _confirm(f"Remove {host_id} and delete the messages queued for it? This cannot be undone.", yes=yes, advice="")
+        loss = "delete the messages queued for it? You can then no longer fetch its agents' work"
+        _confirm(f"Remove {host_id} and {loss}. This cannot be undone.", yes=yes, advice="")
     fleet = owner.remove_host(config.paths, HostId(host_id), WallClock().wall())
     click.echo(f"removed host {host_id} from fleet {fleet.fleet_id}, revision {fleet.rev}")
     distribute(config, fleet)
