@@ -57,6 +57,9 @@ def test_daemon_that_needs_a_restart_is_reported_by_init_up_doctor_and_status() 
             assert solo.status().out_of_date == ""
             solo.configure(more="# only a comment")
             assert solo.status().out_of_date == ""
+            solo.configure(more='[[profile]]\nname = "new"\ncommand = ["/no/such/program"]\nroots = ["/"]\ncwd = "/"')
+            assert solo.status().out_of_date == ""
+            assert "no-program" in [check["reason"] for check in solo.cli("doctor", "--json").json()["checks"]]
             solo.configure(more="[limits]\nbody_bytes = 2000")
             assert "fleettrio.toml" in solo.status().out_of_date
             assert RESTART in solo.status().problems[0]

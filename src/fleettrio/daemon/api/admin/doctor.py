@@ -13,7 +13,7 @@ import msgspec
 
 from fleettrio._util.sizes import format_size
 from fleettrio.config.broker import BrokerSection
-from fleettrio.config.settings import Config, written_settings
+from fleettrio.config.settings import Config, load_config, written_settings
 from fleettrio.core.fleet.link import BrokerLink, LinkState
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.loop_guard import LOOP
@@ -36,7 +36,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.ssh.keeper import SshLinks
 from fleettrio.daemon.runtime.tasks.deliver import program_problem
 from fleettrio.daemon.runtime.tasks.notify import Notifier
-from fleettrio.errors import NODE_DOWN_FIX, StoreError
+from fleettrio.errors import NODE_DOWN_FIX, ConfigError, StoreError
 from fleettrio.ids import HostId, WallMs
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import CLOCK_WARN_MS, KEPT_OFF, Check
@@ -161,9 +161,11 @@ class Diagnostics:
         settings, fleet_id = written_settings(self._config.paths.config_file), self._gateway.fleet.fleet_id
         if fleet_id != self._gateway.settings.me.fleet_id:
             return f"this daemon was started before the host joined fleet {fleet_id}"
-        if settings is not None and settings != self._settings | (self._relay.reloaded if self._relay else {}):
-            return "fleettrio.toml has changed since this daemon started"
-        return ""
+        applied = self._settings | (self._relay.reloaded if self._relay else {})
+        if settings is None or settings == applied:
+            return ""
+        has_only_new_profiles = settings | {"profile": None} == applied | {"profile": None} and _reread(self._config)
+        return "" if has_only_new_profiles else "fleettrio.toml has changed since this daemon started"
 
     def _route_checks(self) -> list[Check]:
         """Check the routes to hosts that do not use this host's broker."""
@@ -401,8 +403,17 @@ class Diagnostics:
         )
 
 
+def _reread(config: Config) -> Config | None:
+    """Return the configuration as its file has it now, or None if that is invalid."""
+    try:
+        return load_config(paths=config.paths)
+    except ConfigError:
+        return None
+
+
 def agent_checks(gateway: Gateway, config: Config, seen: Mapping[str, WallMs], now: WallMs) -> list[Check]:
     """Report on hooks, environment and sandboxing. `seen` maps each harness to its latest hook call to this daemon."""
+    config = msgspec.structs.replace(config, profiles=(_reread(config) or config).profiles)  # these need no restart
     local = [agent for agent in gateway.roster.entities.values() if agent.harness and agent.status != "away"]
     hooked = HARNESSES.keys() & {agent.harness for agent in local}
     checks = [_hooks(harness, seen.get(harness), now) for harness in sorted(hooked)]
