@@ -170,6 +170,12 @@ def test_rerun_resolves_the_task_that_it_replaces(alone):
     assert [item.msg_id for item in items(alone)] == [again] != [task]
 
 
+def test_task_of_a_removed_agent_keeps_its_name(alone):
+    fail_task(alone)
+    alone.ok("stop", "broken")
+    assert [item.agent for item in items(alone) if item.kind == "task"] == ["broken@laptop"]
+
+
 def test_long_list_counts_what_it_leaves_out(alone):
     for number in range(103):
         send(alone, "human", f"note {number}")

@@ -52,6 +52,7 @@ class LocalItems:
         self._store = executor.store
         self._me = executor.gateway.settings.me
         self._unanswered: list[stored.Unanswered] = []
+        self._former_names: dict[Gid, str] = {}
         self._scanned_commits, self._next_scan = -1, 0.0
 
     async def listed(self) -> list[AttentionItem]:
@@ -161,18 +162,23 @@ class LocalItems:
     async def _unanswered_tasks(self) -> list[stored.Unanswered]:
         commits, started = self._store.commits, trio.current_time()
         if commits != self._scanned_commits and started >= self._next_scan:
-            self._unanswered, self._scanned_commits = await self._store.history.read(stored.unanswered), commits
+            tasks = await self._store.history.read(stored.unanswered)
+            self._former_names = await self._store.history.former_names({task.gid for task in tasks})
+            self._unanswered, self._scanned_commits = tasks, commits
             took_s = trio.current_time() - started
             self._next_scan = started + _REST_FACTOR * max(0.0, took_s - _QUICK_SCAN_S)
         return self._unanswered
 
     def _task(self, task: stored.Unanswered) -> AttentionItem:
+        roster = self._gateway.roster
+        former = not roster.knows(task.gid) and self._former_names.get(task.gid)
+        agent = f"{former}@{task.to_host or self._me.host}" if former else roster.address(task.gid, task.to_host)
         return AttentionItem(
             id=_id(task.msg_id, task.gid) if task.kind == Kind.BROADCAST else short_id(task.msg_id),
             kind="task",
             host=self._me.host,
             since=task.at,
-            agent=task.unassigned_to or self._gateway.roster.address(task.gid, task.to_host),
+            agent=task.unassigned_to or agent,
             msg_id=task.msg_id,
             trace_id=task.trace_id,
             state=task.outcome,
