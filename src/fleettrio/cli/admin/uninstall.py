@@ -215,7 +215,8 @@ def _purge(paths: Paths) -> None:
             shutil.rmtree(path)
         else:
             path.unlink()
-    for folder in dict.fromkeys((paths.state_dir, paths.config_dir)):
+    work = (paths.state_dir / "worktrees", paths.state_dir / "worktrees-git", paths.projects_dir)
+    for folder in dict.fromkeys((*work, paths.state_dir, paths.config_dir)):
         if folder.is_dir() and not any(folder.iterdir()):
             folder.rmdir()
 

@@ -58,7 +58,8 @@ def result_of(agent: str, view: MessageView) -> TeamResult:
 
 
 def print_result(result: TeamResult) -> None:
-    line = one_line(f"{result.agent}: {result.outcome}" + f": {result.detail}" * bool(result.detail), 1_200)
+    detail = result.detail.removeprefix(f"{result.outcome}: ")
+    line = one_line(f"{result.agent}: {result.outcome}" + f": {detail}" * bool(detail), 1_200)
     if result.outcome == "failed":
         return print_error(line, f"fleettrio show {result.id[-8:]}" if result.id else "")
     return advise(line + f", on the branch {result.branch}" * bool(result.branch), indent="  ")

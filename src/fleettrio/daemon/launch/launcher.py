@@ -62,7 +62,7 @@ def resolve_cwd(requested: str, roots: Sequence[str]) -> Path:
     real = _real_directory(path)
     # Both cases give the same error, so that the requester cannot probe for directories outside the roots.
     if real is None or not any(real.is_relative_to(root) for root in allowed):
-        raise LaunchError("cwd", f"{requested} is not a directory under the profile's roots ({' '.join(roots)})")
+        raise LaunchError("cwd", f"{requested} does not exist, or is outside the profile's roots ({' '.join(roots)})")
     return real
 
 

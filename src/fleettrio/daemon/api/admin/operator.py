@@ -76,9 +76,8 @@ class OperatorMethods:
                 raise CallError(FAILED, "not-a-person", "only the operator can send a test", ASK_OPERATOR)
             if not section.is_on:
                 text = "no notification channel is configured"
-                raise CallError(
-                    FAILED, "no-way", text, "set command, url or bell = true under [notify] in fleettrio.toml"
-                )
+                hint = "set command, url or bell = true under [notify] in fleettrio.toml, then run `fleettrio restart`"
+                raise CallError(FAILED, "no-way", text, hint)
             host = self._gateway.settings.me.host
             await self._notifier.send(Notify(what="test", text=f"fleettrio on {host} can reach you"))
         configured = {"command": bool(section.command), "bell": section.bell, "url": bool(section.url)}
