@@ -260,7 +260,7 @@ def test_group_without_subcommand_prints_help(cli: Cli, group: str) -> None:
 def test_help_explains_durations_and_when(cli: Cli) -> None:
     text = " ".join(cli("send", "--help").text.split())
     assert "30s, 30m, 2h, 1d" in text
-    assert "(idle, turn)" in text
+    assert all(f"({when})" in text for when in ("idle", "turn", "now"))
     assert "30s" in cli("inbox", "--help").text
 
 

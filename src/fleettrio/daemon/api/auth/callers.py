@@ -321,7 +321,7 @@ class CallerRules:
             return Caller(entity.gid, entity.name, rule="token")
         return Caller(
             problem="the token in FLEETTRIO_TOKEN is not known here",
-            hint=f"on a terminal, unset it; otherwise {_ASK_FOR_TOKEN}",
+            hint=f"on a terminal, unset FLEETTRIO_TOKEN; otherwise {_ASK_FOR_TOKEN}",
         )
 
     def _by_terminal(self, ancestors: tuple[Process, ...]) -> Caller | None:
