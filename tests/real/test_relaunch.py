@@ -50,12 +50,14 @@ def test_conversation_returns_and_only_queued_messages_are_delivered(client):
         wait_state(host, task, "injected")
         reboot(client)
     assert wait_state(host, task, "ended").detail == END_DETAILS["session"]
-    withdrawn = withdrawal([short_id(task)])
+    failed = short_id(task)
     task = send(host, client.name, f"SAY {queued}", wants_reply=True).msg_id
     assert relaunch(client) == ["resumed"]
     wait_state(host, task, "answered")
     assert (earlier in model.conversation, cleared in model.conversation) == (True, False)
-    assert (withdrawn in model.conversation, "not answered yet" in model.conversation) == (True, False)
+    assert withdrawal([failed]) in model.conversation
+    # Codex reports its start with the first prompt, so that prompt's own task may be listed.
+    assert failed not in "".join(re.findall(r"not answered yet: ([^\\\n]*)", model.conversation))
     assert relaunch(client) == []
     assert client.send("REPLY again").result() == (0, [("again", False)])
     assert len(model.saw(f"SAY {queued}")) == 1
