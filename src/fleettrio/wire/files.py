@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Sequence
+import unicodedata
+from collections.abc import Iterable, Sequence
 from typing import Annotated, NamedTuple, Self
 
 import msgspec
@@ -38,6 +39,7 @@ __all__ = (
     "decode_files",
     "encode_files",
     "is_file_name",
+    "safe_names",
     "total_size",
 )
 
@@ -91,6 +93,25 @@ class AttachedFile(NamedTuple):
 def is_file_name(name: str) -> bool:
     """Return whether a header may list this name. `wire.file_names` encodes all others."""
     return _NAME.fullmatch(name) is not None
+
+
+def safe_names(names: Iterable[str]) -> list[str]:
+    """Rewrite names so that they are valid and differ in more than case. Extensions are kept.
+
+    This is a stable import. fleettrio itself uses `wire.file_names`, which loses nothing of a name.
+    """
+    taken: dict[str, str] = {}
+    for name in names:
+        letters = "".join(char for char in unicodedata.normalize("NFKD", name) if not unicodedata.combining(char))
+        safe = re.sub(r"^[.-]|[^A-Za-z0-9._-]+", "_", letters.rpartition("/")[2]) or "file"
+        match = re.search(r"(?<=.)(\.tar)?\.[^.]{1,10}$", safe)
+        stem, extension = (safe[: match.start()], match[0]) if match else (safe, "")
+        for number in range(1, len(taken) + 2):
+            ending = extension if number == 1 else f"-{number}{extension}"
+            if (safe := stem[: MAX_NAME - len(ending)] + ending).lower() not in taken:
+                break
+        taken[safe.lower()] = safe
+    return [*taken.values()]
 
 
 def encode_files(files: Sequence[AttachedFile]) -> bytes:

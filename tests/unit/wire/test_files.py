@@ -11,6 +11,7 @@ from fleettrio.wire.files import (
     Content,
     decode_files,
     encode_files,
+    safe_names,
 )
 
 CONTENT = Content(bytes(range(32)), CHUNK_BYTES + 2)
@@ -47,3 +48,16 @@ def test_an_invalid_field_is_rejected(field):
 def test_a_chunk_must_fit_its_file(index, size):
     with pytest.raises(MalformedEnvelope):
         Chunk.from_bytes(Chunk(CONTENT, index, bytes(size)).to_bytes())
+
+
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [
+        (["build.log", "Build.LOG", "build.log"], ["build.log", "Build-2.LOG", "build-3.log"]),
+        (["../x", ".env", "-rf", "..", ""], ["x", "_env", "_rf", "_.", "file"]),
+        (["Résumé (1).pdf", "a\nb\x1b", "日志.txt"], ["Resume_1_.pdf", "a_b_", "_.txt"]),
+        (["x" * 200 + ".tar.gz"] * 2, ["x" * 93 + ".tar.gz", "x" * 91 + "-2.tar.gz"]),
+    ],
+)
+def test_names_are_rewritten(names, expected):
+    assert safe_names(names) == expected
