@@ -108,7 +108,7 @@ def _fleet_steps(paths: Paths) -> list[str]:
     try:
         key, fleet = read_host_key(paths), load_fleet(paths)
     except ConfigError:
-        return ["if this host was in a fleet, run `fleettrio host remove HOST` on its owner's host"]
+        return ["if this host was in a fleet, its owner must run `fleettrio host remove HOST`"]
     if key is None or fleet is None:
         return []
     if not paths.owner_key_file.exists():
