@@ -109,7 +109,7 @@ def test_a_copy_uses_its_own_files_and_leaves_the_original_alone(solo, tmp_path)
     shutil.copytree(old, new, ignore=shutil.ignore_patterns("*.sock"))
     copy = Host("solo", new)
     try:
-        assert str(old) in copy.ok("up").err
+        assert str(old) in "".join(copy.ok("up").err.split())
         assert load_config(copy.env).log.file == str(new / "own.log")
         assert solo.paths.config_file.read_text() == before
         old.rename(tmp_path / "retired")

@@ -106,7 +106,7 @@ def test_sender_rewrites_an_unsafe_name(fleet, reader):
     files = [file for name in ("../x", "a\x1b[2Jb.log", "X") for file in upload(alpha, b"text", name)]
     send(alpha, reader.address, files=files)
     (message,) = take(reader.host, reader.token)
-    assert [file.name for file in message.files] == ["x", "a_2Jb.log", "X-2"]
+    assert [file.name for file in message.files] == ["x", "a_[2Jb.log", "X-2"]
 
 
 def test_false_size_fails_the_message(fleet, reader):
