@@ -98,7 +98,7 @@ def is_file_name(name: str) -> bool:
 def safe_names(names: Iterable[str]) -> list[str]:
     """Rewrite names so that they are valid and differ in more than case. Extensions are kept.
 
-    This is a stable import. fleettrio itself uses `wire.file_names`, which loses nothing of a name.
+    This is a stable import. fleettrio itself uses `wire.file_names`, which keeps the letters of any script.
     """
     taken: dict[str, str] = {}
     for name in names:

@@ -74,7 +74,7 @@ def test_files_are_sent_saved_and_returned_with_the_reply(agent, tmp_path):
     (message,) = recipient.call("fleet_poll")["messages"]
     assert f'fleet_read(id="{sent["id"]}")' in recipient.call("fleet_read")["messages"][0]["text"]
     for text in (message["text"], *(each.call("fleet_read", id=sent["id"])["text"] for each in (sender, recipient))):
-        assert "my R&D.log saved as my R_D.log (1.4 MiB), empty (0 B)" in text
+        assert '"my R&D.log saved as my R_D.log" (1.4 MiB), empty (0 B)' in text
         assert f'fleet_files(id="{sent["id"]}")' in text
     log, empty = map(Path, recipient.call("fleet_files", id=sent["id"])["paths"])
     assert (log.read_bytes(), empty.read_bytes()) == (content, b"")
