@@ -355,7 +355,7 @@ class CallRegistry:
             call.pending.discard(old)
             call.changed(row.key, row)
             self._by_message.setdefault(row.key, []).append(call)
-            if call.is_complete and call.call in self._sends:  # a rollback has returned the task to its queue
+            if call.is_complete and call.call in self._sends and call not in self._new:  # as after a rollback
                 self._new.append(call)
 
     def on_sent_changed(self, key: Key, row: SentRow) -> list[Action]:

@@ -331,7 +331,8 @@ def test_task_that_cannot_be_stored_is_refused_once(member: str, is_busy: bool) 
     assert not alpha.gateway.components.calls.is_open(call)
 
 
-def test_repeated_send_returns_when_its_hand_out_is_rolled_back() -> None:
+@pytest.mark.parametrize("was_returned", [False, True])
+def test_repeated_send_returns_when_its_hand_out_is_rolled_back(was_returned: bool) -> None:
     fleet = Pool("far@beta")
     fleet.send()
     (task,) = fleet.send(key="k", body=b"task")
@@ -342,8 +343,11 @@ def test_repeated_send_returns_when_its_hand_out_is_rolled_back() -> None:
     call = alpha.call() + 1
     fleet.send(key="k", body=b"task")
     assert call not in alpha.results
-    alpha.run(ev.StoreFailed("the disk is full", (moved,)))
-    assert [row.state for row in alpha.results[call].rows] == [SentState.QUEUED]
+    held = msgspec.structs.replace(handed, state=SentState.HELD)
+    returned = [msgspec.structs.replace(moved, row=queued, before=held)] * was_returned
+    alpha.run(ev.StoreFailed("the disk is full", (moved, *returned)))
+    assert [row.state for row in alpha.results[call].rows] == [SentState.HELD if was_returned else SentState.QUEUED]
+    assert alpha.resolved[call] == 1
 
 
 def test_scheduled_task_joins_the_queue_when_it_is_due() -> None:
