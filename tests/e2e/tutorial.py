@@ -55,6 +55,7 @@ VOLATILE_PATTERNS = (
     (r"\bw[12]@", "MEMBER@"),
     (r"\bsend line \d", "send LINE"),
     (r"%\d+", "PANE"),
+    (r"(no connection to the broker).*", r"\1"),  # the cause follows, and may begin on this line
 )
 
 
