@@ -1,6 +1,6 @@
 """Limits that several layers must agree on. `cli.quick` loads this module, so it has no imports."""
 
-__all__ = ("DEFAULT_APPROVAL_S", "MAX_APPROVAL_S", "MAX_ATTEMPTS", "MAX_BUDGET", "MAX_POLL_S")
+__all__ = ("DEFAULT_APPROVAL_S", "MAX_APPROVAL_S", "MAX_ATTEMPTS", "MAX_BUDGET", "MAX_POLL_S", "MAX_ROOM")
 
 MAX_ATTEMPTS = 10
 """The largest number of attempts that a pool task can have."""
@@ -8,6 +8,8 @@ MAX_BUDGET = 100_000
 """The largest budget of exchanges that a trace can have."""
 MAX_POLL_S = 50.0
 """The longest time for which the daemon lets one socket call block."""
+MAX_ROOM = 256
+"""The largest number of tasks that a pool member can hold for one host."""
 DEFAULT_APPROVAL_S = 3_600.0
 """How long an ACP agent's permission request waits for a decision."""
 MAX_APPROVAL_S = 86_400.0

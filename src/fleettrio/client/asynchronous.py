@@ -7,8 +7,9 @@ import functools
 import inspect
 import os
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from pathlib import Path
+from socket import socket as Socket  # noqa: N812
 from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
 import anyio
@@ -19,6 +20,8 @@ from fleettrio.client.effects import Acquire, Effect, Invoke, Offload, Operation
 from fleettrio.client.errors import ClientClosed, ClientError
 from fleettrio.client.operations import RECONNECT_S, AttachOptions, BaseClient, MapOptions, Operations
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent
+from fleettrio.client.worker import Worker, stopped_by_sigterm
+from fleettrio.schema import InboxMessage
 
 __all__ = ("AsyncClaim", "AsyncClient", "AsyncMessage", "connect_async")
 
@@ -31,6 +34,8 @@ _CLEAN_UP_S = 5.0
 
 async def _perform(effect: Effect) -> bool:
     match effect:
+        case Ready(socket, _, limit_s, woken_by) if woken_by:
+            return await _first_readable(limit_s, socket, woken_by) is socket
         case Ready(socket, for_writing, limit_s):
             with anyio.move_on_after(limit_s):
                 await (anyio.wait_writable if for_writing else anyio.wait_readable)(socket)
@@ -53,6 +58,21 @@ async def _perform(effect: Effect) -> bool:
         case Offload(work, stop):
             await _offload(work, stop)
     return True
+
+
+async def _first_readable(limit_s: float, *sockets: Socket) -> Socket | None:
+    readable: list[Socket] = []
+
+    async def wait(socket: Socket) -> None:
+        await anyio.wait_readable(socket)
+        readable.append(socket)
+        group.cancel_scope.cancel()
+
+    with anyio.move_on_after(limit_s):
+        async with anyio.create_task_group() as group:
+            for socket in sockets:
+                group.start_soon(wait, socket)
+    return next((socket for socket in sockets if socket in readable), None)
 
 
 async def _offload(work: Callable[[], object], stop: Callable[[], object]) -> None:
@@ -243,6 +263,21 @@ class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
         """Iterate over incoming messages until the client is closed. Acknowledge or reply to each."""
         return _Inbox(self)
 
+    async def serve(
+        self,
+        handler: Callable[[AsyncMessage], Awaitable[str | bytes | None] | str | bytes | None],
+        concurrency: int = 1,
+        prefetch: int = 1,
+    ) -> None:
+        """Call `handler` with each incoming message, until SIGTERM or until the client is closed.
+
+        What it returns is the reply, and an exception fails the task with its text. Up to `concurrency` calls run at
+        once, each in its own task, and pools hand this worker up to `prefetch` tasks for each.
+        """
+        operations = self._operations
+        with contextlib.closing(operations.worker(concurrency, prefetch)) as worker, stopped_by_sigterm(worker):
+            await _serve(worker, lambda message: handler(operations.delivered(message)), concurrency)
+
     async def aclose(self) -> None:
         """Disconnect. Unacknowledged messages are delivered again, and calls in other tasks raise `ClientClosed`."""
         with anyio.CancelScope(shield=True):
@@ -253,6 +288,50 @@ class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
 
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
+
+
+async def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concurrency: int) -> None:
+    """Run a worker. Cancellation interrupts its handlers, and leaves it a few seconds to hand in the rest."""
+    changed, errors, loop = anyio.Event(), list[Exception](), anyio.CancelScope(shield=True)
+
+    def on_change() -> None:
+        nonlocal changed
+        changed.set()
+        changed = anyio.Event()
+
+    async def work(message: InboxMessage) -> None:
+        value, error = None, None
+        try:
+            value = handle(message)
+            value = await value if inspect.isawaitable(value) else value
+        except Exception as raised:  # noqa: BLE001 - it becomes the task's result
+            value, error = None, raised
+        await _run(worker.finish(message, value, error))
+
+    async def slot() -> None:
+        message = None
+        try:
+            while not worker.is_over:
+                await (work(message) if (message := worker.take()) else changed.wait())
+                message = None
+                await anyio.lowlevel.checkpoint()  # a handler need not have one
+        finally:
+            worker.abandon(message) if message else worker.stop()
+            loop.deadline = anyio.current_time() + _CLEAN_UP_S
+
+    async def exchange() -> None:
+        with loop:
+            try:
+                await _run(worker.exchange())
+            except Exception as error:  # noqa: BLE001 - it is raised outside the group, once the slots have ended
+                errors.append(error)
+
+    worker.on_change = on_change
+    async with anyio.create_task_group() as group:
+        for job in (exchange, *[slot] * concurrency):
+            group.start_soon(job)
+    if errors:
+        raise errors[0]
 
 
 def connect_async(

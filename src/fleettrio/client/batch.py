@@ -3,8 +3,8 @@
 Invariants:
 1. Every request has an idempotency key, and is kept until the daemon has responded to it. After a restart it is
    repeated, and the unfinished messages are watched again.
-2. A reply is acknowledged only by `ack`. One that was leased to a lost connection is offered again or read from the
-   store.
+2. A reply is acknowledged only by `ack` or `post_ack`. One that was leased to a lost connection is offered again or
+   read from the store.
 3. All progress is recorded in the batch before the next effect, so an interrupted step can be repeated.
 4. At most `WINDOW` messages are unfinished at once, which keeps them and their replies below the default inbox limits.
 5. A batch that starts without the broker fails fast, like any send. One that starts with it sets `queue` on its
@@ -43,6 +43,8 @@ MAX_MESSAGES = 256
 MAX_BYTES = REQUEST_LIMIT - 1_024
 """Maximum size of the messages in one `send_many` call."""
 _MAX_IDS, _MAX_ACKS = 1_000, 200
+_MAX_POSTED = 60
+"""Less than the number of requests that a connection may have open."""
 
 
 @dataclasses.dataclass(eq=False)
@@ -95,6 +97,8 @@ class Batch:
         self._channel: Channel | None = None
         self._tasks: dict[str, list[Task]] = {}
         """The unfinished tasks, by message id. A repeated id or key gives a message several tasks."""
+        self._posted: list[str] = []
+        """The replies whose acknowledgement the daemon has not confirmed."""
         self._began_online: bool | None = None
         self._sent_bytes = 0
         self._unwatched: dict[str, str] = {}
@@ -138,6 +142,8 @@ class Batch:
         def step(channel: Channel) -> Operation[bool]:
             if channel is not self._channel:
                 yield from channel.call("watch", Watch(limit_s=0))  # an older daemon fails before anything is sent
+                if self._posted:
+                    yield from channel.call("ack", Ack(self._posted[:_MAX_ACKS]))
                 self._channel = channel
                 self._unwatched = {msg_id: tasks[0].tracker.until for msg_id, tasks in self._tasks.items()}
             while sends and (tasks := self._sendable()):
@@ -150,6 +156,18 @@ class Batch:
         """Acknowledge replies and questions."""
         for start in range(0, len(ids), _MAX_ACKS):
             yield from self._call("ack", Ack(list(ids[start : start + _MAX_ACKS])), deadline)
+
+    def post_ack(self, ids: Sequence[str], *, is_last: bool) -> Operation[None]:
+        """Like `ack`, but only wait for the daemon now and then, so that many acknowledgements share a commit."""
+        self._posted += ids
+        channel = self._channel
+        if channel and not channel.is_spent and not is_last and len(self._posted) < _MAX_POSTED:
+            if ids:
+                channel.notify("ack", Ack(list(ids)))
+            if not channel.is_spent:
+                return
+        yield from self.ack(self._posted)
+        self._posted = []
 
     def refresh(self) -> Operation[None]:
         """Read the current status of the unfinished messages, without waiting for a stopped daemon."""

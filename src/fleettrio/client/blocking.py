@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import inspect
 import os
 import threading
 from collections.abc import Callable, Iterable, Iterator
@@ -14,6 +15,8 @@ from fleettrio.client.effects import Operation, run
 from fleettrio.client.errors import ClientClosed, ClientError
 from fleettrio.client.operations import RECONNECT_S, AttachOptions, BaseClient, MapOptions, Operations
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent
+from fleettrio.client.worker import Worker, stopped_by_sigterm
+from fleettrio.schema import InboxMessage
 
 __all__ = ("Claim", "Client", "Message", "connect")
 
@@ -127,6 +130,18 @@ class Client(BaseClient[Message, Claim]):
             while True:
                 yield run(self._operations.next_message())
 
+    def serve(self, handler: Callable[[Message], str | bytes | None], concurrency: int = 1, prefetch: int = 1) -> None:
+        """Call `handler` with each incoming message, until SIGTERM or until the client is closed.
+
+        What it returns is the reply, and an exception fails the task with its text. Up to `concurrency` calls run at
+        once, in this thread and further ones, and pools hand this worker up to `prefetch` tasks for each.
+        """
+        if inspect.iscoroutinefunction(handler):
+            raise TypeError("the handler is async; serve it with the client of connect_async()")
+        operations = self._operations
+        with contextlib.closing(operations.worker(concurrency, prefetch)) as worker, stopped_by_sigterm(worker):
+            _serve(worker, lambda message: handler(operations.delivered(message)), concurrency)
+
     def close(self) -> None:
         """Disconnect. Unacknowledged messages are delivered again, and calls in other threads raise `ClientClosed`."""
         run(self._operations.pool.close())
@@ -136,6 +151,56 @@ class Client(BaseClient[Message, Claim]):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def _outcome(handle: Callable[[InboxMessage], object], message: InboxMessage) -> tuple[object, Exception | None]:
+    try:
+        return handle(message), None
+    except Exception as error:  # noqa: BLE001 - it becomes the task's result
+        return None, error
+
+
+def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concurrency: int) -> None:
+    """Run one slot in this thread, where Ctrl-C interrupts it, and the rest of the worker in others."""
+    changed, errors = threading.Condition(), list[BaseException]()
+
+    def on_change() -> None:
+        with changed:
+            changed.notify_all()
+
+    def next_message() -> InboxMessage | None:
+        with changed:
+            while (message := worker.take()) is None and not worker.is_over:
+                changed.wait()
+        return message
+
+    def slot() -> None:
+        while message := next_message():
+            try:
+                run(worker.finish(message, *_outcome(handle, message)))
+            except BaseException:
+                worker.abandon(message)
+                raise
+
+    def in_thread(work: Callable[[], None]) -> None:
+        try:
+            work()
+        except BaseException as error:  # noqa: BLE001 - the calling thread raises it
+            errors.append(error)
+
+    worker.on_change = on_change
+    jobs = [lambda: run(worker.exchange()), *[slot] * (concurrency - 1)]
+    threads = [threading.Thread(target=in_thread, args=(job,), name="fleettrio-worker", daemon=True) for job in jobs]
+    for thread in threads:
+        thread.start()
+    try:
+        slot()
+    finally:
+        worker.stop()
+        for thread in threads:
+            thread.join()
+    if errors:
+        raise errors[0]
 
 
 def connect(

@@ -24,11 +24,12 @@ class Semaphore(Protocol):
 
 
 class Ready(NamedTuple):
-    """Wait until a socket is readable or writable. The result is false after `limit_s`."""
+    """Wait until a socket is readable or writable. The result is false after `limit_s`, or if `woken_by` is first."""
 
     socket: socket.socket
     for_writing: bool
     limit_s: float
+    woken_by: socket.socket | None = None
 
 
 class Acquire(NamedTuple):
@@ -65,10 +66,12 @@ Operation: TypeAlias = Generator[Effect, bool, T]
 
 def _perform(effect: Effect) -> bool:
     match effect:
-        case Ready(socket, for_writing, limit_s):
+        case Ready(socket, for_writing, limit_s, woken_by):
             with selectors.PollSelector() as selector:
                 selector.register(socket, selectors.EVENT_WRITE if for_writing else selectors.EVENT_READ)
-                return bool(selector.select(limit_s))
+                if woken_by:
+                    selector.register(woken_by, selectors.EVENT_READ)
+                return any(key.fileobj is socket for key, _ in selector.select(limit_s))
         case Acquire(semaphore, limit_s):
             return bool(semaphore.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX)))
         case Sleep(seconds):

@@ -79,6 +79,10 @@ class BaseCodec:
         self.pending = method
         return line
 
+    def notification(self, method: str, params: Params) -> bytes:
+        """Return the line for a short request that gets no response."""
+        return self._encode({"method": method, "params": params, "jsonrpc": "2.0"}) + b"\n"
+
     def feed(self, data: bytes) -> None:
         self._buffer += data
 

@@ -72,7 +72,7 @@ class Mapping:
         try:
             while not task.is_finished and not self._has_timed_out:
                 yield from self._step()
-            yield from self._batch.ack([reply.msg_id for reply in task.tracker.replies])
+            yield from self._batch.post_ack([one.msg_id for one in task.tracker.replies], is_last=len(self._tasks) == 1)
         except (ConnectionLost, DaemonMissing) as problem:
             hint = (
                 "when the daemon is running again, continue the iteration, or repeat the call with this error's `key`"

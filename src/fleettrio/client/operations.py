@@ -2,7 +2,8 @@
 
 Invariants:
 1. Every call that creates a message has an idempotency key, so the pool can repeat it after a daemon restart.
-2. Messages are fetched one at a time and acknowledged by id, so an acknowledgement never covers another message.
+2. Messages are acknowledged by id, so an acknowledgement never covers another message. Only `client.worker` fetches
+   more than one at a time.
 3. The daemon may give an awaited reply to an inbox poll instead of the waiting call. The poll then passes it on, or the
    waiting call gets the stored copy.
 4. A request or question starts its own trace, one hop deeper than the last message from the inbox. A series of them is
@@ -50,6 +51,7 @@ from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error, wait_error
 from fleettrio.client.tracker import Change, Tracker, is_earlier_daemon
+from fleettrio.client.worker import Worker
 from fleettrio.config.paths import Paths, resolve_paths, resolve_socket
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
 from fleettrio.limits import MAX_POLL_S
@@ -447,6 +449,23 @@ class Operations(Generic[M, K]):
         yield from self.pool.call("ack", Ack([_id_of(message)]))
         self.pool.settle(_id_of(message))
 
+    def worker(self, concurrency: int, prefetch: int) -> Worker:
+        """Prepare a `serve` call."""
+
+        def answer(msg_id: str, body: bytes) -> Operation[None]:
+            try:
+                yield from self.answer(msg_id, body)
+            except ClientError:
+                yield from self.ack(msg_id)
+                raise
+
+        return Worker(self.pool, concurrency, prefetch, answer=answer, on_failure=self._on_failure)
+
+    def delivered(self, message: InboxMessage) -> M:
+        """Return a message from the inbox, which the program is about to handle."""
+        self._depth = min(message.depth + 1, DEPTH_LIMIT)
+        return self._message(message)
+
     def save_files(self, message: M | str, to: str | os.PathLike[str] | None = None) -> Operation[list[Path]]:
         """Save a message's attachments in the folder `to`, or in a new one under `TMPDIR`, and return their paths."""
         if not isinstance(message, str) and not message.files:
@@ -479,8 +498,7 @@ class Operations(Generic[M, K]):
                 elif awaited is not None and awaited.from_inbox is None:
                     awaited.from_inbox = message
                 else:
-                    self._depth = min(message.depth + 1, DEPTH_LIMIT)
-                    return self._message(message)
+                    return self.delivered(message)
             if not pulled.messages and time.monotonic() >= deadline:
                 return None
 

@@ -92,8 +92,11 @@ class Channel:
         """The method whose response has not been read, if any."""
         return self._codec.pending
 
-    def call(self, method: str, params: msgspec.Struct) -> Operation[Any]:
-        """Call a method. Raise `DaemonMissing` if the connection closed before the request was written."""
+    def call(self, method: str, params: msgspec.Struct, woken_by: socket.socket | None = None) -> Operation[Any]:
+        """Call a method. Raise `DaemonMissing` if the connection closed before the request was written.
+
+        Once `woken_by` is readable, the daemon is asked to stop waiting.
+        """
         unsent = memoryview(self._codec.request(method, params))
         was_spent, self.is_spent = self.is_spent, True  # an interruption would leave a partial line
         while unsent:
@@ -107,6 +110,8 @@ class Channel:
                 self._codec.result()  # raises the error with which the daemon rejected the connection, if any
                 raise DaemonMissing("the fleettrio daemon has stopped", hint=STATUS_HINT) from None
         self.is_spent = was_spent
+        if woken_by and not (yield Ready(self._socket, False, CALL_TIMEOUT_S, woken_by)):
+            self.notify("wake", Empty())
         if (result := (yield from self.resume(CALL_TIMEOUT_S))) is None:
             raise timeout_error(method, CALL_TIMEOUT_S)
         return result
@@ -122,7 +127,18 @@ class Channel:
 
     def post_ack(self, msg_id: str) -> None:
         """Acknowledge a message without waiting, so that a cancellation cannot separate this from returning it."""
-        line = self._codec.request("ack", Ack([msg_id]))
+        self._post(self._codec.request("ack", Ack([msg_id])))
+
+    def notify(self, method: str, params: msgspec.Struct) -> None:
+        """Send a short request that gets no response, without blocking. The connection is spent if that fails."""
+        self._post(self._codec.notification(method, params))
+
+    def idle(self, woken_by: socket.socket, limit_s: float) -> Operation[None]:
+        """Wait until `woken_by` is readable, the daemon closes the connection, or `limit_s` has passed."""
+        if (yield Ready(self._socket, False, limit_s, woken_by)):
+            self._receive()
+
+    def _post(self, line: bytes) -> None:
         try:
             self.is_spent |= self._socket.send(line) < len(line)
         except OSError:
@@ -167,7 +183,7 @@ class Pool:
         self.is_closed = False
         self._path = path
         self._token = token
-        self._reconnect_s = reconnect_s
+        self.reconnect_s = reconnect_s
         self._semaphore = semaphore
         self._pid = os.getpid()
         self._slots = {use: semaphore(use.value) for use in Use}
@@ -181,7 +197,7 @@ class Pool:
 
     def for_child(self, semaphore: Callable[[int], Semaphore] | None = None) -> Pool:
         """Return a pool with the same settings and no connections yet, such as a forked process needs."""
-        pool = Pool(self._path, self._token, self._reconnect_s, semaphore or self._semaphore)
+        pool = Pool(self._path, self._token, self.reconnect_s, semaphore or self._semaphore)
         pool.welcome, pool.is_closed, pool._daemon_pid = self.welcome, self.is_closed, self._daemon_pid
         return pool
 
@@ -262,7 +278,7 @@ class Pool:
                 lost = problem if isinstance(problem, DaemonEnded) else lost
                 now = time.monotonic()
                 if give_up_at == math.inf or now - started > _STABLE_S:
-                    give_up_at = now + self._reconnect_s
+                    give_up_at = now + self.reconnect_s
                 if now >= min(give_up_at, deadline):
                     raise lost or problem from None
             yield Sleep(_RETRY_S)
@@ -370,7 +386,7 @@ class Pool:
                 hint = "run `fleettrio token create --name NAME` at a terminal, and set FLEETTRIO_TOKEN to the token"
                 raise NoIdentity(welcome.caller_problem, hint=hint, reason="no-identity", exit_code=FAILED)
             if self._daemon_pid not in (None, welcome.pid):
-                deadline = min(deadline, time.monotonic() + min(_BROKER_S, self._reconnect_s))
+                deadline = min(deadline, time.monotonic() + min(_BROKER_S, self.reconnect_s))
                 while (yield from channel.call("status", Empty())).broker == "connecting":
                     if time.monotonic() >= deadline:
                         break

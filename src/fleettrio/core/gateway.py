@@ -100,6 +100,7 @@ class Gateway:
         actions += [*self.pools.start(now, restored.sent), *self.files.start(now), *self.components.cascade.start(now)]
         self.components.listeners.start(now)
         self.components.connections.start(now)
+        self.components.workers.start(now)
         self.components.alerts.start(now)
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
         actions += self.components.inbox.intake.mark_stored(restored.unmarked_replies, now)
@@ -339,7 +340,7 @@ class Gateway:
                 requests.AskRequested: self.components.asker.ask,
                 requests.AnswerRequested: self.components.responder.answer,
                 requests.PullRequested: self._pull,
-                requests.ReplyRequested: self._reply,
+                requests.ReplyRequested: self.components.reply,
                 requests.RetryRequested: self.components.outbound.retry,
                 requests.CancelRequested: self._cancel,
             },
@@ -459,13 +460,6 @@ class Gateway:
         if event.session not in self.components.connections.sessions:
             withdrawn += self.components.connections.on_first_pull(event.session, event.gid, now)
         return withdrawn + self.components.long_polls.pull(event, now)
-
-    def _reply(self, event: requests.ReplyRequested, now: Now) -> list[Action]:
-        if event.original.kind == Kind.COORD:
-            return [self.coordination.reject_reply(event)]
-        if event.original.files and (error := self.files.receiver.check_reply(event.call, event.original)):
-            return [error]
-        return self.components.outbound.reply(event, now)
 
     def _cancel(self, event: requests.CancelRequested, now: Now) -> list[Action]:
         if event.row.kind == Kind.COORD:

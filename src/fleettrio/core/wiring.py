@@ -70,6 +70,7 @@ from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.kinds import SUPPORTED_KINDS
 from fleettrio.core.model.notices import PROBE, WAKE_UP
+from fleettrio.core.model.requests import ReplyRequested
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import Timers
@@ -114,6 +115,7 @@ from fleettrio.core.tasks.turns import Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
 from fleettrio.core.tasks.worker_failures import WorkerFailures
+from fleettrio.core.tasks.workers import Workers
 from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.bodies import TEAMS
 from fleettrio.wire.envelope import Kind
@@ -548,6 +550,9 @@ class Components:
             settings.body_limit,
             deliver_locally=self.responder.arrive,
         )
+        self.workers = Workers(
+            self.roster, self.presence, self.inbox, reply=self.reply, fail=self.worker_failures.report
+        )
         self.long_polls = LongPolls(
             self.calls,
             self.outbox,
@@ -557,8 +562,15 @@ class Components:
             self.responder,
             on_waiting_pull=self.listeners.on_pull,
             on_answer_wait=self.task_requests.on_wait,
-            on_call_ended=(self.rpc.call_ended, self.traces.call_ended, self.connections.call_ended),
+            on_call_ended=[part.call_ended for part in (self.rpc, self.traces, self.connections, self.workers)],
         )
+
+    def reply(self, event: ReplyRequested, now: Now) -> list[Action]:
+        if event.original.kind == Kind.COORD:
+            return [self.coordination.reject_reply(event)]
+        if event.original.files and (error := self.files.receiver.check_reply(event.call, event.original)):
+            return [error]
+        return self.outbound.reply(event, now)
 
     def _build_receipts(self, settings: Settings) -> None:
         me = settings.me

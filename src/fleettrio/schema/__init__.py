@@ -38,6 +38,7 @@ from fleettrio.schema import (
     spawns,
     steering,
     teams,
+    work,
 )
 from fleettrio.schema.agents import AgentView, Attach, Attached, Detach, Resting, Token, Unavailable
 from fleettrio.schema.base import Done, Empty, Hello, Welcome
@@ -176,6 +177,7 @@ METHODS: base.Methods = {
     **sends.METHODS,
     **keys.METHODS,
     **messages.METHODS,
+    **work.METHODS,
     **erasures.METHODS,
     **files.METHODS,
     **history.METHODS,

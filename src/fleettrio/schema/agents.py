@@ -171,6 +171,8 @@ class AgentView(msgspec.Struct, kw_only=True):
     """Whether each of its tasks starts a new conversation."""
     disconnected: bool = False
     """Whether a pull client has had no connection for a minute. A script may still be working between two commands."""
+    room: int = 0
+    """How many pool tasks its running workers can hold (see `work`), or 0 if it has none."""
 
 
 METHODS: Methods = {

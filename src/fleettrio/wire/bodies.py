@@ -150,6 +150,8 @@ class EntityPresence(Body, frozen=True, kw_only=True):
     """`able` or `doubtful` if it takes tasks that need a new conversation."""
     disconnected: Annotated[bool, a_flag] = False
     """It is a pull client that has had no connection for a while."""
+    room: Annotated[int, a_number] = 0
+    """How many pool tasks its running workers can hold. Without any, it gets one at a time."""
 
     def lives_on(self, fleet_id: FleetId, host: HostId) -> bool:
         """Return whether the entity belongs to `host`, that is, whether its gid derives from that host and its salt."""

@@ -32,6 +32,7 @@ from fleettrio.core.model.rows import Peer, PeerEntity, Renewal, Waits
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.errors import FAILED
 from fleettrio.ids import FleetId, Gid, HostId, Now, Seconds, Tag, TraceId, WallMs
+from fleettrio.limits import MAX_ROOM
 from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import HUMAN_SALT, is_name
@@ -277,4 +278,5 @@ def _peer_entity(host: HostId, entry: EntityPresence) -> PeerEntity:
         fresh=entry.fresh,
         renewal=Renewal(entry.renewal) if entry.renewal in ("", Renewal.ABLE) else Renewal.DOUBTFUL,
         disconnected=entry.disconnected,
+        room=min(entry.room, MAX_ROOM),
     )

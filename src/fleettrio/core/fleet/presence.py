@@ -259,6 +259,7 @@ def entry_of(entity: Entity) -> EntityPresence:
         fresh=entity.fresh,
         renewal=entity.renewal.value,
         disconnected=entity.disconnected,
+        room=entity.room,
     )
 
 

@@ -197,7 +197,7 @@ class Inbox:
     def end_lease(self, cursor: int, now: Now) -> list[Action]:
         """Requeue an offer that the client did not acknowledge in time."""
         gids = self.pull_delivery.offer_recipients(cursor)
-        return [*self.pull_delivery.end_lease(cursor, now), *self.pump_all(gids, now)]
+        return [*self.pull_delivery.on_lease_due(cursor, now), *self.pump_all(gids, now)]
 
     def session_gone(self, session: str, now: Now, *, hung_up: bool) -> list[Action]:
         """Requeue the messages offered to a disconnected client, and restart push delivery to their recipients."""
@@ -228,6 +228,7 @@ class Inbox:
             return row, []  # already executing; only another control request can undo it
         if row.state is InboxState.OFFERED:
             self.pull_delivery.withdraw(row)
+            self.pull_delivery.recall_if_returned(row)
         if row.state is not InboxState.WAITING:
             return row, []
         state, reason = (InboxState.UNCONFIRMED, "offered") if row.repeat else (InboxState.RECALLED, "")

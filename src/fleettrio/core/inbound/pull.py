@@ -4,7 +4,8 @@ An *offer* is a batch of messages leased to a client until the client acknowledg
 
     waiting ──pull, or a call waiting for it──► offered ──client acknowledges──► drained
        ▲                                           │
-       └──2 min lease expires, or client is gone───┘   (marked `repeat`: a possible redelivery)
+       ├──2 min lease expires, or client is gone───┤   (marked `repeat`: a possible redelivery)
+       └──a worker returns it without starting it──┘
 
 Invariants:
 1. `offered` is committed before the client receives the message, so a redelivery after a crash is always marked.
@@ -18,6 +19,8 @@ Invariants:
    because the client may have read it.
 6. A client that disconnects was probably working on the oldest message that it had. After `[limits] deliveries` such
    disconnects, that message becomes `unconfirmed(deliveries)`, so that it cannot keep a worker from those behind it.
+7. The lease of a worker (`core.tasks.workers`) is renewed while it is connected, except for invariant 5. A message that
+   it returns counts as unseen, so a recall that came meanwhile takes effect.
 """
 
 from __future__ import annotations
@@ -36,10 +39,10 @@ from fleettrio.core.model.kinds import ANSWER_KINDS
 from fleettrio.core.model.rows import CALL, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.ids import Gid, Now, Seconds
+from fleettrio.ids import Gid, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("LEASE_S", "PullDelivery")
+__all__ = ("LEASE_S", "PullDelivery", "is_unacknowledged")
 
 LEASE_S = 120.0
 FETCHING_S = 0.25
@@ -72,6 +75,10 @@ class PullDelivery:
         self._cursor = 0
         self._withdrawn: set[Key] = set()
         """Offered rows that must not be offered again (invariant 5)."""
+        self._recalled: set[Key] = set()
+        """Offered rows that their senders want back (invariant 7)."""
+        self.workers: dict[str, tuple[Gid, int]] = {}
+        """The entity and the room of each session that is a worker."""
         self._fetched_at: dict[Gid, Seconds] = {}
         """When each entity's client last fetched or acknowledged messages."""
         self._ledger = ledger
@@ -185,7 +192,7 @@ class PullDelivery:
     def confirm_by_reply(self, row: InboxRow, now: Now) -> list[Action]:
         """Treat a reply to an offered message as its acknowledgement, even if the lease has expired."""
         current = self._ledger.rows.get(row.key)
-        if current is None or current.kind == Kind.ASK or not _was_offered(current):
+        if current is None or current.kind == Kind.ASK or not is_unacknowledged(current):
             return []
         self.forget(current)
         drained = self._ledger.finish(current, now, InboxState.DRAINED, via="pull", is_answered=True)
@@ -199,7 +206,7 @@ class PullDelivery:
         actions: list[Action] = []
         for row in self._close(cursor):
             key = row.key
-            if key in self._withdrawn or row.expires_at <= now.wall:
+            if self._is_unwanted(row, now):
                 self._withdrawn.discard(key)
                 actions += self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason="offered")
                 actions += self._ledger.check_full(row.gid, now)
@@ -213,8 +220,37 @@ class PullDelivery:
                 actions += self.pull(pull, now)
         return actions
 
+    def on_lease_due(self, cursor: int, now: Now) -> list[Action]:
+        """End a lease whose time is up, or renew it for a worker."""
+        offer = self._offers.get(cursor)
+        keys = offer.keys if offer and offer.session in self.workers else ()
+        if not (rows := [self._ledger.rows[key] for key in keys if self._is_leased(key, cursor)]):
+            return self.end_lease(cursor, now)
+        self._timers.set(("lease", str(cursor)), Seconds(now.mono + LEASE_S))
+        return self.finish_offered([row for row in rows if self._is_unwanted(row, now)], now)
+
+    def take_back(self, session: str, gid: Gid, msg_ids: Iterable[MsgId], now: Now) -> list[Action]:
+        """Requeue the messages that a worker has on lease and has not started."""
+        actions: list[Action] = []
+        for key in [(msg_id, gid) for msg_id in msg_ids]:
+            row, offer = self._ledger.rows.get(key), self._offers.get(self._cursor_by_key.get(key, 0))
+            if row is None or offer is None or offer.session != session or row.state is not InboxState.OFFERED:
+                continue
+            if key in self._recalled and not row.repeat:
+                self.forget(row)
+                actions += self._ledger.finish(row, now, InboxState.RECALLED)
+            elif key in self._withdrawn:
+                actions += self.finish_offered([row], now)
+            else:
+                self.forget(row)
+                actions += self._ledger.requeue(row, now, repeat=row.repeat)
+        return [*actions, *self._ledger.check_full(gid, now)]
+
+    def _is_unwanted(self, row: InboxRow, now: Now) -> bool:
+        return row.key in self._withdrawn or row.expires_at <= now.wall
+
     def finish_offered(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
-        """Finish the offered messages among `rows` now, because their inbox was removed or their sender revoked."""
+        """Finish the offered messages among `rows` now, for example because their inbox was removed."""
         actions: list[Action] = []
         for row in [row for row in rows if row.state is InboxState.OFFERED]:
             self.forget(row)
@@ -228,8 +264,9 @@ class PullDelivery:
         key = row.key
         cursor = self._cursor_by_key.pop(key, 0)
         self._withdrawn.discard(key)
+        self._recalled.discard(key)
         offer = self._offers.get(cursor)
-        if offer and all(self._cursor_by_key.get(other) != cursor for other in offer.keys):
+        if offer and all(self._cursor_by_key.get(other) != cursor for other in reversed(offer.keys)):
             self._close(cursor)
 
     def forget_client(self, gid: Gid) -> None:
@@ -274,6 +311,11 @@ class PullDelivery:
         """Finish `row` when its lease ends instead of offering it again."""
         self._withdrawn.add(row.key)
 
+    def recall_if_returned(self, row: InboxRow) -> None:
+        """Recall an offered message should its worker return it."""
+        if row.key in self._cursor_by_key:
+            self._recalled.add(row.key)
+
     def _offer(
         self, session: str, call: int, rows: list[InboxRow], now: Now, awaited: Mapping[Key, SentRow] | None = None
     ) -> tuple[int, list[Action]]:
@@ -308,10 +350,12 @@ class PullDelivery:
         keys = [key for key in offer.keys if self._cursor_by_key.get(key) == cursor]
         for key in keys:
             del self._cursor_by_key[key]
+        self._recalled.difference_update(keys)
         rows = [self._ledger.rows.get(key) for key in keys]
         offered = InboxState.OFFERED
         return [row for row in rows if row is not None and row.state is offered]
 
 
-def _was_offered(row: InboxRow) -> bool:
+def is_unacknowledged(row: InboxRow) -> bool:
+    """Return whether a client has fetched an open message."""
     return row.state is InboxState.OFFERED or (row.state is InboxState.WAITING and row.repeat)

@@ -249,6 +249,8 @@ class CallRegistry:
 
     def add_send(self, send: SendCall) -> None:
         """Register a send. If its publish results are already known, it completes at the end of the event batch."""
+        if send.call == NO_CALL:
+            return
         self._sends[send.call] = send
         self._watch(send)
         if send.is_complete:

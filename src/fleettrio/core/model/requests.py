@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
+import msgspec
+
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.events import Event
@@ -47,6 +49,8 @@ __all__ = (
     "StopRequested",
     "TraceRequested",
     "WaitRequested",
+    "WorkReported",
+    "WorkResult",
 )
 
 CallId = int
@@ -151,6 +155,8 @@ class ReplyRequested(Request, frozen=True, kw_only=True):
     files: bytes | None = None
     key: str = ""
     known: tuple[SentRow, ...] = ()
+    is_stored_first: bool = False
+    """Store it together with the acknowledgement of `original`, and send it until the broker has confirmed it."""
 
 
 class FailureReported(Request, frozen=True):
@@ -158,6 +164,25 @@ class FailureReported(Request, frozen=True):
 
     original: InboxRow
     text: str
+
+
+class WorkResult(msgspec.Struct, frozen=True):
+    """What a worker made of `original`: a reply with the id `msg_id`, or else a `failure` as one sanitised line."""
+
+    original: InboxRow
+    msg_id: MsgId
+    body: bytes
+    failure: str = ""
+
+
+class WorkReported(Request, frozen=True):
+    """A worker hands in its results and the messages that it has not started, and says how many it can hold."""
+
+    session: str
+    gid: Gid
+    room: int
+    results: tuple[WorkResult, ...] = ()
+    returned: tuple[MsgId, ...] = ()
 
 
 class AskRequested(Request, frozen=True, kw_only=True):

@@ -575,6 +575,8 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """Whether this pull client has had no connection for a while (`core.agents.connections`)."""
     hung_up: bool = False
     """Whether it has closed its last connection with a message unacknowledged, and has not fetched since."""
+    room: int = 0
+    """How many tasks its running workers can hold (`core.tasks.workers`); 0 if it has none."""
 
     @property
     def renewal(self) -> Renewal:
@@ -662,6 +664,7 @@ class PeerEntity(msgspec.Struct, frozen=True, kw_only=True):
     fresh: bool = False
     renewal: Renewal = Renewal.UNABLE
     disconnected: bool = False
+    room: int = 0
 
 
 class SpawnState(enum.StrEnum):

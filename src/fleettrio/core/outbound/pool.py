@@ -11,9 +11,10 @@ member that gets it. A job holds the request for as long as the task may be hand
 Invariants:
 1. A task returns to the queue only if no copy of it can be delivered any more: a timeout never suffices.
 2. A task that has waited in a member's inbox for `OVERDUE_S` is withdrawn with a recall, if a member that is known to
-   be running has nothing to do. One that a client has ever fetched stays, so that it is still redelivered there. So
-   does one whose files are on their way. It waits longer each time before it goes back to an earlier member. A task
-   with attempts also leaves a client that has fetched it and is disconnected, once that client's host has ended it.
+   be running has nothing to do (`Members.share`). One that a client has fetched and not returned stays, so that it is
+   still redelivered there. So does one whose files are on their way. It waits longer each time before it goes back to
+   an earlier member. A task with attempts also leaves a client that has fetched it and is disconnected, once that
+   client's host has ended it.
 3. A task that has left a member ends as soon as no other can take it (`core.outbound.takers`).
 4. A task whose publish has no result, or that the broker lost, is resent to the same member.
 5. The wait for the reply to an `unconfirmed` task ends when its member is seen not to work on it, so that a batch
@@ -25,6 +26,8 @@ from __future__ import annotations
 
 import bisect
 import hashlib
+import heapq
+from collections import Counter
 from collections.abc import Callable, Iterable
 
 import msgspec
@@ -39,7 +42,7 @@ from fleettrio.core.model.endings import SESSION_ENDED, SESSION_ENDED_DETAIL
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.outcome import has_failed
-from fleettrio.core.model.requests import CancelRequested, RetryRequested, SendRequested
+from fleettrio.core.model.requests import RetryRequested, SendRequested
 from fleettrio.core.model.rows import NOT_FRESH, ScheduledJob, SentRow, SentState, Source
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.outbound.attempts import ended_as_last_attempt, has_attempts_left, is_failed_attempt
@@ -89,6 +92,13 @@ class _Task(msgspec.Struct, frozen=True):
     needs: Needs
     hosts: frozenset[HostId]
     """Where the members were when the task was sent."""
+
+
+class _Reserved(msgspec.Struct):
+    """The places that one tick has reserved with each member, and the tasks that it recalls."""
+
+    places: Counter[Gid] = msgspec.field(default_factory=Counter)
+    recalls: list[SentRow] = []
 
 
 class Pools:
@@ -328,7 +338,7 @@ class Pools:
     # --- handing out
 
     def hand_out(self, now: Now) -> list[Action]:
-        """Give each free member the first task that it may take. The pool with the oldest task chooses first."""
+        """Give each free member the first tasks that it may take. The pool with the oldest task chooses first."""
         self.checked_at = now.mono
         changes = self._roster.entities.changes, self._roster.remote_entities.changes
         if changes == self._seen or self._is_suspended:
@@ -340,11 +350,21 @@ class Pools:
                 actions += [action for row in rows for action in self._outbox.end_queued(row, SentState.RECALLED, now)]
             if self._roster.revoked_hosts or self._roster.is_revoked:
                 actions += self._fail_cut_off(pool, now)
-            for member in self.members.free(*pool, now) if queue else ():
-                tasks, instead = (self._tasks[msg_id] for _, msg_id in queue), self._rests_for(member, pool, now)
-                if task := next((task for task in tasks if self._may_take(member, task, instead)), None):
-                    actions += self._send(task, member, now)
+            actions += self._serve(pool, queue, now) if queue else []
         self._seen = changes
+        return actions
+
+    def _serve(self, pool: _Pool, queue: list[_Rank], now: Now) -> list[Action]:
+        """Hand out the tasks one by one, each to the best free member, so that workers get equal shares."""
+        members, actions = self.members, list[Action]()
+        free = [(members.rank(one, now), number, one) for number, one in enumerate(members.free(*pool, now))]
+        while free and queue:
+            _, number, member = heapq.heappop(free)
+            tasks, instead = (self._tasks[msg_id] for _, msg_id in queue), self._rests_for(member, pool, now)
+            if task := next((task for task in tasks if self._may_take(member, task, instead)), None):
+                actions += self._send(task, member, now)
+                if members.is_free(member, now):
+                    heapq.heappush(free, (members.rank(member, now), number, member))
         return actions
 
     def _fail_cut_off(self, pool: _Pool, now: Now) -> list[Action]:
@@ -392,7 +412,7 @@ class Pools:
         for row in [self._outbox.tasks[msg_id] for msg_id in self._returned]:
             if self._is_hopeless(row, now):
                 actions += self._outbox.end_queued(row, SentState.FAILED, now, NO_MEMBER, row.detail)
-        reserved: set[Gid] = set()
+        reserved = _Reserved()
         for msg_id, check_at in list(self._handed_out.items()):
             held = self._row(msg_id)
             if msg_id not in self._tasks:  # it was a request of a task that has just been withdrawn
@@ -402,9 +422,9 @@ class Pools:
             elif now.mono >= check_at and self.members.is_reachable(held, now):
                 check = self._check_undelivered if is_open(held) else self._check_delivered
                 actions += check(self._tasks[msg_id], held, reserved, now)
-        return actions
+        return [*actions, *self._outbound.recall(reserved.recalls, now)]
 
-    def _check_undelivered(self, task: _Task, row: SentRow, reserved: set[Gid], now: Now) -> list[Action]:
+    def _check_undelivered(self, task: _Task, row: SentRow, reserved: _Reserved, now: Now) -> list[Action]:
         if row.state in AWAITING_CONFIRM or row.reason == SLOW_LINK:
             return []
         self._handed_out[row.msg_id] = Seconds(now.mono + OVERDUE_S)
@@ -418,12 +438,12 @@ class Pools:
                 return self._ask_to_withdraw(row, now)
             return []
         if not must_stay and (is_stranded or self._has_taker(task, row, reserved, now)):
-            return self._outbound.cancel(CancelRequested(NO_CALL, row), now)
-        if row.state is SentState.OUTCOME_UNKNOWN or self._outbox.is_absent(row):
+            reserved.recalls.append(row)
+        elif row.state is SentState.OUTCOME_UNKNOWN or self._outbox.is_absent(row):
             return self._outbound.resend(RetryRequested(NO_CALL, row, load_request(task.job.request)["body"]), now)
         return []
 
-    def _check_delivered(self, task: _Task, row: SentRow, reserved: set[Gid], now: Now) -> list[Action]:
+    def _check_delivered(self, task: _Task, row: SentRow, reserved: _Reserved, now: Now) -> list[Action]:
         member = self._roster.find(row.gid)
         if member is None or not member.unavailable or not self._has_taker(task, row, reserved, now):
             return []
@@ -433,18 +453,19 @@ class Pools:
         self._handed_out[row.msg_id] = Seconds(now.mono + WITHDRAW_AGAIN_S)
         return self._withdraw(row, new_msg_id(now.wall, hashlib.blake2b(row.leaf, digest_size=10).digest()), now)
 
-    def _has_taker(self, task: _Task, row: SentRow, reserved: set[Gid], now: Now) -> bool:
-        """Reserve another running member that has nothing to do and may take the task, if there is one."""
+    def _has_taker(self, task: _Task, row: SentRow, reserved: _Reserved, now: Now) -> bool:
+        """Reserve a place with another running member that may take the task over, if there is one."""
         earlier, holder = [handoff.gid for handoff in handoffs_of(row)], self._roster.find(row.gid)
         # Two members that both look free but take nothing would otherwise pass a task back and forth.
         overdue_s = min(OVERDUE_S * 4 ** min(len(earlier), 8), MAX_OVERDUE_S)
         is_stuck = holder is None or holder.unavailable or not self.members.may_become_free(row, now)
-        passed_over = {row.gid, *reserved, *(() if is_stuck or now.wall >= row.at + 1_000 * overdue_s else earlier)}
+        passed_over = {row.gid, *(() if is_stuck or now.wall >= row.at + 1_000 * overdue_s else earlier)}
         for member in self.members.free(*task.pool, now):
             is_ready = member.gid not in passed_over and self.members.is_running(member, now)
+            is_ready = is_ready and reserved.places[member.gid] < self.members.share(member, row.gid)
             is_ready = is_ready and not self._takers.may_refuse(member, task.needs)
             if is_ready and self._may_take(member, task, self._rests_for(member, task.pool, now)):
-                reserved.add(member.gid)
+                reserved.places[member.gid] += 1
                 return True
         return False
 

@@ -4,6 +4,9 @@ A member is free if its host is reachable, it is idle, and it has no task from t
 counting after `HOLD_S` even without a reply, since not every agent reports the end of its work. The member's status
 then decides, and at worst a second task waits in its inbox, from where it can be withdrawn.
 
+A member with running workers (`core.tasks.workers`) announces its *room*, and is free until it has that many tasks from
+this host. It gets only one while it is suspect, or after a task could not be sent to it.
+
 A member with pending work is not free, however long that takes. But one that is idle and waits only for replies can
 take a task that was sent for another task. Otherwise a pool whose members all ask that pool would deadlock.
 
@@ -44,11 +47,16 @@ _CHANGES_STATUS = frozenset({SESSION_ENDED, *outage.REASONS})
 _ABSENT = ("away", "stopping", "gone")
 _MAX_RECORDS = 4_096
 
+Rank = tuple[bool, bool, bool, int, Seconds]
+
 
 class _Record(msgspec.Struct):
     """What this host's tasks have shown about one member."""
 
+    open: set[MsgId] = set()
+    """The tasks that it has yet to acknowledge."""
     task: MsgId | None = None
+    """The latest task, which the fields below describe."""
     busy_until: Seconds = EARLIEST
     finished_at: Seconds = EARLIEST
     backoff_s: float = 0.0
@@ -76,12 +84,30 @@ class Members:
     def free(self, addresses: Iterable[str], sender: Gid, now: Now) -> list[Target]:
         """Return the members that can take a task, including those for which `waits` holds.
 
-        First come those known to be running, among them those that wait for nothing, then the longest without a task.
-        Suspects come last.
+        They are in the order of `rank`.
         """
-        free = [target for target in self.of(addresses, sender) if self._is_free(target, now)]
-        free.sort(key=lambda one: (not self.is_running(one, now), self.waits(one), self._record(one).busy_until))
-        return sorted(free, key=lambda one: self.rests.is_suspect(one.gid))
+        free = [target for target in self.of(addresses, sender) if self.is_free(target, now)]
+        return sorted(free, key=lambda one: self.rank(one, now))
+
+    def rank(self, target: Target, now: Now) -> Rank:
+        """Return a key that sorts first the member which should get the next task.
+
+        First come those known to be running, among them those that wait for nothing, then those with the fewest tasks,
+        then the longest without one. Suspects come last.
+        """
+        record, is_suspect = self._record(target), self.rests.is_suspect(target.gid)
+        return is_suspect, not self.is_running(target, now), self.waits(target), len(record.open), record.busy_until
+
+    def share(self, taker: Target, holder: Gid) -> int:
+        """Return how many of the holder's overdue tasks a free member may take over.
+
+        That is half of them if it has nothing to do, or all that it has room for if the holder's workers have stopped.
+        """
+        held, has = len(self._records.get(holder, _NO_RECORD).open), len(self._record(taker).open)
+        spare = self._room(taker.gid) - has
+        if held > self._room(holder):
+            return spare
+        return 0 if has else min(spare, max(1, (held + 1) // 2))
 
     def may_become_free(self, member: Target | SentRow, now: Now) -> bool:
         """Return whether a member needs nobody's help to take a task, however long that may take."""
@@ -142,7 +168,8 @@ class Members:
     def is_running(self, target: Target, now: Now) -> bool:
         """Return whether a free member would take a task now. A pull client is idle whether or not it is running."""
         entity = self._entity(target)
-        return entity.takes == "push" or entity.wakes or now.mono < self._record(target).finished_at + HOLD_S
+        is_listening = entity.takes == "push" or entity.wakes or entity.room > 0
+        return is_listening or now.mono < self._record(target).finished_at + HOLD_S
 
     def is_reachable(self, target: Target | SentRow, now: Now) -> bool:
         """Return whether the host of a member, or of a task that one has, is online."""
@@ -170,8 +197,10 @@ class Members:
         self.rests.on_task_changed(row, now)
         record = self._records.get(row.gid) or self._new_record(row.gid)
         if is_open(row):
+            record.open.add(row.msg_id)
             record.task, record.busy_until, record.is_between_turns = row.msg_id, NEVER, False
             return
+        record.open.discard(row.msg_id)
         is_finished = bool(row.answered_by or row.answer)
         if is_finished:
             record.finished_at = now.mono
@@ -195,15 +224,27 @@ class Members:
     def clear(self) -> None:
         self._records.clear()
 
-    def _is_free(self, target: Target, now: Now) -> bool:
-        entity, record = self._entity(target), self._record(target)
-        is_held = now.mono < record.busy_until and not (record.is_between_turns and entity.waits)
-        if is_held or entity.full or entity.unavailable or not self.is_reachable(target, now):
+    def is_free(self, target: Target, now: Now) -> bool:
+        entity, record, room = self._entity(target), self._record(target), self._room(target.gid)
+        is_held = room == 1 and now.mono < record.busy_until and not (record.is_between_turns and entity.waits)
+        if (
+            is_held
+            or len(record.open) >= room
+            or entity.full
+            or entity.unavailable
+            or not self.is_reachable(target, now)
+        ):
             return False
         if entity.waits:
             return entity.waits is Waits.REQUESTS and (isinstance(entity, PeerEntity) or entity.status == "idle")
         may_lag = isinstance(entity, PeerEntity) and now.mono < record.finished_at + STATUS_LAG_S
         return entity.status == "idle" or (entity.status == "working" and may_lag)
+
+    def _room(self, gid: Gid) -> int:
+        entity = self._roster.find(gid)
+        if entity is None or entity.room <= 1 or entity.takes != "pull":
+            return 1
+        return 1 if self._records.get(gid, _NO_RECORD).backoff_s or self.rests.is_suspect(gid) else entity.room
 
     def _entity(self, target: Target) -> Entity | PeerEntity:
         return self._roster.entities.get(target.gid) or self._roster.remote_entities[target.gid]

@@ -86,7 +86,7 @@ class Rests:
         tasks = self._tasks.setdefault(row.gid, {})
         if is_open(row) or (row.wants_reply and may_get_reply(row)):
             tasks[row.msg_id] = now.mono + (DELIVERY_S if is_open(row) else WORK_S)
-            if len(tasks) > _MAX_TASKS:
+            if len(tasks) > _MAX_TASKS and len(tasks) > _MAX_TASKS + self._room(row.gid):
                 del tasks[next(iter(tasks))]
         elif tasks.pop(row.msg_id, None):
             outcome = outcome_of(row)
@@ -111,6 +111,9 @@ class Rests:
         text = msgspec.json.encode(self._standings).decode() if any(map(self.is_suspect, self._standings)) else ""
         before, self._stored = self._stored, text
         return [RecordSetting(SETTING, text)] if text != before else []
+
+    def _room(self, gid: Gid) -> int:
+        return entity.room if (entity := self._roster.find(gid)) else 0
 
     def _set(self, gid: Gid, standing: Standing) -> None:
         if standing == self._standings.get(gid):

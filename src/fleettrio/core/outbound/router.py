@@ -64,10 +64,12 @@ class Router:
         now: Now,
         *,
         is_durable: bool = False,
+        stores: bool = False,
     ) -> list[Action]:
         """Send each envelope to its target.
 
         `call` resolves once every message has a publish result. The idempotency key in `keyed` covers all of them.
+        With `stores`, the actions store each message, which the publisher otherwise does in a later transaction.
         """
         actions: list[Action] = []
         rows: dict[Key, SentRow] = {}
@@ -75,7 +77,10 @@ class Router:
         for target, unstamped in messages:
             envelope = self._loop_guard.stamp(unstamped, target.host, body, now)
             row = sent_row(envelope, encode_envelope(envelope), body, target.gid, target.host)
-            row, more = self._route(row, envelope, body, keyed if is_single else None, now, is_durable=is_durable)
+            if stores and row.to_host != self._me.host and not self._links.barrier(row.to_host, row.kind):
+                row, more = self._backlog.add(row, body, now)
+            else:
+                row, more = self._route(row, envelope, body, keyed if is_single else None, now, is_durable=is_durable)
             if keyed and not is_single and row.state is SentState.ACCEPTED:
                 more = [RecordSent(row), *more]  # store the key and all its rows in one transaction
             rows[row.key] = row

@@ -344,7 +344,9 @@ class Sender:
             files=event.files,
         )
         keyed = RecordKey(event.key, event.sender, (event.msg_id,)) if event.key else None
-        actions = self.router.dispatch(event.call, [(target, envelope)], event.body, keyed, now, is_durable=True)
+        actions = self.router.dispatch(
+            event.call, [(target, envelope)], event.body, keyed, now, is_durable=True, stores=event.is_stored_first
+        )
         is_accepted = self._outbox.get((event.msg_id, original.sender)) is not None
         answered = self._on_reply(original, now) if is_accepted else []
         if actions and type(actions[0]) is Publish:  # if the original's record fails, it is only offered again
@@ -409,25 +411,24 @@ class Sender:
 
     def cancel(self, event: CancelRequested, now: Now) -> list[Action]:
         """Recall a message. A local recall is decided immediately, a remote one by the recipient's host once online."""
-        row = self._outbox.latest(event.row)
-        key = row.key
-        if not self._outbox.can_recall(row):
-            return [Resolve(event.call, Accepted((row,)))]
-        if row.state in UNSENT_STATES:
-            actions = self._outbox.end_queued(row, SentState.RECALLED, now)
-            return [*actions, Resolve(event.call, Accepted((self._outbox.latest(row),)))]
-        if row.to_host == self._me.host:
-            received = self._inbox.rows.get(key)
-            if received is None:
-                return [Resolve(event.call, Accepted((row,)))]
-            recalled, actions = self._inbox.recall(received, now)
-            if not recalled.state.is_open:
-                receipt = Receipt(*key, row.leaf, str(recalled.state), recalled.reason, "", "", now.wall)
-                actions += self._outbox.apply_receipt(row, receipt, Source.PEER, now)
-            return [*actions, Resolve(event.call, Accepted((self._outbox.latest(row),)))]
-        actions = self._outbox.recall(row, now)
-        latest = self._outbox.latest(row)
-        return [*actions, *self._reconciler.recall(row.to_host, now), Resolve(event.call, Accepted((latest,)))]
+        return [*self.recall([event.row], now), Resolve(event.call, Accepted((self._outbox.latest(event.row),)))]
+
+    def recall(self, rows: Iterable[SentRow], now: Now) -> list[Action]:
+        """Recall several messages, with one request to each host."""
+        actions, hosts = list[Action](), dict[HostId, None]()
+        for row in filter(self._outbox.can_recall, map(self._outbox.latest, rows)):
+            if row.state in UNSENT_STATES:
+                actions += self._outbox.end_queued(row, SentState.RECALLED, now)
+            elif row.to_host != self._me.host:
+                actions += self._outbox.recall(row, now)
+                hosts[row.to_host] = None
+            elif received := self._inbox.rows.get(row.key):
+                recalled, more = self._inbox.recall(received, now)
+                actions += more
+                if not recalled.state.is_open:
+                    receipt = Receipt(*row.key, row.leaf, str(recalled.state), recalled.reason, "", "", now.wall)
+                    actions += self._outbox.apply_receipt(row, receipt, Source.PEER, now)
+        return [*actions, *(action for host in hosts for action in self._reconciler.recall(host, now))]
 
     def not_recorded(self, keys: Iterable[Key], reason: str) -> list[Action]:
         """Forget messages that the publisher could not record and therefore never sent, and fail their calls."""

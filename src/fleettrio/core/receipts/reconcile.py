@@ -296,7 +296,9 @@ class Reconciler:
                     self._inbox.ledger.recent.put(key, row)
                     actions.append(RecordInbox(row))
                     row = marker_for_host(row, host)
-                elif row is not None and not (item.if_unseen and row.may_be_seen):
+                elif row is not None and item.if_unseen and row.may_be_seen:
+                    self._inbox.pull_delivery.recall_if_returned(row)
+                elif row is not None:
                     row, more = self._inbox.recall(row, now)
                     actions += more
                 outcomes.append(self._outcome(item, row, host, now))

@@ -31,9 +31,9 @@ class WorkerFailures:
         self._roster = roster
         self._inbox = inbox
         self._tasks = tasks
-        self.handlers: Handlers = {FailureReported: self._on_reported}
+        self.handlers: Handlers = {FailureReported: self.report}
 
-    def _on_reported(self, event: FailureReported, now: Now) -> list[Action]:
+    def report(self, event: FailureReported, now: Now) -> list[Action]:
         ledger = self._inbox.ledger
         row = ledger.get(event.original.key) or event.original
         if error := _refusal(event.call, row):

@@ -44,6 +44,7 @@ from fleettrio.daemon.api.messages.files import FileMethods
 from fleettrio.daemon.api.messages.history import HistoryMethods
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
+from fleettrio.daemon.api.messages.work import WorkMethods
 from fleettrio.daemon.api.server import token_socket
 from fleettrio.daemon.api.server.host_calls import HostCalls
 from fleettrio.daemon.api.server.listener import Connection, Handler, serve, serve_all
@@ -95,8 +96,10 @@ async def run_local_socket(
     attach, files = AttachMethods(executor, uses, environments), FileMethods(executor)
     activity = ActivityMethods(executor, traffic)
     relaunch = RelaunchMethods(executor, launches, environments)
+    work = WorkMethods(executor, messages.waiting)
     handlers = (
         messages,
+        work,
         files,
         attach,
         StatusMethods(
@@ -126,12 +129,13 @@ async def run_local_socket(
     )
     methods |= {name: method for handler in handlers for name, method in handler.methods().items()}
     methods |= team_methods(config.paths, executor, host_calls, launches)
-    methods["pull"] = attach.reviving(methods["pull"])
+    methods |= {name: attach.reviving(methods[name]) for name in ("pull", "work")}
     methods["detach"] = relaunch.unmarking(methods["detach"])
     methods["send_many"] = activity.noting_batches(methods["send_many"])
 
     async def on_disconnect(connection: Connection) -> None:
         activity.on_disconnect(connection)
+        work.on_disconnect(connection)
         await messages.waiting.on_disconnect(connection, hung_up=not stopping.is_set())
         await files.on_disconnect(connection)
 
@@ -142,7 +146,7 @@ async def run_local_socket(
     socket = functools.partial(
         serve,
         callers=_callers(config, executor.gateway, executor.store.former_gids, uses, operator_token, launches.profiles),
-        batch_handlers=messages.sending.batch_handlers(),
+        batch_handlers=messages.sending.batch_handlers() | messages.waiting.batch_handlers(),
         on_close=on_disconnect,
     )
     await serve_all(

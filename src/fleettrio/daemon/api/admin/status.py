@@ -180,6 +180,7 @@ class FleetView:
             resting=resting_view(entity.gid, gateway, now),
             fresh=entity.fresh,
             disconnected=entity.disconnected,
+            room=entity.room,
         )
 
     def _remote_agent(self, remote: PeerEntity, now: Now) -> schema.AgentView:
@@ -206,6 +207,7 @@ class FleetView:
             resting=resting_view(remote.gid, self._gateway, now),
             fresh=remote.fresh,
             disconnected=remote.disconnected and not silent,
+            room=remote.room,
         )
 
 

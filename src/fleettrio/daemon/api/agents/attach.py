@@ -127,9 +127,9 @@ class AttachMethods:
         return schema.Attached(existing.gid, existing.name, self._gateway.settings.me.host, token, False)
 
     def reviving(self, pull: Handler) -> Handler:
-        """Wrap `pull`, so that an agent whose session has ended returns as a pull client when it uses its token."""
+        """Wrap a method that fetches, so that an agent whose session has ended returns as a pull client."""
 
-        async def handler(params: schema.Pull, caller: Caller, connection: Connection) -> object:
+        async def handler(params: object, caller: Caller, connection: Connection) -> object:
             known = self._gateway.roster.entities.get(Gid(caller.gid)) if caller.rule == "token" else None
             if known is not None and (entity := self._as_pull_client(known)):
                 await self._register(entity, known)

@@ -45,7 +45,7 @@ from fleettrio.wire.envelope import decode_envelope, encode_envelope
 from fleettrio.wire.kinds import Kind, format_duration_ms, longest_lifetime_ms
 from fleettrio.wire.selectors import parse_selector
 
-__all__ = ("SendMethods", "delay_ms", "lifetime_ms")
+__all__ = ("SendMethods", "delay_ms", "failure_text", "lifetime_ms")
 
 _EXPIRES_EXAMPLE = ("--expires 10m", "expires_s=600")
 _LIFETIMES = {
@@ -80,6 +80,11 @@ def delay_ms(seconds: float, option: str) -> int:
         return 0
     subject, example = _DELAYS[option]
     return _validate_duration(seconds, subject, _MAX_DELAY_MS, example)
+
+
+def failure_text(cause: bytes) -> str:
+    """Return the cause of a worker's failure as one sanitised line."""
+    return one_line(cause, len(cause) + 1) or "no cause was given"
 
 
 def _validate_duration(seconds: float, subject: str, max_ms: int, example: tuple[str, str]) -> int:
@@ -335,8 +340,8 @@ class SendMethods:
         if params.files:
             raise CallError(USAGE, "usage", "a failure cannot have attachments", "send them in a separate message")
         original = await self._lookup.to_reply(params.re, sender)
-        text = one_line(params.body, len(params.body) + 1) or "no cause was given"
-        warnings = await self._executor.request(ask.FailureReported(NEW_CALL, original, text), tuple)
+        event = ask.FailureReported(NEW_CALL, original, failure_text(params.body))
+        warnings = await self._executor.request(event, tuple)
         return schema.SendResult(original.trace_id, [], list(warnings))
 
     async def retry(self, params: schema.Retry, caller: Caller, connection: Connection) -> schema.SendResult:

@@ -21,7 +21,7 @@ from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.long_answers import restore_answers
 from fleettrio.daemon.api.messages.watch import CHECK_S, Watcher
-from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import abandon_on_cancel, result_within
 from fleettrio.daemon.api.views.awaited import ORDINARY, Awaited, Status
@@ -66,6 +66,9 @@ class WaitMethods:
     def methods(self) -> dict[str, Handler]:
         return {"wait": self.wait, "watch": self.watch, "pull": self.pull, "confirm": self.confirm, "ack": self.ack}
 
+    def batch_handlers(self) -> dict[str, BatchHandler]:
+        return {"ack": BatchHandler(lambda _: True, self._ack_batch)}
+
     async def wait(self, params: schema.Wait, caller: Caller, connection: Connection) -> schema.Waited:
         gid = identity_of(caller)
         rows = await self._awaited_rows(params, gid)
@@ -96,9 +99,9 @@ class WaitMethods:
             return schema.Waited(
                 is_done,
                 await self._views(rows, caller),
-                await self._load_messages(result.answers, caller, is_framed=is_framed),
+                await self.load_messages(result.answers, caller, is_framed=is_framed),
                 result.cursor,
-                await self._load_messages(result.questions, caller, is_framed=is_framed),
+                await self.load_messages(result.questions, caller, is_framed=is_framed),
                 await self._load_again([reply for reply in earlier if reply.msg_id not in queued], caller, is_framed),
                 [
                     position
@@ -116,14 +119,14 @@ class WaitMethods:
         finished, changed, questions = await watcher.progress(min(params.limit_s, MAX_POLL_S))
         offered = [key for result in finished for key in result.answers]
         rows = [row for result in finished for row in result.rows]
-        loaded = await self._load_messages(offered, caller, is_framed=is_framed)
+        loaded = await self.load_messages(offered, caller, is_framed=is_framed)
         loaded += await self._load_again(await self._earlier_replies(rows, offered), caller, is_framed)
         replies = {reply.msg_id: reply for reply in loaded}
         views, changes = await self._views(rows, caller), await self._views(changed, caller)
         return Watched(
             [Outcome(view, replies.get(view.answered_by or "")) for view in views],
             [view for view in changes if view.state == "held" and view.reason and view.reason == view.wait_reason],
-            await self._load_messages(questions, caller, is_framed=is_framed),
+            await self.load_messages(questions, caller, is_framed=is_framed),
             changes,
         )
 
@@ -152,7 +155,7 @@ class WaitMethods:
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.Offered)
             async with abandon_on_cancel(self._executor, (call,), connection):
-                messages = await self._load_messages(result.keys, caller)
+                messages = await self.load_messages(result.keys, caller)
                 if msg_id is not None:
                     return schema.Pulled(messages, result.cursor)
                 if messages or not result.keys:
@@ -178,6 +181,11 @@ class WaitMethods:
             ask.Acknowledged(NEW_CALL, gid, tuple(map(MsgId, params.ids))), session=connection.session
         )
         return schema.Done()
+
+    async def _ack_batch(self, items: Sequence[BatchItem], caller: Caller, connection: Connection) -> None:
+        done = await self.ack(Ack([msg_id for item in items for msg_id in item.params.ids]), caller, connection)
+        for item in items:
+            item.answer(done)
 
     async def on_disconnect(self, connection: Connection, *, hung_up: bool = True) -> None:
         """Requeue the messages that a disconnected client was offered but did not acknowledge."""
@@ -251,10 +259,10 @@ class WaitMethods:
         return [row for row in stored if row is not None and row.state is not InboxState.FAILED]
 
     async def _load_again(self, rows: Sequence[InboxRow], caller: Caller, is_framed: bool) -> list[schema.InboxMessage]:
-        messages = await self._load_messages([row.key for row in rows], caller, is_framed=is_framed) if rows else []
+        messages = await self.load_messages([row.key for row in rows], caller, is_framed=is_framed) if rows else []
         return [msgspec.structs.replace(message, repeat=True) for message in messages]
 
-    async def _load_messages(
+    async def load_messages(
         self, keys: Sequence[Key], caller: Caller, *, is_framed: bool = False
     ) -> list[schema.InboxMessage]:
         """Load messages and their bodies for a client. With `is_framed`, add the framed text that an agent reads.
