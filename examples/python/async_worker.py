@@ -1,19 +1,17 @@
-"""Reply to each message and question with its text in upper case. `trio.run(main)` works too."""
+"""Reply to each task and question with its text in upper case, up to eight at once. `trio.run(main)` works too."""
 
 import asyncio
 
 import fleettrio
 
 
+async def handle(task: fleettrio.AsyncMessage) -> str:
+    return task.text.upper()
+
+
 async def main() -> None:
     async with fleettrio.connect_async() as client:
-        async for message in client.inbox():
-            try:
-                if message.wants_reply:
-                    await message.reply(message.text.upper())
-                await message.ack()
-            except fleettrio.MessageError as error:  # for example, the asker has stopped waiting
-                print(f"cannot reply to {message.sender}: {error}")
+        await client.serve(handle, concurrency=8)
 
 
 asyncio.run(main())

@@ -1,12 +1,11 @@
-"""Reply to each message and question with its text in upper case."""
+"""Reply to each task and question with its text in upper case."""
 
 import fleettrio
 
+
+def handle(task: fleettrio.Message) -> str:
+    return task.text.upper()
+
+
 with fleettrio.connect() as client:
-    for message in client.inbox():
-        try:
-            if message.wants_reply:
-                message.reply(message.text.upper())
-            message.ack()
-        except fleettrio.MessageError as error:  # for example, the asker has stopped waiting
-            print(f"cannot reply to {message.sender}: {error}")
+    client.serve(handle)

@@ -68,10 +68,12 @@ class Worker:
         self._slots, self._room = concurrency, concurrency * prefetch
         self._lock = threading.Lock()
         self._held: set[str] = set()
-        """The ids of all messages in the three collections below, and of those in the current request."""
+        """The ids of all messages in the three collections below."""
         self._fetched: collections.deque[tuple[InboxMessage, float]] = collections.deque()
         self._running: dict[str, InboxMessage] = {}
         self._results: list[Result] = []
+        self._returned: list[str] = []
+        """Like the results, these are kept until the daemon has confirmed them."""
         self._alone = ""
         """The id of the latest message that had to run alone."""
         self._finished_at: collections.deque[float] = collections.deque(maxlen=self._room)
@@ -139,7 +141,7 @@ class Worker:
         """Talk to the daemon until the worker has stopped and its results are stored, or the client is closed."""
         down_since = 0.0
         try:
-            while not self._is_done() or self._fetched:
+            while not self._is_done() or self._fetched or self._returned:
                 try:
                     yield from self._pool.run(Use.INBOX, self._step, time.monotonic() + _RETRY_S)
                     down_since = 0.0
@@ -185,7 +187,7 @@ class Worker:
         is_new = channel is not self._channel
         with self._lock:
             if is_new:
-                self._unleased = len(self._fetched) + len(self._running)
+                self._unleased, self._returned = len(self._fetched) + len(self._running), []
             request = self._request(time.monotonic())
         if not (request.results or request.returned or request.limit or is_new or request.room != self._announced):
             yield from channel.idle(self._woken, request.wait_s if not self._is_done() else 0.0)
@@ -204,7 +206,8 @@ class Worker:
         free = 0 if self._is_stopping else self._slots - len(self._running)
         due = self._fetched[0][1] + RETURN_S if len(self._fetched) > free else now + MAX_POLL_S
         surplus = len(self._fetched) - free if self._is_stopping or due <= now else 0
-        returned = [self._fetched.pop()[0].msg_id for _ in range(surplus)]
+        self._returned += [self._fetched.pop()[0].msg_id for _ in range(surplus)]
+        returned = self._returned[:MAX_ROOM]
         self._held.difference_update(returned)
         while self._finished_at and self._finished_at[0] < now - AHEAD_S:
             self._finished_at.popleft()
@@ -225,7 +228,7 @@ class Worker:
         return self._results[:MAX_ROOM]
 
     def _record(self, request: Work, messages: list[InboxMessage], now: float) -> None:
-        del self._results[: len(request.results)]
+        del self._results[: len(request.results)], self._returned[: len(request.returned)]
         self._held.difference_update(result.re for result in request.results)
         if request.limit:
             self._unleased = max(0, self._unleased - len(messages)) if len(messages) == request.limit else 0

@@ -1,0 +1,318 @@
+"""`serve` against a real daemon, with the blocking client and the async one on asyncio and Trio."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import functools
+import itertools
+import queue
+import signal
+import subprocess
+import sys
+import threading
+
+import anyio
+import anyio.to_thread
+import pytest
+
+import fleettrio
+from fleettrio.testing.hosts import end_process
+from fleettrio.testing.waiting import BOUND_S, wait_until
+
+_GROUPS = itertools.count()
+WORKER = """
+import os, sys, fleettrio
+def handle(task):
+    print(task.text, flush=True)
+    if task.text == "poison":
+        os._exit(9)
+    if task.text == "block":
+        sys.stdin.readline()
+    return task.text + "?" * task.redelivered
+async def main():
+    import anyio.to_thread
+    async with fleettrio.connect_async() as client:
+        await client.serve(lambda task: anyio.to_thread.run_sync(handle, task), prefetch=16)
+if sys.argv[1] == "blocking":
+    with fleettrio.connect() as client:
+        client.serve(handle, prefetch=16)
+else:
+    import anyio
+    anyio.run(main, backend=sys.argv[1])
+"""
+
+
+def open_client(host, token):
+    return fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=token)
+
+
+def room_of(caller, address):
+    return next(agent.room for agent in caller.agents() if agent.address == address)
+
+
+def state_of(host, msg_id):
+    return host.ok("show", msg_id, "--json").json()["messages"][0]["state"]
+
+
+@pytest.fixture
+def caller(host, new_token):
+    with open_client(host, new_token(host)) as client:
+        yield client
+
+
+@pytest.fixture
+def serve(host, form, background, connect, caller):
+    """Start a worker whose handler may block, and return its client and the future of its `serve` call."""
+
+    def serve(handler, concurrency=1, prefetch=1, groups=()):
+        client = connect(host, groups=groups)
+        in_thread = functools.partial(anyio.to_thread.run_sync, handler)
+        served = background(client.serve, handler if form == "blocking" else in_thread, concurrency, prefetch)
+        wait_until("the worker runs", lambda: room_of(caller, client.address) == concurrency * prefetch)
+        return client, served
+
+    return serve
+
+
+@pytest.fixture
+def process(host, form, new_token):
+    """Start `WORKER` as a process, always for the same agent."""
+    group = f"group{next(_GROUPS)}"
+    token = new_token(host, [group])
+    with contextlib.ExitStack() as stack, open_client(host, token) as client:
+
+        def start():
+            pipes = dict.fromkeys(("stdin", "stdout"), subprocess.PIPE)
+            env = {**host.env, "FLEETTRIO_TOKEN": token}
+            child = subprocess.Popen([sys.executable, "-c", WORKER, form], env=env, text=True, **pipes)
+            stack.enter_context(child)
+            stack.callback(end_process, child)
+            return child
+
+        start.address, start.pool = client.address, f"group:{group}"
+        yield start
+
+
+def read_until(child, text):
+    lines = []
+    while text not in lines:
+        lines.append(child.stdout.readline().strip())
+        assert lines[-1], lines
+    return lines
+
+
+def test_batch_is_shared_and_each_task_runs_once(caller, serve, form):
+    calls = collections.Counter()
+
+    def handle(task):
+        calls[task.text] += 1
+        return task.body.upper()
+
+    workers = [serve(handle, prefetch=16, groups=[f"shared-{form}"]) for _ in range(2)]
+    bodies = [f"task {number}" for number in range(150)]
+    replies = list(caller.map(f"group:shared-{form}", bodies, any=True, timeout_s=BOUND_S))
+    assert [reply.text for reply in replies] == [body.upper() for body in bodies]
+    assert calls == collections.Counter(bodies)
+    assert {reply.sender for reply in replies} == {client.address for client, _ in workers}
+    assert caller.receive(0) is None
+    for client, served in workers:
+        client.close()
+        assert served.result(BOUND_S) is None
+        wait_until("the room is withdrawn", lambda client=client: room_of(caller, client.address) == 0)
+
+
+def test_pool_fills_every_handler(caller, serve, form):
+    together = threading.Barrier(3, timeout=BOUND_S)
+    serve(lambda _: str(together.wait()), concurrency=3, groups=[f"filled-{form}"])
+    replies = caller.map(f"group:filled-{form}", ["a", "b", "c"], any=True, timeout_s=BOUND_S)
+    assert sorted(reply.text for reply in replies) == ["0", "1", "2"]
+
+
+def test_result_that_is_no_reply_fails_the_task(caller, serve):
+    results = {"none": None, "blank": " ", "number": 5, "surrogate": "\ud800", "large": "x" * 300_000}
+    results |= {"huge": "x" * 3_000_000, "good": "done"}
+
+    def handle(task):
+        return results[task.text]
+
+    worker, _ = serve(handle, prefetch=8)
+    missing, *failed, good = caller.map(
+        worker.address, ["missing", *results], return_exceptions=True, timeout_s=BOUND_S
+    )
+    assert {error.reason for error in (missing, *failed)} == {"worker-failed"}
+    assert missing.deliveries[0].detail == "KeyError: 'missing'"
+    assert good.text == "done"
+
+
+def test_questions_are_answered_and_other_messages_acknowledged(host, caller, serve):
+    seen = queue.SimpleQueue()
+
+    def handle(message):
+        seen.put(message.text)
+        return str(1 / int(message.text))
+
+    worker, _ = serve(handle)
+    assert caller.ask(worker.address, "4").text == "0.25"
+    assert caller.ask(worker.address, "0").text.startswith("error: ZeroDivisionError")
+    thanks = caller.request(worker.address, "2").reply("3")
+    note = caller.send(worker.address, "5", wants_reply=False)
+    wait_until("both are acknowledged", lambda: {state_of(host, one.id) for one in (thanks, note)} == {"drained"})
+    assert [seen.get_nowait() for _ in range(seen.qsize())] == ["4", "0", "2", "5"]
+    assert caller.receive(0) is None
+
+
+@pytest.mark.parametrize("form", ["blocking"])
+def test_handler_can_reply_fail_acknowledge_and_send_requests(host, caller, serve):
+    def handle(task):
+        actions = {"reply": lambda: task.reply("own"), "fail": lambda: task.fail("own"), "ack": task.ack}
+        if task.text == "request":
+            return worker.request(helper.address, "x").text
+        actions[task.text]()
+        return "returned"
+
+    (worker, _), (helper, _) = serve(handle, concurrency=2), serve(lambda _: "helped")
+    replied, failed, *others = caller.map(
+        worker.address, ["reply", "fail", "ack", "request"], return_exceptions=True, timeout_s=BOUND_S
+    )
+    assert (failed.reason, failed.deliveries[0].detail) == ("worker-failed", "own")
+    assert [reply.text for reply in (replied, *others)] == ["own", "returned", "helped"]
+    assert caller.request(worker.address, "ack").text == "returned"
+    assert caller.receive(0) is None
+
+
+def test_running_task_outlasts_a_daemon_crash(host, caller, serve):
+    started, release = queue.SimpleQueue(), threading.Event()
+
+    def handle(task):
+        started.put(task.text)
+        assert task.text != "slow" or release.wait(BOUND_S)
+        return task.text
+
+    worker, _ = serve(handle, concurrency=2)
+    sent = caller.send(worker.address, "slow", wants_reply=True)
+    assert started.get(timeout=BOUND_S) == "slow"
+    host.kill()
+    host.up()
+    assert caller.request(worker.address, "next").text == "next"
+    release.set()
+    assert caller.wait(sent.id).text == "slow"
+    assert [started.get_nowait() for _ in range(started.qsize())] == ["next"]
+
+
+@pytest.mark.parametrize("form", ["blocking"])
+def test_tasks_behind_a_slow_one_go_to_an_idle_member(caller, serve, process):
+    slow = process()
+    wait_until("the worker runs", lambda: room_of(caller, process.address))
+    list(caller.map(process.pool, map(str, range(40)), any=True))  # after these, it fetches ahead
+    blocked, *ids = (caller.send(process.pool, body, any=True, wants_reply=True).id for body in ("block", *"abcdef"))
+    read_until(slow, "block")
+    other, _ = serve(lambda task: task.text, prefetch=16, groups=[process.pool.removeprefix("group:")])
+    replies = [caller.wait(msg_id, timeout_s=BOUND_S) for msg_id in ids]
+    assert [(reply.sender, reply.text) for reply in replies] == [(other.address, body) for body in "abcdef"]
+    print(file=slow.stdin, flush=True)
+    assert caller.wait(blocked).sender == process.address
+
+
+def test_sigterm_finishes_the_running_task_and_returns_the_others(host, caller, process):
+    bodies = [*map(str, range(20)), "block", "a", "b", "c"]
+    sent = {body: caller.send(process.address, body, wants_reply=True).id for body in bodies}
+    first = process()
+    read_until(first, "block")
+    first.send_signal(signal.SIGTERM)
+    wait_until("the worker takes no more", lambda: room_of(caller, process.address) == 0)
+    assert caller.cancel(sent["a"]).state == "recalled"
+    assert first.communicate("\n", BOUND_S)[0] == ""
+    assert first.returncode == 0
+    assert [caller.wait(sent[body], timeout_s=0).text for body in bodies[:21]] == bodies[:21]
+    process()
+    assert [caller.wait(sent[body]).text for body in "bc"] == ["b", "c"]  # without the mark of a redelivery
+
+
+@pytest.mark.parametrize("form", ["blocking"])
+def test_only_the_task_that_crashes_the_worker_is_given_up(caller, process):
+    bodies = [*map(str, range(20)), "poison", "a", "b"]
+    sent = {body: caller.send(process.address, body, wants_reply=True).id for body in bodies}
+    crashes = 0
+    while "b" not in _started(child := process()):
+        crashes += 1
+        assert child.wait(BOUND_S) == 9
+        wait_until("the daemon has noticed", lambda: room_of(caller, process.address) == 0)
+    assert crashes in (5, 6)  # the first may be blamed on a task whose result was not stored yet
+    with pytest.raises(fleettrio.OutcomeUnknown) as raised:
+        caller.wait(sent.pop("poison"))
+    assert raised.value.reason == "deliveries"
+    assert [caller.wait(msg_id).text.rstrip("?") for msg_id in sent.values()] == [*sent]
+
+
+def _started(child):
+    """Iterate over the tasks that a worker starts."""
+    return map(str.strip, child.stdout)
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+def test_cancellation_keeps_finished_results(host, caller, new_token, backend):
+    token = new_token(host)
+
+    async def main():
+        async with fleettrio.connect_async(home=host.env["FLEETTRIO_HOME"], token=token) as client:
+            sent = [caller.send(client.address, body, wants_reply=True).id for body in ("a", "b", "c", "stop", "d")]
+
+            async def handle(task):
+                if task.text == "stop":
+                    scope.cancel()
+                    await anyio.sleep_forever()
+                return task.text
+
+            with anyio.CancelScope() as scope:
+                await client.serve(handle, prefetch=8)
+            return sent
+
+    sent = anyio.run(main, backend=backend)
+    assert [caller.wait(msg_id, timeout_s=0).text for msg_id in sent[:3]] == ["a", "b", "c"]
+    with open_client(host, token) as client:
+        left = {message.text: message.redelivered for message in (client.receive(BOUND_S), client.receive(BOUND_S))}
+    assert left == {"stop": True, "d": False}
+
+
+def test_interrupt_in_the_handler_stops_the_worker(host, caller, new_token):
+    def handle(task):
+        if task.text == "stop":
+            raise KeyboardInterrupt
+        return task.text
+
+    before = signal.getsignal(signal.SIGTERM)
+    with open_client(host, new_token(host)) as client:
+        done, _ = (caller.send(client.address, body, wants_reply=True) for body in ("done", "stop"))
+        with pytest.raises(KeyboardInterrupt):
+            client.serve(handle, prefetch=8)
+        assert caller.wait(done.id, timeout_s=0).text == "done"
+        assert client.receive(BOUND_S).redelivered
+    assert signal.getsignal(signal.SIGTERM) is before
+
+
+def test_unusable_arguments_and_identities_are_refused(host, caller):
+    async def handle(task):
+        return task.text
+
+    for arguments in [(0, 1), (1, 0), (5, 64)]:
+        with pytest.raises(ValueError, match="256"):
+            caller.serve(str, *arguments)
+    with pytest.raises(TypeError):
+        caller.serve(handle)
+    token = host.ok("attach", "--name", "pushed", "--command", "cat", "--json").json()["token"]
+    with open_client(host, token) as pushed, pytest.raises(fleettrio.CallFailed) as raised:
+        pushed.serve(str)
+    assert raised.value.reason == "usage"
+
+
+@pytest.mark.parametrize("form", ["blocking"])
+def test_map_that_stops_early_has_acknowledged_only_what_it_yielded(host, serve, new_token):
+    worker, _ = serve(lambda task: task.text, prefetch=16)
+    token = new_token(host)
+    with open_client(host, token) as client:
+        results = client.map(worker.address, [*"abcdef"])
+        assert [next(results).text for _ in range(3)] == [*"abc"]
+    with open_client(host, token) as client:
+        assert [client.receive(BOUND_S).text for _ in range(3)] == [*"def"]
+        assert client.receive(0) is None
