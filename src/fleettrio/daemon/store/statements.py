@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import compress, groupby
 from operator import itemgetter, ne
 from typing import Generic, NamedTuple, TypeVar, assert_never
@@ -85,8 +85,8 @@ _MIN_SET = 6
 
 _BUS = "INSERT OR REPLACE INTO bus(msg_id, gid, header, sig, proof, body) {}"
 _SENT_TEXT = "INSERT OR IGNORE INTO bus(msg_id, gid, header, sig, proof, body) {}"
-_DROP_BODY = "DELETE FROM bus WHERE msg_id = ? AND gid = ?"
-_KEY = "INSERT OR REPLACE INTO idempotency(key, sender, msg_ids, at) VALUES (?, ?, ?, ?)"
+_DROP_BODY = "DELETE FROM bus WHERE msg_id IN (SELECT value FROM json_each(?)) AND gid = ?"
+_KEY = "INSERT OR REPLACE INTO idempotency(key, sender, msg_ids, at) {}"
 _ENTITY = ENTITY.replace_sql()
 _DROP_ENTITY = "DELETE FROM entity WHERE gid = ?"
 _KEEP_NAMES = "INSERT OR REPLACE INTO former_agent(gid, name, host, at) SELECT gid, name, "
@@ -96,8 +96,8 @@ _KEEP_PEER_NAMES += "NOT IN (SELECT value FROM json_each(?3))"
 _SPAWN = SPAWN.replace_sql()
 _CLAIM = CLAIM.replace_sql()
 _ERASURE = ERASURE.replace_sql()
-_JOB = JOB.replace_sql()
-_DROP_JOB = "DELETE FROM due WHERE id = ?"
+_JOB = f"INSERT OR REPLACE INTO due({JOB.columns}) {{}}"
+_DROP_JOB = "DELETE FROM due WHERE id IN (SELECT value FROM json_each(?))"
 _PEER = PEER.replace_sql()
 _FORGET_PEER = "DELETE FROM peer WHERE host = ?"
 _PEER_ENTITY = PEER_ENTITY.replace_sql()
@@ -282,7 +282,7 @@ class _MessageRows(Generic[M]):
 
     def write(self, connection: sqlite3.Connection) -> None:
         if self._moves:
-            connection.executemany(self._table.move, list(self._moves.items()))
+            _run_for_ids(connection, self._table.move, self._moves.items())
         if self._upserts:
             rows = [(*self._table.values(row), steps) for row, steps in self._upserts.values()]
             insert_many(connection, self._table.upsert, rows)
@@ -317,10 +317,20 @@ def _run_in_order(connection: sqlite3.Connection, statements: Sequence[tuple[str
     """Run `statements` in order, batching consecutive ones that have the same SQL."""
     for sql, batch in groupby(statements, key=itemgetter(0)):
         rows = [values for _, values in batch]
-        if sql is _BUS:
+        if sql in (_BUS, _JOB, _KEY):
             insert_many(connection, sql, rows)
+        elif sql in (_DROP_BODY, _DROP_JOB):
+            _run_for_ids(connection, sql, rows)
         else:
             connection.executemany(sql, rows)
+
+
+def _run_for_ids(connection: sqlite3.Connection, sql: str, rows: Iterable[_Values]) -> None:
+    """Run `sql` once for the rows that differ only in their first value, an id. It gets those as a JSON list."""
+    alike: dict[_Values, list[object]] = defaultdict(list)
+    for row in rows:
+        alike[row[1:]].append(row[0])
+    connection.executemany(sql, [(json.dumps(ids), *rest) for rest, ids in alike.items()])
 
 
 def _inbox_steps(row: InboxRow, before: InboxRow | None, at: WallMs) -> str:

@@ -144,7 +144,7 @@ class MessageTable(Table[R]):
         self.upsert = f"{insert} UPDATE SET {replaced}, steps = iif({is_repeat}, steps, steps || excluded.steps)"
         """Inserts or overwrites full rows (`store.inserts`), and appends history lines unless they repeat the last."""
         self.insert_if_missing = f"{insert} NOTHING"
-        self.move = f"UPDATE {name} SET gid = ?2 WHERE msg_id = ?1"
+        self.move = f"UPDATE {name} SET gid = ?2 WHERE msg_id IN (SELECT value FROM json_each(?1))"
         self._mutable = tuple(mutable)
         self._kept_if_empty = tuple(kept_if_empty)
         self._update_cache: dict[tuple[tuple[bool, ...], bool], str] = {}
