@@ -1,7 +1,7 @@
 """The entry point of `fleettrio` and `python -m fleettrio`.
 
-`mcp`, `hook`, `--help` and the common forms of `send`, `reply` and `inbox --take` must start quickly, so they are
-dispatched before the rest of the CLI is imported. So is `remote`, which must stay small.
+`mcp`, `hook`, `--help` and the common forms of the commands in `cli.quick` must start quickly, so they are dispatched
+before the rest of the CLI is imported. So is `remote`, which must stay small.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ def _run() -> None:
         from fleettrio.ssh.remote import main as remote
 
         sys.exit(remote(sys.argv[2:]))
-    if sys.argv[1:2] in (["send"], ["reply"], ["inbox"]):
+    if sys.argv[1:2] in (["send"], ["reply"], ["inbox"], ["list"], ["status"], ["show"], ["peek"], []):
         from fleettrio.cli.quick import exit_if_handled
 
-        exit_if_handled(sys.argv[1], sys.argv[2:])
+        exit_if_handled("".join(sys.argv[1:2]), sys.argv[2:])
     if sys.argv[1:] in (["--help"], ["-h"], ["help"]):
         from fleettrio.cli.usage import print_help
 

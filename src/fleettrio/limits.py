@@ -1,7 +1,9 @@
 """Limits that several layers must agree on. `cli.quick` loads this module, so it has no imports."""
 
-__all__ = ("DEFAULT_APPROVAL_S", "MAX_APPROVAL_S", "MAX_ATTEMPTS", "MAX_BUDGET", "MAX_POLL_S")
+__all__ = ("CLOCK_WARN_MS", "DEFAULT_APPROVAL_S", "MAX_APPROVAL_S", "MAX_ATTEMPTS", "MAX_BUDGET", "MAX_POLL_S")
 
+CLOCK_WARN_MS = 5_000
+"""A clock offset above this is reported as a problem."""
 MAX_ATTEMPTS = 10
 """The largest number of attempts that a pool task can have."""
 MAX_BUDGET = 100_000

@@ -6,6 +6,7 @@ imports nothing.
 """
 
 __all__ = (
+    "ANNOUNCEMENT",
     "LINK_NEEDS_OPERATOR",
     "LINK_STATES",
     "OUTAGE_FIXES",
@@ -21,6 +22,7 @@ __all__ = (
     "rest_text",
     "state_label",
     "state_word",
+    "via_label",
 )
 
 WORDS = {
@@ -49,6 +51,9 @@ WORDS_BY_REASON = {
 OUTAGE_FIXES = {"login": "log in to its client", "credit": "add credit to its account"}
 """What a person must do for an unavailable agent. The other reasons end by themselves."""
 
+ANNOUNCEMENT = "Permission needed"
+"""The start of a message whose reply decides a request. Every view shows such a message whole and unformatted."""
+
 LINK_STATES = ("up", "retrying", "needs-login", "host-key", "broken", "off")
 LINK_NEEDS_OPERATOR = frozenset({"needs-login", "host-key", "broken"})
 
@@ -71,6 +76,11 @@ def state_label(state: str, reason: str = "") -> str:
 def event_word(event: str, reason: str = "") -> str:
     """Return the word for a journal entry. The steps of a publish keep their names, so that each can be timed."""
     return event if event in _BROKER_EVENTS else state_word(event, reason)
+
+
+def via_label(via: str) -> str:
+    """Return the display name of the transport or hook that delivered a message."""
+    return "a waiting hook" if via == "rewake" else via
 
 
 def is_worth_a_peek(status: str, duration_ms: float) -> bool:

@@ -17,7 +17,7 @@ MAX_REQUEST = 1 << 17
 
 def load(command):
     """Import what the command imports before it runs, in the same order, so that a missing import still fails."""
-    if command in ("send", "reply", "inbox"):
+    if command in ("send", "reply", "inbox", "list", "status", "show"):
         __import__("fleettrio.cli.quick")
     from fleettrio.cli.main import cli
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import os
 import zlib
 
@@ -11,17 +10,20 @@ __all__ = ("build_id",)
 _SOURCES = (".py", ".toml", ".json", ".js")
 _SKIPPED = frozenset({"__pycache__", "bench", "bridge", "dashboard", "demo", "testing"})
 """The top-level folders that the daemon never loads, apart from `bridge/amq`."""
+_cached: list[str] = []
+"""`functools` is too slow to import for `status`."""
 
 
-@functools.cache
 def build_id() -> str:
     """Return a checksum of the source files that the daemon may load, as they were at the first call.
 
     A checkout and every installation made from it have the same id, with or without the compiled extension.
     """
-    package = os.path.dirname(os.path.dirname(__file__))
-    own = _checksum(package, set(os.listdir(package)) - _SKIPPED, 0)
-    return f"{_checksum(f'{package}/bridge', {'amq'}, own):08x}"
+    if not _cached:
+        package = os.path.dirname(os.path.dirname(__file__))
+        own = _checksum(package, set(os.listdir(package)) - _SKIPPED, 0)
+        _cached.append(f"{_checksum(f'{package}/bridge', {'amq'}, own):08x}")
+    return _cached[0]
 
 
 def _checksum(folder: str, names: set[str], checksum: int) -> int:
@@ -29,10 +31,19 @@ def _checksum(folder: str, names: set[str], checksum: int) -> int:
         path = f"{folder}/{name}"
         try:
             if name.endswith(_SOURCES):
-                with open(path, "rb", buffering=0) as file:
-                    checksum = zlib.crc32(file.read(), checksum)
+                checksum = _file_checksum(path, checksum)
             elif name.isidentifier():
                 checksum = _checksum(path, set(os.listdir(path)) - {"__pycache__"}, checksum)
         except OSError:
             continue  # not a folder, or removed by an upgrade that is under way
+    return checksum
+
+
+def _file_checksum(path: str, checksum: int) -> int:
+    descriptor = os.open(path, os.O_RDONLY)  # a file object takes a third longer, and `status` reads every file
+    try:
+        while data := os.read(descriptor, 65_536):
+            checksum = zlib.crc32(data, checksum)
+    finally:
+        os.close(descriptor)
     return checksum

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 __all__ = (
     "CLIENT_NAME",
+    "LINKS_FILE",
     "SOCKET_NAME",
     "SOCKET_PATH_LIMIT",
     "SOCKET_VARIABLE",
@@ -28,6 +29,8 @@ __all__ = (
 
 CLIENT_NAME = "fleettrio-client-"
 """Part of the address of each bundled client's socket."""
+LINKS_FILE = "ssh/links.json"
+"""The saved ssh links, relative to the state folder."""
 SOCKET_NAME = "fleettrio.sock"
 SOCKET_VARIABLE = "FLEETTRIO_SOCKET"
 """Names the token socket for a client in a container or on another machine, which then needs no home."""

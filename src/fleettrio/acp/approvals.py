@@ -24,7 +24,8 @@ from fleettrio.acp.lines import emit, record
 from fleettrio.client.asynchronous import AsyncClient, AsyncMessage, connect_async
 from fleettrio.client.errors import ClientError
 from fleettrio.integrations.acp.command import AcpCommand
-from fleettrio.integrations.harnesses.dialogs import ANNOUNCEMENT, describe, is_incomplete
+from fleettrio.integrations.harnesses.dialogs import describe, is_incomplete
+from fleettrio.states import ANNOUNCEMENT
 
 __all__ = ("Approvals", "Request", "title_of")
 

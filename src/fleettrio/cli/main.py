@@ -149,9 +149,10 @@ def cli(ctx: click.Context, commands: bool) -> int | None:
         ctx.exit()
     if ctx.invoked_subcommand is not None:
         return None
+    from fleettrio.cli.common.connect import connect
     from fleettrio.cli.common.fleet_view import show_fleet
 
-    return show_fleet()
+    return show_fleet(connect)
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

@@ -1,4 +1,6 @@
-"""Run the common forms of `send`, `reply` and `inbox --take` without loading click, msgspec or `re`.
+"""Run the common forms of the most frequent commands without loading click, msgspec, Rich or `re`.
+
+They are `send`, `reply`, `inbox --take`, `list`, `status`, `show`, `peek` and the overview, whose name here is empty.
 
 Only the argument parser is specific to this module. It accepts a subset of what click accepts without a warning, and
 has no side effects, so any other command line goes to click with its input unread. Once a command has started here it
@@ -13,7 +15,7 @@ from __future__ import annotations
 import os
 import sys
 
-from fleettrio._util.locations import socket_path
+from fleettrio._util.locations import SOCKET_VARIABLE, socket_path
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect_as
 from fleettrio.cli.common.paths import working_directory
@@ -43,7 +45,10 @@ def exit_if_handled(command: str, arguments: list[str]) -> None:
     prepare_streams()
     commands: dict[str, Callable[..., int]] = {"send": _send, "reply": _reply, "inbox": _take}
     try:
-        code = commands[command](socket, positional, **options)
+        if command in commands:
+            code = commands[command](socket, positional, **options)
+        else:
+            code = _view(command)(lambda **how: connect_as(LightClient, socket, **how), *positional, **options)
         sys.stdout.flush()
         sys.stderr.flush()
     except BaseException as problem:  # noqa: BLE001 - `report_error` raises it again
@@ -82,6 +87,29 @@ def _take(socket: str, _arguments: list[str], **options: Any) -> int:
         return take_messages(client, **options)
 
 
+def _view(command: str) -> Callable[..., int]:
+    """Import the function that does the work of a command that only reports."""
+    if command == "list":
+        from fleettrio.cli.agents.roster_view import show_roster
+
+        return show_roster
+    if command == "status":
+        from fleettrio.cli.admin.status_view import show_status
+
+        return show_status
+    if command == "show":
+        from fleettrio.cli.common.message_view import show_message
+
+        return show_message
+    if command == "peek":
+        from fleettrio.cli.agents.peek_view import show_agent
+
+        return show_agent
+    from fleettrio.cli.common.fleet_view import show_fleet
+
+    return show_fleet
+
+
 def parse(command: str, arguments: list[str]) -> tuple[list[str], dict[str, Any]]:
     """Return the positional arguments and the given options, under click's names. Raise `ValueError` if in doubt."""
     positional: list[str] = []
@@ -98,8 +126,14 @@ def parse(command: str, arguments: list[str]) -> tuple[list[str], dict[str, Any]
     if command == "send":
         _require(positional and ("wait" in options or "timeout" not in options))
         _require("no_causal" not in options or options.keys().isdisjoint(("paths", "on_stale")))
-    else:
+    elif command in ("reply", "inbox"):
         _require(1 <= len(positional) <= 2 if command == "reply" else "take" in options and not positional)
+    elif command in ("show", "peek"):
+        _require(len(positional) == 1 and positional[0].strip() and not positional[0].startswith("- "))
+        # `ID@HOST` needs another client, and `peek` is refused with the token socket.
+        _require("@" not in positional[0][1:] if command == "show" else not os.environ.get(SOCKET_VARIABLE))
+    else:
+        _require(not positional and not os.environ.get("_FLEETTRIO_COMPLETE"))  # a shell completes without arguments
     return positional, options
 
 
@@ -183,5 +217,10 @@ OPTIONS: dict[str, dict[str, tuple[str, Callable[[str], object] | None]]] = {
         "--from": ("sender", str),
         "--limit": ("limit", _integer(1, MAX_TAKE)),
     },
+    "list": {**_JSON},
+    "status": {**_JSON, "--check": ("check", None)},
+    "show": {**_JSON},
+    "peek": {**_JSON, **dict.fromkeys(("--lines", "-n"), ("lines", _integer(0, 200)))},
+    "": {},
 }
 """Each command's options, with the parameter's name and the converter of its value, which is None for a flag."""

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from fleettrio._util.files import make_folder
-from fleettrio._util.locations import SOCKET_NAME, SOCKET_VARIABLE, home_folders, socket_path
+from fleettrio._util.locations import LINKS_FILE, SOCKET_NAME, SOCKET_VARIABLE, home_folders, socket_path
 from fleettrio.errors import ConfigError
 
 __all__ = ("Paths", "filesystem_of", "make_run_dir", "resolve_paths", "resolve_socket")
@@ -85,7 +85,7 @@ class Paths(msgspec.Struct, frozen=True):
 
     @property
     def links_file(self) -> Path:
-        return self.ssh_dir / "links.json"
+        return self.state_dir / LINKS_FILE
 
     @property
     def broker_socket(self) -> Path:

@@ -10,7 +10,7 @@ from fleettrio import schema
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.dashboard.daemon import Problem
 from fleettrio.dashboard.markdown import Element, Node, parse
-from fleettrio.integrations.harnesses.dialogs import ANNOUNCEMENT
+from fleettrio.states import ANNOUNCEMENT
 
 __all__ = ("Formatted", "format_bodies", "format_body", "read_source")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from fleettrio.limits import CLOCK_WARN_MS
 from fleettrio.schema.agents import AgentView
 from fleettrio.schema.base import Done, Empty, Line, Methods
 from fleettrio.schema.links import LinkView
@@ -28,8 +29,6 @@ __all__ = (
 
 KEPT_OFF = "kept-off"
 """The value of `Status.broker` while the daemon deliberately stays disconnected, as in safe mode."""
-CLOCK_WARN_MS = 5_000
-"""A clock offset above this is reported as a problem."""
 CANNOT_DECRYPT = ("unsupported", "rolled-back")
 """The values of `HostView.encryption` for a host that runs a release without encryption."""
 

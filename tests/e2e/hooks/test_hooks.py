@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from fleettrio.daemon.api.views.times import via_label
 from fleettrio.schema import Hook, MessageView
+from fleettrio.states import via_label
 from fleettrio.testing.agents.agent import MAX_WAKES
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet

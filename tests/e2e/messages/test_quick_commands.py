@@ -1,4 +1,4 @@
-"""The quick path of `send`, `reply` and `inbox --take`, compared with the click path.
+"""The quick path of the most frequent commands, compared with the click path.
 
 The quick path runs against a real daemon, through a proxy that records the responses. Click then gets the same
 responses, so that ids and times agree and the output must be equal byte for byte.
@@ -25,10 +25,19 @@ import msgspec
 import pytest
 
 from fleettrio.cli.quick import parse
-from fleettrio.schema import METHODS, Inbox, Pull, Send
+from fleettrio.schema import METHODS, Check, Inbox, LeadView, Pull, Send, Shown, Unavailable
+from fleettrio.schema import Fleet as FleetResult
+from fleettrio.schema.agents import Resting
+from fleettrio.schema.attention import Attention, AttentionItem
+from fleettrio.schema.fleet import BridgeView
+from fleettrio.schema.links import LinkView
+from fleettrio.schema.messages import Attempt
+from fleettrio.schema.steering import DialogView, Peeked, TaskView
+from fleettrio.schema.teams import Place, Places
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
+from tests.support.cli import canned
 from tests.support.e2e.calls import attach
 
 CLICK = (sys.executable, "-P", "-c", "from fleettrio.cli.main import main; main()")
@@ -118,11 +127,12 @@ class Pair:
                 while chunk := stream.read(65_536):
                     out += chunk
         requests = [(method, with_defaults(method, params)) for method, params in self.proxy.requests]
+        out = re.sub(rb"(for|,) \d+ s\b", rb"\1 N s", out)  # the ages in `peek`
         return Result(requests, out, re.sub(rb"after \d+ s", b"after N s", err), child.returncode)
 
     def compare(self, line, **how):
         """Run the command on both paths, check that they agree, and return the result."""
-        command, *arguments = self.arguments(line)
+        command, *arguments = self.arguments(line) or [""]
         with contextlib.chdir(self.folder):
             parse(command, arguments)  # or click would be compared with itself
         self.proxy.replay, self.proxy.responses = None, []
@@ -230,7 +240,7 @@ def test_an_agents_commands_agree(pair):
 
 
 def test_identity_and_home_errors_agree(pair):
-    for line in ("send PEER x", "inbox --take"):
+    for line in ("send PEER x", "inbox --take", "peek PEER", ""):
         assert pair.compare(line, env={"FLEETTRIO_TOKEN": "wrong"}).code != 0
         assert pair.compare(line, env={"FLEETTRIO_HOME": str(pair.folder)}).code == 7
         assert pair.compare(line, env={"FLEETTRIO_HOME": "relative"}).code == 3
@@ -284,18 +294,119 @@ def test_results_of_other_releases_agree(pair, old, new):
         assert pair.compare(line).code == 0
 
 
+VIEWS = ("", "list", "status", "show @last", "peek PEER")
+JSON_VIEWS = tuple(f"{line} --json" for line in VIEWS[1:])
+OUTPUTS = {"pipe": {}, "terminal": {"output": "terminal"}, "ascii": {"env": {"PYTHONIOENCODING": "ascii"}}}
+
+
+def varied_results(role):
+    """Return results with agents and hosts in the states that a standalone daemon cannot be brought into."""
+    outage, now = Unavailable("login", "Please log in", canned.NOW), canned.NOW
+    agents = [
+        canned.agent("working", since=1, role=role, attach="tmux attach -t %1"),
+        canned.agent("blocked", status="blocked", harness="acp", full=True, problem="its pane is gone"),
+        canned.agent("limited", status="blocked", unavailable=outage, paused="human@alpha"),
+        canned.agent("resting", "beta", status="idle", resting=Resting(3, "failed", now), fresh=True),
+        canned.agent("away", "beta", status="idle", takes="pull", wakes=False, disconnected=True),
+    ]
+    hosts = [
+        canned.host("alpha", profiles=["claude"]),
+        canned.host("beta", status="unknown", link="retrying", link_problem="its link is down", link_fix="wait"),
+        canned.host("gamma", status="bridged", bridge=BridgeView(True, 1, 9), encryption="unsupported"),
+        canned.host("delta", status="left", offset_ms=9000, refuses_us="unknown-key"),
+    ]
+    lead = LeadView(coord_id="a", lead="x", broker="up", detail="", mailbox="", others=[], encryption={"b": "unknown"})
+    fleet = FleetResult("alpha", "prod", hosts, agents, lead)
+    text = "Please [review] the parser — " * 9
+    task = TaskView(msg_id=canned.MSG, short="9f31c2d4", trace_id="", sender="human@alpha", text=text, since=now)
+    item = AttentionItem(id="1@alpha", kind="task", host="alpha", since=now, preview=role, text="it ended")
+    return {
+        "list": fleet,
+        "places": Places([Place(gid="gid-working", project="parser", branch="main", task=task)], ["beta"]),
+        "status": canned.status(
+            fleet=fleet,
+            problems=[role],
+            checks=[Check("clock", False, role)],
+            links=[LinkView("beta", "box", "retrying", "")],
+        ),
+        "attention": Attention([item] * 7),
+        "show": Shown(
+            [canned.view(preview=text, progress=role, via="rewake"), canned.view(gid="g", to="all")],
+            [canned.journal(detail=text)],
+            attempts=[Attempt("worker@beta", "failed", role, now)],
+        ),
+        "peek": Peeked(
+            agent="worker@beta",
+            status="blocked",
+            since=now,
+            turn="7",
+            task=task,
+            queued=1,
+            queue=[task],
+            dialog=DialogView(request="r1", text=role),
+            output=role,
+            may=["approve", "interrupt"],
+        ),
+    }
+
+
+def answer_with(pair, results):
+    def alter(method, line):
+        response = {"id": json.loads(line)["id"], "result": results.get(method), "jsonrpc": "2.0"}
+        return msgspec.json.encode(response) + b"\n" if method in results else line
+
+    pair.proxy.alter = alter
+
+
+@pytest.mark.parametrize("how", OUTPUTS.values(), ids=OUTPUTS)
+def test_views_of_varied_agents_agree(pair, how):
+    answer_with(pair, varied_results(canned.HOSTILE))
+    for line in (*VIEWS, *JSON_VIEWS):
+        result = pair.compare(line, **how)
+        assert (result.code, b"beta" in result.out) == (0, True), line
+    assert pair.compare("status --check", **how).code == 3
+
+
+def test_views_of_a_real_host_agree(pair):
+    pair.receive(HOSTILE)
+    pair.host.ok("pause", pair.peer)
+    pair.host.ok("send", pair.peer, "--attach", "task.md", "-", given=PROSE.encode(), cwd=pair.folder)
+    codes = dict.fromkeys((*VIEWS, *JSON_VIEWS, "peek PEER -n 0"), 0) | {"show ffffffff": 3, "peek nobody": 3}
+    assert {line: pair.compare(line).code for line in codes} == codes
+    codes = {"": 0, "list": 0, "status --json": 0, "peek PEER": 3}
+    assert {line: pair.compare(line, env={"FLEETTRIO_TOKEN": pair.peer_token}).code for line in codes} == codes
+    assert [pair.compare("list", output=output).code for output in ("broken", "closed")] == [3, 3]
+    pair.host.ok("resume", pair.peer)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [(rb',"(fresh|progress)":[^,}]*', b""), (rb'"build":"', b'"build":"0')], ids=["fields", "build"]
+)
+def test_views_of_other_builds_agree(pair, old, new):
+    pair.host.ok("send", pair.peer, "a task")
+    pair.proxy.alter = lambda _method, line: re.sub(old, new, line)
+    assert {pair.compare(line).code for line in (*VIEWS, "list --json", "status --json")} == {0}
+
+
 def test_other_forms_reach_click_with_their_input(pair):
     result = pair.run(COMMAND, "send PEER - --expires '90 minutes'", given=b"not lost")
     assert (result.code, [params["body"] for _, params in result.requests[1:]]) == (0, [b"not lost"])
 
 
-def test_common_forms_load_only_light_modules(pair):
-    def imported(*program, line=""):
-        result = pair.run((sys.executable, "-P", "-X", "importtime", *program), line, given=PROSE.encode())
-        assert result.code == 0
-        return set(re.findall(r"^import time:.*\| +(\S+)$", result.err.decode(), re.MULTILINE))
+def imported(pair, *program, line="", **how):
+    result = pair.run((sys.executable, "-P", "-X", "importtime", *program), line, given=PROSE.encode(), **how)
+    assert result.code == 0
+    return set(re.findall(r"^import time:.*\| +(\S+)$", result.err.decode(), re.MULTILINE))
 
-    allowed = imported("-c", "import __future__, _json, _socket, binascii, errno, unicodedata")
+
+def slow_imports(pair, line, allowed, **how):
+    loaded = imported(pair, "-c", "from fleettrio.__main__ import main; main()", line=line, **how) - allowed
+    assert "fleettrio.cli.quick" in loaded
+    return {name for name in loaded if not name.startswith("fleettrio") or "transports" in name}
+
+
+def test_common_forms_load_only_light_modules(pair):
+    allowed = imported(pair, "-c", "import __future__, _json, _socket, binascii, errno, unicodedata")
     for line in (
         "inbox --take",
         "reply @last -",
@@ -307,6 +418,14 @@ def test_common_forms_load_only_light_modules(pair):
     ):
         if line.startswith("inbox"):
             pair.receive(PROSE.encode())
-        loaded = imported("-c", "from fleettrio.__main__ import main; main()", line=line) - allowed
-        assert "fleettrio.cli.quick" in loaded
-        assert {name for name in loaded if not name.startswith("fleettrio") or "transports" in name} == set(), line
+        assert slow_imports(pair, line, allowed) == set(), line
+
+
+@pytest.mark.parametrize("results", [{}, varied_results("a reviewer, née “tester”")], ids=["real", "varied"])
+def test_views_load_only_light_modules(pair, results):
+    allowed = imported(pair, "-c", "import __future__, _json, _socket, binascii, errno, unicodedata, zlib")
+    pair.host.ok("send", pair.peer, "a task " * 50)
+    answer_with(pair, results)
+    for output, lines in (("pipe", (*VIEWS, *JSON_VIEWS)), ("terminal", VIEWS)):
+        for line in lines:
+            assert slow_imports(pair, line, allowed, output=output) == set(), (line, output)

@@ -4,7 +4,7 @@ import sys
 
 import click
 
-from fleettrio.cli.agents.roster import _print_agents
+from fleettrio.cli.agents.roster_view import _print_agents
 from fleettrio.schema import AgentView, Unavailable
 
 

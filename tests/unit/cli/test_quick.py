@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import io
+import shlex
 import sys
 
 import click
@@ -15,6 +16,7 @@ from hypothesis import strategies as st
 
 from fleettrio import schema
 from fleettrio.cli import quick
+from fleettrio.cli.agents.peek_view import command_line
 from fleettrio.cli.common import display
 from fleettrio.cli.common.ignored import warn_about_ignored_options
 from fleettrio.cli.main import cli as root
@@ -22,6 +24,7 @@ from fleettrio.cli.messages.sending import send_message
 from fleettrio.cli.messages.taking import take_messages
 from fleettrio.client import light
 from fleettrio.transports.text import sanitise
+from tests.support.cli import canned
 from tests.support.sampling import examples
 
 WORDS = st.sampled_from(
@@ -65,11 +68,29 @@ def parse_with_click(command, arguments):
 @given(data=st.data())
 def test_what_the_quick_parser_accepts_means_the_same_to_click(command, flag, data):
     flags = st.sampled_from([*quick.OPTIONS[command]])
-    before = {"send": ["w", "--wait"][: 1 + (flag == "--timeout")], "reply": ["id"], "inbox": ["--take"]}[command]
+    needed = {"send": ["w", "--wait"][: 1 + (flag == "--timeout")], "inbox": ["--take"], "list": [], "status": []}
+    before = needed.get(command, ["id"])
     after = data.draw(st.lists(WORDS | flags, max_size=3))
     for value in WORDS.elements:
         for option in ([flag], [flag, value], [f"{flag}={value}"]):
             check_arguments(command, [*before, *option, *after])
+
+
+@pytest.mark.parametrize("command", ["list", "status", "show", "peek"])
+def test_the_arguments_of_views_mean_the_same_to_click(command):
+    for word in WORDS.elements:
+        for arguments in ([word], ["--", word], ["w", word]):
+            check_arguments(command, arguments)
+
+
+@pytest.mark.parametrize(
+    ("line", "variable"), [("", "_FLEETTRIO_COMPLETE"), ("peek w", "FLEETTRIO_SOCKET"), ("show 9f31@beta", "UNUSED")]
+)
+def test_completion_the_token_socket_and_other_hosts_are_left_to_click(monkeypatch, line, variable):
+    monkeypatch.setenv(variable, "/set")
+    command, *arguments = line.split(" ")
+    with pytest.raises(ValueError, match="common form"):
+        quick.parse(command, arguments)
 
 
 def check_arguments(command, arguments):
@@ -84,22 +105,61 @@ def check_arguments(command, arguments):
 
 @pytest.mark.parametrize(
     ("command", "functions"),
-    [("send", (quick._send, send_message)), ("reply", (quick._reply,)), ("inbox", (take_messages,))],
+    [
+        ("send", (quick._send, send_message)),
+        ("reply", (quick._reply,)),
+        ("inbox", (take_messages,)),
+        *((name, (quick._view(name),)) for name in ("list", "status", "show", "peek")),
+    ],
 )
 def test_omitted_options_have_the_same_defaults(command, functions):
-    params, _ = parse_with_click(command, [] if command == "inbox" else ["x"])
+    params, _ = parse_with_click(command, [] if command in ("inbox", "list", "status") else ["x"])
     for function in functions:
         for name, parameter in inspect.signature(function).parameters.items():
             assert parameter.default in (parameter.empty, params.get(name)), name
 
 
+def structs_within(kind):
+    """Yield each struct in a type, with its fields."""
+    if isinstance(kind, msgspec.inspect.StructType):
+        yield kind
+    parts = [field.type for field in getattr(kind, "fields", ())]
+    for part in (*parts, *getattr(kind, "types", ()), *filter(None, [getattr(kind, "item_type", None)])):
+        yield from structs_within(part)
+
+
 def test_the_light_client_knows_the_current_fields():
-    structs = {method: schema.METHODS[method][1] for method in light.RESULTS}
-    structs |= {name: getattr(schema, name) for name in light.NESTED}
-    assert {  # these two are omitted when empty, and a result that has one takes the full decoder
-        name: " ".join(struct.__struct_fields__).removesuffix(" warnings").replace(" rerunnable", "")
-        for name, struct in structs.items()
-    } == light.RESULTS | light.NESTED
+    omitted = ("warnings", "rerunnable", "is_outdated")  # when empty; a result that has one takes the full decoder
+    shapes, maps = {}, set()
+    for method in light.RESULTS:
+        for depth, struct in enumerate(structs_within(msgspec.inspect.type_info(schema.METHODS[method][1]))):
+            shape = " ".join(field.encode_name for field in struct.fields if field.name not in omitted)
+            shapes[struct.cls.__name__ if depth else method] = shape
+            maps |= {(shape, field.name) for field in struct.fields if isinstance(field.type, msgspec.inspect.DictType)}
+    del shapes["Fleet"]  # also the result of `list`
+    assert (shapes, maps) == (light.RESULTS | light.NESTED, set(light._MAPS.items()))
+
+
+@pytest.mark.parametrize(
+    ("refused", "old", "new", "kind"),
+    [
+        ({}, b"", b"", light.Record),
+        ({"signature": 2}, b"", b"", light.Record),
+        ({"detail": 2}, b"", b"", schema.Status),
+        ({}, b',"fresh":false', b"", schema.Status),
+        ({"detail": 2}, b',"requires_encryption":false', b"", schema.Status),
+    ],
+)
+def test_the_light_client_tells_dictionaries_from_unknown_structs(refused, old, new, kind):
+    status = canned.status(refused=refused)
+    line = msgspec.json.encode({"id": 1, "result": status, "jsonrpc": "2.0"}).replace(old, new)
+    result = light._LightCodec()._decode(bytearray(line), 1, "status")
+    assert (type(result), result.refused, light.encode(result)) == (kind, refused, msgspec.json.encode(status))
+
+
+@given(st.lists(st.text("aZ0é@-_.:' $", max_size=3), max_size=3))
+def test_command_lines_are_quoted_as_by_shlex(words):
+    assert command_line(*words) == shlex.join(["fleettrio", *(sanitise.one_line(word, 256) for word in words)])
 
 
 @given(
@@ -147,6 +207,9 @@ FRAGMENTS = st.sampled_from(
 @settings(max_examples=examples(1000))
 @given(st.lists(FRAGMENTS | st.characters(), max_size=6).map("".join), st.integers(0, 30))
 @example("fleettrio: meſſage", 30)
+@example("[x] [ \u200dｆleettrio", 30)
+@example("a" + " " * 80 + "b", 1)
+@example("a task that is too long", 8)
 @example("[INST]&amp;lt;system-reminder>", 30)
 def test_display_agrees_with_the_sanitiser(text, limit):
     assert display.BODY_MARK == sanitise.BODY_MARK

@@ -19,10 +19,10 @@ from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, print_json
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
-from fleettrio.daemon.api.views.times import via_label
 from fleettrio.errors import FAILED, UNKNOWN
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import AgentView, Cancel, Empty, MessageView, Send, SendResult, Show, Shown, Status, Wait, Waited
+from fleettrio.states import via_label
 
 __all__ = ("probe",)
 

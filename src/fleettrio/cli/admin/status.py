@@ -5,23 +5,14 @@ from __future__ import annotations
 import click
 import msgspec
 
-from fleettrio.cli.common.attention_view import fetch_attention, print_attention
+from fleettrio.cli.admin.status_view import show_status
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.fleet_view import (
-    format_broker,
-    print_agent_hints,
-    print_header,
-    print_link_hints,
-    print_problems,
-)
+from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.options import json_option, since_ms
-from fleettrio.cli.common.outdated import fetch_status
-from fleettrio.cli.common.output import echo, format_time, print_error, print_json
+from fleettrio.cli.common.output import echo, print_error, print_json
 from fleettrio.client.connection import Client
-from fleettrio.errors import FAILED, NO_BROKER, UNKNOWN
-from fleettrio.schema import Status
-from fleettrio.schema.attention import AttentionItem, Dismiss, Dismissed
-from fleettrio.transports.text.sanitise import one_line
+from fleettrio.errors import FAILED, UNKNOWN
+from fleettrio.schema.attention import Dismiss, Dismissed
 
 __all__ = ("status",)
 
@@ -48,21 +39,10 @@ def status(check: bool, since: int | None, dismiss: tuple[str, ...], as_json: bo
     """
     if check + (since is not None) + bool(dismiss) > 1:
         raise click.UsageError("give only one of --check, --since and --dismiss")
+    if not dismiss and since is None:
+        return show_status(connect, check=check, as_json=as_json)
     with connect(warns=False) as client:
-        if dismiss:
-            return _dismiss(client, dismiss, as_json=as_json)
-        if since is not None:
-            return _report(client, since, as_json=as_json)
-        found, items = fetch_status(client), fetch_attention(client)
-    if as_json:
-        print_json({**msgspec.to_builtins(found), "attention": msgspec.to_builtins(items)})
-    else:
-        _print_status(found, items)
-    if not check:
-        return 0
-    if found.broker not in ("standalone", "connected"):
-        return NO_BROKER
-    return FAILED if found.problems else 0
+        return _dismiss(client, dismiss, as_json=as_json) if since is None else _report(client, since, as_json=as_json)
 
 
 def _report(client: Client, since: int, *, as_json: bool) -> int:
@@ -87,27 +67,3 @@ def _dismiss(client: Client, ids: tuple[str, ...], *, as_json: bool) -> int:
     for item in result.unreached:
         print_error(f"the items of {item.host} may remain: {item.preview}", item.command)
     return FAILED if result.unknown else UNKNOWN if result.unreached else 0
-
-
-def _print_status(found: Status, items: list[AttentionItem] | None) -> None:
-    print_header(found)
-    refused = ", ".join(f"{one_line(reason, 40)} {count}" for reason, count in sorted(found.refused.items()))
-    path = "standard" if found.lane == "stock" else found.lane
-    build = f"{found.implementation}, {path} path" if path else found.implementation
-    fields = [
-        ("daemon", f"version {found.version} ({build}), process {found.pid}"),
-        ("started", format_time(found.started_at)),
-        ("home", found.home),
-        ("broker", format_broker(found, with_cause=False)),
-        *(("link", one_line(f"{link.host}: {link.state} (ssh {link.ssh})", 400)) for link in found.links),
-        ("hosts", f"{len(found.fleet.hosts)}, agents {len(found.fleet.agents)}"),
-        ("refused", refused or "none"),
-    ]
-    for name, value in fields:
-        echo(f"  {name:<8} {value}", indent=" " * 11)
-    if items:
-        print()
-        print_attention(items)
-    print_link_hints(found.fleet.hosts, found)
-    print_agent_hints(found.fleet.agents, found, items)
-    print_problems(found)

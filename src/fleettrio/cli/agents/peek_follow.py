@@ -75,7 +75,7 @@ def _redraw(reports: Iterable[Peeked | str]) -> None:
                 if dialog != printed:
                     console.print(Text("\n".join(printed := dialog)), soft_wrap=True)
                 dialog = [f"{dialog[0]} see above", *(line for line in dialog[1:] if not line.startswith(BODY_MARK))]
-            lines = notice + sections._replace(output=output, dialog=dialog).lines()
+            lines = notice + Sections(sections.state, sections.task, sections.queue, output, dialog).lines()
             live.update(Text("\n".join(lines)), refresh=True)
 
 

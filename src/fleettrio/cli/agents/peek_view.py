@@ -2,35 +2,57 @@
 
 from __future__ import annotations
 
-import shlex
+import sys
 import time
-from typing import NamedTuple
 
 from fleettrio._util.durations import format_duration
 from fleettrio.cli.common.body import quote_body
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.fleet_view import format_outage, format_place
-from fleettrio.cli.common.output import width
-from fleettrio.schema.steering import DialogView, Peeked, TaskView
+from fleettrio.cli.common.output import print_json, width
+from fleettrio.client.errors import CallFailed
 
-__all__ = ("Sections", "command_line", "decision_command", "format_peeked", "quote")
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from fleettrio.client.link import Link
+    from fleettrio.schema.steering import DialogView, Peeked, TaskView
+
+__all__ = ("Sections", "command_line", "decision_command", "format_peeked", "quote", "show_agent")
 
 _TASK_LINES = 6
 _QUEUE_LINES = 5
 
 
-class Sections(NamedTuple):
+class Sections:
     """The lines of each part of the report, in display order. The dialog is last, so that it never scrolls away."""
 
-    state: list[str]
-    task: list[str]
-    queue: list[str]
-    output: list[str]
-    dialog: list[str]
+    def __init__(
+        self, state: list[str], task: list[str], queue: list[str], output: list[str], dialog: list[str]
+    ) -> None:
+        self.state, self.task, self.queue, self.output, self.dialog = state, task, queue, output, dialog
 
     def lines(self) -> list[str]:
         output = ["output:", *self.output] if self.output else []
         return [*self.state, *self.task, *self.queue, *output, *self.dialog]
+
+
+def show_agent(connect: Callable[..., Link], agent: str, *, lines: int = 40, as_json: bool = False) -> int:
+    """Print one report about an agent."""
+    params = {"agent": agent, "lines": lines}
+    with connect() as client:
+        try:
+            peeked: Peeked = client.call("peek", {**params, "displayed": True} if sys.stdout.isatty() else params)
+        except CallFailed as problem:
+            if problem.reason != "bad-request":
+                raise
+            peeked = client.call("peek", params)  # a daemon of release 0.3.0 does not know `displayed`
+    if as_json:
+        print_json(peeked)
+    else:
+        print("\n".join(format_peeked(peeked).lines()))
+    return 0
 
 
 def format_peeked(peeked: Peeked) -> Sections:
@@ -49,7 +71,12 @@ def format_peeked(peeked: Peeked) -> Sections:
 
 def command_line(*arguments: str) -> str:
     """Return a `fleettrio` command that is safe to paste into a shell."""
-    return shlex.join(["fleettrio", *(one_line(argument, 256) for argument in arguments)])
+    words = ["fleettrio", *(one_line(argument, 256) for argument in arguments)]
+    if all(word.encode().translate(None, b"@-_.:").isalnum() for word in words):
+        return " ".join(words)
+    import shlex  # not for plain words: it loads `re`
+
+    return shlex.join(words)
 
 
 def decision_command(method: str, agent: str, dialog: DialogView) -> str:

@@ -6,7 +6,7 @@ import sys
 
 import click
 
-from fleettrio.cli.agents.peek_view import command_line, decision_command, format_peeked, quote
+from fleettrio.cli.agents.peek_view import command_line, decision_command, format_peeked, quote, show_agent
 from fleettrio.cli.common.connect import connect, connect_in_background
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.options import json_option, not_blank
@@ -56,18 +56,7 @@ def peek(agent: str, follow: bool, lines: int, terminal: bool, as_json: bool) ->
 
         follow_agent(Peek(agent, lines), as_json=as_json)
         return 0
-    with connect() as client:
-        try:
-            peeked: Peeked = client.call("peek", Peek(agent, lines, displayed=sys.stdout.isatty()))
-        except CallFailed as problem:
-            if problem.reason != "bad-request":
-                raise
-            peeked = client.call("peek", Peek(agent, lines))  # a daemon of release 0.3.0 does not know `displayed`
-    if as_json:
-        print_json(peeked)
-    else:
-        print("\n".join(format_peeked(peeked).lines()))
-    return 0
+    return show_agent(connect, agent, lines=lines, as_json=as_json)
 
 
 @click.command(epilog="\b\nExample:\n  fleettrio interrupt worker@beta")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 from fleettrio.cli.common.output import echo, format_time
-from fleettrio.client.connection import CallFailed, Client
-from fleettrio.schema.attention import AttentionItem, ShowAttention
+from fleettrio.client.errors import CallFailed
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from fleettrio.client.link import Link
+    from fleettrio.schema.attention import AttentionItem
 
 __all__ = ("fetch_attention", "print_attention")
 
@@ -14,12 +16,12 @@ _SHOWN_PER_KIND = 5
 _INDENT = " " * 4
 
 
-def fetch_attention(client: Client) -> list[AttentionItem] | None:
+def fetch_attention(client: Link) -> list[AttentionItem] | None:
     """Return the list, or None if the caller is not the operator or the daemon is of an earlier release."""
     if not client.welcome.is_person:
         return None
     try:
-        items: list[AttentionItem] = client.call("attention", ShowAttention()).items
+        items: list[AttentionItem] = client.call("attention", {}).items
     except CallFailed as error:
         if error.reason not in ("no-such-method", "token-socket", "store"):  # `status` reports these as problems
             raise
@@ -29,7 +31,8 @@ def fetch_attention(client: Client) -> list[AttentionItem] | None:
 
 def print_attention(items: list[AttentionItem], *, is_brief: bool = False) -> None:
     """Print each item with its command. If `is_brief`, only count the older tasks and messages."""
-    left, hidden = Counter(item.kind for item in items), 0
+    kinds = [item.kind for item in items]
+    left, hidden = {kind: kinds.count(kind) for kind in set(kinds)}, 0
     echo("needs you:")
     for item in items:
         left[item.kind] -= 1
@@ -44,5 +47,5 @@ def print_attention(items: list[AttentionItem], *, is_brief: bool = False) -> No
         print(f"{_INDENT}{item.command}")
     if hidden:
         echo(f"  and {hidden} older tasks and messages: fleettrio status")
-    if any(item.kind == "task" for item in items):
+    if "task" in kinds:
         echo("  to remove an item, or all tasks: fleettrio status --dismiss ID|task")

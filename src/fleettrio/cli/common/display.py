@@ -13,8 +13,8 @@ _TRIGGERS = ("＜", "﹤", "‹", "\u2329", "\u3008", "&amp;", "&lt", "&LT", "&#
 """Text that every control tag has, unless it starts with `<`."""
 _TAG_WORDS = ("assistant", "channel", "human", "instructions", "invoke", "permissions", "sys", "think")
 """The beginnings of the control tags whose name is a single word."""
-_UNFRAMED_TRIGGERS = ("[", "［", ": message")
-"""Text, in any case, without which nothing imitates a frame line or a notice."""
+_UNFRAMED_TRIGGERS = ("［", ": message")
+"""Text, in any case, without which nothing imitates a notice or a frame line, unless that starts with `[`."""
 
 
 def clean(data: bytes | str) -> str:
@@ -30,7 +30,7 @@ def clean_with_changes(data: bytes | str) -> tuple[str, list[str]]:
 
 
 def clean_unframed(data: bytes | str) -> str:
-    if (text := _harmless(data)) is not None and not any(map(text.casefold().__contains__, _UNFRAMED_TRIGGERS)):
+    if (text := _harmless(data)) is not None and not _may_imitate(text):
         return text
     from fleettrio.transports.text import sanitise
 
@@ -38,11 +38,17 @@ def clean_unframed(data: bytes | str) -> str:
 
 
 def one_line(data: bytes | str, limit: int) -> str:
-    if len(data) <= limit and len(line := " ".join(clean_unframed(data).split())) <= limit:
-        return line
-    from fleettrio.transports.text import sanitise
+    head = data[: limit * 8 + 64]
+    line = " ".join(clean_unframed(head).split())
+    return line if len(line) <= limit and len(head) == len(data) else line[: max(0, limit - 1)].rstrip() + "…"
 
-    return sanitise.one_line(data, limit)
+
+def _may_imitate(text: str) -> bool:
+    """Return whether `text` has a trigger, or a `[` that the first letter of `fleettrio` may follow."""
+    starts = "".join([part.lstrip()[:1] for part in text.split("[")[1:]])
+    if "f" in starts.lower() or not starts.isascii():
+        return True
+    return any(map(text.casefold().__contains__, _UNFRAMED_TRIGGERS))
 
 
 def _harmless(data: bytes | str) -> str | None:

@@ -7,12 +7,9 @@ the caller is not the operator.
 from __future__ import annotations
 
 import os
-import re
-import shlex
 
-from fleettrio.config.paths import resolve_paths
+from fleettrio._util.locations import LINKS_FILE, home_folders
 from fleettrio.errors import FleetTrioError
-from fleettrio.ssh.links import read_links
 
 __all__ = ("ssh_commands",)
 
@@ -25,6 +22,13 @@ _FORMS = (rf"`{_COMMAND}` (?:on {_HOST}|there)", rf"\bon {_HOST}: (?:run )?`?{_C
 def ssh_commands(text: str) -> list[str]:
     """Return an ssh command for each command that `text` places on a linked host."""
     try:
+        os.lstat(f"{home_folders(os.environ)[1]}/{LINKS_FILE}")  # a host without links is spared the slow imports
+        import re
+        import shlex
+
+        from fleettrio.config.paths import resolve_paths
+        from fleettrio.ssh.links import read_links
+
         links = read_links(resolve_paths(os.environ))
     except (FleetTrioError, OSError):
         return []

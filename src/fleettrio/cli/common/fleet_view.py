@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
 
 from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.attention_view import fetch_attention, print_attention
-from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import advise, echo, format_time, print_table
-from fleettrio.schema import CLOCK_WARN_MS, AgentView, Empty, Fleet, HostView, LeadView, Status, Unavailable
-from fleettrio.schema.attention import AttentionItem
-from fleettrio.schema.operator import ActivitySummary
+from fleettrio.limits import CLOCK_WARN_MS
 from fleettrio.states import is_worth_a_peek, outage_advice, outage_text, rest_advice, rest_text
-from fleettrio.transports.text.sanitise import one_line
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from fleettrio.client.link import Link
+    from fleettrio.schema import AgentView, Fleet, HostView, LeadView, Status, Unavailable
+    from fleettrio.schema.attention import AttentionItem
+    from fleettrio.schema.operator import ActivitySummary
 
 __all__ = (
     "format_broker",
@@ -35,10 +40,10 @@ __all__ = (
 _MUTUAL, _NOT_SEEN, _REVOKED = "mutual", "not seen yet", "revoked"
 
 
-def show_fleet() -> int:
+def show_fleet(connect: Callable[..., Link]) -> int:
     """Print the fleet overview. Return 0 even if there are problems; `status --check` tests for those."""
     with connect(warns=False) as client:
-        activity: ActivitySummary = client.call("beside", Empty())
+        activity: ActivitySummary = client.call("beside", {})
         status, items = fetch_status(client), fetch_attention(client)
     _print_absence(activity)
     if items:

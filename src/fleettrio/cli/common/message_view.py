@@ -4,17 +4,53 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Sequence
 
-from fleettrio.cli.common.body import describe_files
+from fleettrio.cli.common.body import describe_files, format_progress, quote_body
+from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import advise, echo, for_reader, format_time, note, print_json, print_table
-from fleettrio.daemon.api.views.times import via_label
-from fleettrio.schema import JournalLine, MessageView, Shown
-from fleettrio.schema.erasures import HostErasure
-from fleettrio.states import event_word, state_label, state_word
-from fleettrio.transports.text.sanitise import one_line
+from fleettrio.client.errors import CallFailed
+from fleettrio.states import ANNOUNCEMENT, event_word, state_label, state_word, via_label
 
-__all__ = ("erasure_lines", "print_details", "print_journal", "print_messages")
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from fleettrio.client.link import Link
+    from fleettrio.schema import JournalLine, MessageView, Shown
+    from fleettrio.schema.erasures import HostErasure
+
+__all__ = ("erasure_lines", "format_requests", "print_details", "print_journal", "print_messages", "show_message")
+
+
+def show_message(connect: Callable[..., Link], message_id: str, *, as_json: bool = False) -> int:
+    """Print a message's details, its recipients' progress and, if it is a permission request, its text."""
+    with connect() as client:
+        shown: Shown = client.call("show", {"id": message_id})
+        texts = [] if as_json else [*_progress(client, shown.messages), *format_requests(client, shown.messages)]
+    code = print_details(shown, as_json=as_json)
+    for text in texts:
+        print(f"\n{text}")
+    return code
+
+
+def _progress(client: Link, messages: Sequence[MessageView]) -> list[str]:
+    """Format each recipient's progress. Its own record, which comes last, has all of it."""
+    views = {view.gid: view for view in messages if view.progress}.values()
+    return [format_progress(view, view.progress, is_person=client.welcome.is_person) for view in views]
+
+
+def format_requests(client: Link, messages: Sequence[MessageView]) -> list[str]:
+    """Format the received permission requests in full, because a reply to a preview would approve unread text."""
+    requests = []
+    for message in messages:
+        if message.direction == "in" and message.preview.startswith(ANNOUNCEMENT):
+            try:
+                body = quote_body(client.call("body", {"id": message.msg_id}).body, message.short)
+            except CallFailed:
+                continue  # the body is no longer kept
+            sender = one_line(message.sender, 140)
+            requests.append(f"{sender} asks:\n{body}\n  fleettrio reply {message.short} 'TEXT'")
+    return requests
 
 
 def print_details(shown: Shown, *, as_json: bool) -> int:
@@ -123,7 +159,7 @@ def _fields(message: MessageView, latest: MessageView) -> list[tuple[str, str]]:
         ("trace", message.trace_id),
         ("body", _format_body(message)),
         *(("erasure", line) for line in erasure_lines(message.erased)),
-        ("files", describe_files(message.files)),
+        ("files", describe_files(message.files) if message.files else ""),
         ("to save", f"fleettrio files {message.short}" if _can_save(message) and not message.erased else ""),
     ]
 

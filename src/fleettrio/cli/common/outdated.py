@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
-
-import msgspec
 
 from fleettrio import __version__
 from fleettrio._util.build_id import build_id
 from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio.cli.common.connect import connect
-from fleettrio.client.connection import CallFailed, Client
+from fleettrio.cli.common.display import one_line
 from fleettrio.errors import FleetTrioError
-from fleettrio.schema import Check, Empty, Status
-from fleettrio.transports.text.sanitise import one_line
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from fleettrio.client.errors import CallFailed
+    from fleettrio.client.link import Link
+    from fleettrio.schema import Check, Status
 
 __all__ = ("build_problem", "fetch_status", "hint_for")
 
@@ -26,6 +27,8 @@ def build_problem(status: Status) -> Check | None:
     """Return a failing check if `status` comes from another build than this command, on the same host."""
     if status.build == build_id() or os.environ.get(SOCKET_VARIABLE):
         return None
+    from fleettrio.schema import Check
+
     if status.version != __version__:
         detail = f"the daemon is version {one_line(status.version, 40)} but this command is {__version__}"
     else:
@@ -33,24 +36,23 @@ def build_problem(status: Status) -> Check | None:
     return Check("build", ok=False, detail=detail, fix="fleettrio restart", reason="daemon-outdated")
 
 
-def fetch_status(client: Client) -> Status:
+def fetch_status(client: Link) -> Status:
     """Return the daemon's status, with a difference in builds as its first problem."""
-    status: Status = client.call("status", Empty())
-    if (check := build_problem(status)) is None:
-        return status
-    return msgspec.structs.replace(
-        status,
-        problems=[f"{check.detail}: {check.fix}", *status.problems],
-        checks=[check, *status.checks],
-        next_step=check.fix,
-        out_of_date="; ".join(filter(None, (check.detail, status.out_of_date))),
-    )
+    status: Status = client.call("status", {})
+    if check := build_problem(status):
+        status.problems.insert(0, f"{check.detail}: {check.fix}")
+        status.checks.insert(0, check)
+        status.next_step = check.fix
+        status.out_of_date = "; ".join(filter(None, (check.detail, status.out_of_date)))
+    return status
 
 
 def hint_for(error: CallFailed) -> str:
     """Return the error's hint, or ask for a restart if a daemon of another build did not understand the request."""
+    import contextlib
+
     if error.reason in _UNSUPPORTED:
         with contextlib.suppress(FleetTrioError), connect(warns=False) as client:
-            if check := build_problem(client.call("status", Empty())):
+            if check := build_problem(client.call("status", {})):
                 return f"{check.detail}, so it may not support this request; run `{check.fix}`"
     return error.hint

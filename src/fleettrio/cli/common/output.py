@@ -146,8 +146,12 @@ def print_table(
     room for the others, each row is printed as a block of lines. The last column wraps unless `truncate_last` is set.
     `wide_in_pipe` lifts the width limit when the output is not a terminal.
     """
-    lines = [[one_line(cell, _CELL_LIMIT) for cell in row] for row in rows]
-    natural_widths = [max(map(_display_width, column)) for column in zip(headers, *lines, strict=True)]
+    from fleettrio.cli.common.table import render  # not at start-up: `send` prints no table
+
+    rows = list(rows)
+    safe = {cell: one_line(cell, _CELL_LIMIT) for cell in set().union(*rows)}  # most cells repeat
+    lines = [[safe[cell] for cell in row] for row in rows]
+    natural_widths = [max(map(_display_width, set(column))) for column in zip(headers, *lines, strict=True)]
     fixed = [header in keep_whole for header in headers]
     min_widths = [
         natural if is_whole else min(natural, _MIN_WIDTH)
@@ -161,8 +165,8 @@ def print_table(
         _print_blocks(headers, lines, indent)
         return
     widths = _column_widths(natural_widths, fixed, available - gaps)
-    for text in _render(headers, lines, widths, available, truncate_last=truncate_last, has_heading=has_heading):
-        print(f"{indent}{text}".rstrip())
+    texts = render(headers if has_heading else (), lines, widths, _GAP, truncate_last=truncate_last)
+    print("".join(f"{indent}{text}".rstrip() + "\n" for text in texts), end="")
 
 
 def _print_blocks(headers: Sequence[str], lines: Sequence[Sequence[str]], indent: str) -> None:
@@ -174,48 +178,6 @@ def _print_blocks(headers: Sequence[str], lines: Sequence[Sequence[str]], indent
             if cell not in ("", "-"):
                 start = f"{indent}  {header:<{label}}  "
                 print(_wrap(start + cell, " " * len(start)))
-
-
-def _render(
-    headers: Sequence[str],
-    lines: Sequence[Sequence[str]],
-    widths: Sequence[int],
-    available: int,
-    *,
-    truncate_last: bool,
-    has_heading: bool,
-) -> list[str]:
-    # Imported lazily: rich is slow to import, and most commands print no table.
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
-
-    is_terminal = sys.stdout.isatty()
-    table = Table(
-        show_header=has_heading,
-        box=None,
-        pad_edge=False,
-        padding=(0, _GAP, 0, 0),
-        header_style="bold" if is_terminal else "",
-    )
-    for position, (header, columns) in enumerate(zip(headers, widths, strict=True), 1):
-        is_wrapped = position == len(headers) and not truncate_last
-        table.add_column(
-            Text(header), width=columns, no_wrap=not is_wrapped, overflow="fold" if is_wrapped else "ellipsis"
-        )
-    for line in lines:
-        table.add_row(*map(Text, line))
-    console = Console(
-        width=available,
-        color_system="auto" if is_terminal else None,
-        force_terminal=is_terminal,
-        markup=False,
-        emoji=False,
-        highlight=False,
-    )
-    with console.capture() as captured:
-        console.print(table)
-    return captured.get().splitlines()
 
 
 def _column_widths(natural_widths: Sequence[int], fixed: Sequence[bool], available: int) -> list[int]:

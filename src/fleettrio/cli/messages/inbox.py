@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-import contextlib
 import sys
 from collections.abc import Sequence
 
 import click
 
-from fleettrio.cli.common.body import file_lines, flush, format_progress, quote_body, write_body
+from fleettrio.cli.common.body import file_lines, flush, write_body
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.message_view import print_details, print_messages
+from fleettrio.cli.common.message_view import format_requests, print_details, print_messages, show_message
 from fleettrio.cli.common.on_host import connect_for, connect_to
 from fleettrio.cli.common.options import DURATION, json_option
 from fleettrio.cli.common.output import echo, note, print_error, print_json
 from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
 from fleettrio.client.cancelling import cancel_exit_code, why_too_late
-from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import FAILED
-from fleettrio.integrations.harnesses.dialogs import ANNOUNCEMENT
 from fleettrio.schema import (
     Body,
     BodyOf,
@@ -78,7 +75,8 @@ def inbox(
         if take:
             return take_messages(client, sender=sender, limit=limit, wait=wait, as_json=as_json)
         rows: InboxRows = client.call("inbox", Inbox(sent, with_final, limit or 50))
-        requests = [] if as_json else _requests(client, [one for one in rows.messages if one.state in _OPEN_QUESTION])
+        unanswered = [one for one in rows.messages if one.state in _OPEN_QUESTION]
+        requests = [] if as_json else format_requests(client, unanswered)
     if as_json:
         print_json(rows)
     elif rows.messages:
@@ -103,18 +101,6 @@ def _print_questions(messages: Sequence[MessageView]) -> None:
             print(f"  fleettrio answer {message.short} 'TEXT'")
 
 
-def _requests(client: Client, messages: Sequence[MessageView]) -> list[str]:
-    """Format the received permission requests in full, because a reply to a preview would approve unread text."""
-    requests = []
-    for message in messages:
-        if message.direction == "in" and message.preview.startswith(ANNOUNCEMENT):
-            with contextlib.suppress(CallFailed):  # the body is no longer kept
-                body = quote_body(client.call("body", BodyOf(message.msg_id)).body, message.short)
-                sender = one_line(message.sender, 140)
-                requests.append(f"{sender} asks:\n{body}\n  fleettrio reply {message.short} 'TEXT'")
-    return requests
-
-
 @click.command(
     epilog="\b\nExamples:\n"
     "  fleettrio show 9f31c2d4\n"
@@ -134,31 +120,20 @@ def show(message_id: str, framed: bool, body: bool, as_json: bool) -> int:
     if framed and body:
         raise click.UsageError("--framed cannot be combined with --body")
     client, message_id = connect_for(message_id)
+    if not (framed or body):
+        return show_message(lambda: client, message_id, as_json=as_json)
     with client:
         if framed:
             return _print_framed(client.call("framed", BodyOf(message_id)), as_json=as_json)
-        if body:
-            found: Body = client.call("body", BodyOf(message_id))
-            if as_json:
-                print_json(found)
-            else:
-                view: MessageView = client.call("show", Show(found.msg_id)).messages[0]
-                for line in file_lines(view.files, view.short):
-                    note(line)
-                write_body(found.body)
-            return 0
-        shown: Shown = client.call("show", Show(message_id))
-        texts = [] if as_json else [*_progress(client, shown.messages), *_requests(client, shown.messages)]
-    code = print_details(shown, as_json=as_json)
-    for text in texts:
-        print(f"\n{text}")
-    return code
-
-
-def _progress(client: Client, messages: Sequence[MessageView]) -> list[str]:
-    """Format each recipient's progress. Its own record, which comes last, has all of it."""
-    views = {view.gid: view for view in messages if view.progress}.values()
-    return [format_progress(view, view.progress, is_person=client.welcome.is_person) for view in views]
+        found: Body = client.call("body", BodyOf(message_id))
+        if as_json:
+            print_json(found)
+        else:
+            view: MessageView = client.call("show", Show(found.msg_id)).messages[0]
+            for line in file_lines(view.files, view.short):
+                note(line)
+            write_body(found.body)
+    return 0
 
 
 def _print_framed(message: Framed, *, as_json: bool) -> int:

@@ -1,7 +1,7 @@
 """Describe a tool call to the operator who is asked to approve it.
 
-A request reaches other hosts as text alone, so `ANNOUNCEMENT` and the start of a cut text are formats that release
-0.3.0 writes too. They cannot change.
+A request reaches other hosts as text alone, so `states.ANNOUNCEMENT` and the start of a cut text are formats that
+release 0.3.0 writes too. They cannot change.
 """
 
 from __future__ import annotations
@@ -10,10 +10,8 @@ import json
 import re
 from collections.abc import Mapping
 
-__all__ = ("ANNOUNCEMENT", "MAX_BYTES", "describe", "is_incomplete")
+__all__ = ("MAX_BYTES", "describe", "is_incomplete")
 
-ANNOUNCEMENT = "Permission needed"
-"""The start of a message whose reply decides a request. Every view shows such a message whole and unformatted."""
 MAX_BYTES = 128 * 1024
 """Half the limit of a STEERED body, and of a message by default. The sanitiser and `peek` may need the rest."""
 _LONG = 1_000

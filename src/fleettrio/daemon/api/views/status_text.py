@@ -52,10 +52,10 @@ from fleettrio.daemon.api.views.reasons import (
     refused_by,
     why_refused,
 )
-from fleettrio.daemon.api.views.times import ago, clock, dated, via_label
+from fleettrio.daemon.api.views.times import ago, clock, dated
 from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.integrations.acp.command import ACP
-from fleettrio.states import is_worth_a_peek, outage_advice, outage_text, state_word
+from fleettrio.states import is_worth_a_peek, outage_advice, outage_text, state_word, via_label
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_trace_id

@@ -1,4 +1,4 @@
-"""Format times, durations and delivery methods for status text."""
+"""Format times and durations for status text."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import time
 from fleettrio._util.durations import format_duration
 from fleettrio.ids import WallMs
 
-__all__ = ("ago", "clock", "dated", "via_label")
+__all__ = ("ago", "clock", "dated")
 
 
 def ago(timestamp: int, now: WallMs) -> str:
@@ -24,8 +24,3 @@ def dated(timestamp: int, now: WallMs) -> str:
     """Format `timestamp` as local time, including the date unless it is today."""
     at, today = time.localtime(timestamp / 1000), time.localtime(now / 1000)
     return time.strftime("%H:%M:%S" if at[:3] == today[:3] else "%Y-%m-%d %H:%M", at)
-
-
-def via_label(via: str) -> str:
-    """Return the display name of the transport or hook that delivered a message."""
-    return "a waiting hook" if via == "rewake" else via
