@@ -195,6 +195,18 @@ TABLES: dict[str, Callable[[Results], str]] = {
             "commands.take.git": "`inbox --take` in git",
         },
     ),
+    "views": _comparison(
+        "commands",
+        "`send`",
+        {
+            "commands.list.cpu": "`list`",
+            "commands.list.many.cpu": "`list`, 200 agents",
+            "commands.status.cpu": "`status`",
+            "commands.show.cpu": "`show`",
+            "commands.peek.cpu": "`peek`",
+            "commands.overview.cpu": "Overview",
+        },
+    ),
     "repository": _comparison(
         "repository",
         "100 commits",

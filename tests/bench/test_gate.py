@@ -13,6 +13,7 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.counts.bounds import Bound, GatesUnreadable, compare, read_gates, update
 from fleettrio.bench.counts.cachegrind import CountingFailed
 from fleettrio.bench.counts.plants import PLANTS
+from fleettrio.bench.counts.reference import count_references
 from fleettrio.bench.counts.start_up import COMMANDS, count_commands
 from fleettrio.bench.counts.workloads import WORKLOADS, count_messages
 from fleettrio.bench.gate import main, report
@@ -156,6 +157,20 @@ KEY_PER_MESSAGE = "from fleettrio.wire import sealing; sealing.KEY_LIFETIME_S = 
 def test_stored_heartbeats_and_extra_sealing_exceed_their_bounds(folder, table, name, code):
     counts = count_messages(folder, [table], patched(folder, code), under_valgrind=False)
     assert f"{table}: {name}" in [bound.name for bound in compare(read_gates(BOUNDS), counts) if not bound.is_met]
+
+
+@pytest.mark.slow
+def test_a_planted_regression_of_list_exceeds_its_bound(folder):
+    if shutil.which("valgrind") is None:  # only Debian's set-up installs it
+        with pytest.raises(CountingFailed, match="valgrind"):
+            count_commands(folder, ["list"], {})
+        return
+    usual = count_commands(folder, ["list"], {})
+    planted = count_commands(folder, ["list"], patched(folder, PLANTS["list"].code(folder, usual)))
+    assert planted["list"] / usual["list"] == pytest.approx(1.3, abs=0.05)
+    gates, reference = read_gates(BOUNDS), count_references(folder)
+    before, after = (next(compare(gates, {"reference": reference, "start-up": each})) for each in (usual, planted))
+    assert (before.is_met, after.is_met) == (True, after.limit is None)  # there is no limit on another platform
 
 
 def test_a_daemon_that_exits_fails_the_count(folder):

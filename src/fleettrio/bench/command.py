@@ -66,7 +66,7 @@ def bench(
 
     \b
     headline   the main figures, within a minute (the default)
-    commands   start-up time of send, reply and inbox --take
+    commands   start-up time of send, list and other frequent commands
     repository send from a large repository, against a small one
     baseline   hop and round trip against a peer with equal guarantees
     micro      headers, frames, signatures and encryption in isolation

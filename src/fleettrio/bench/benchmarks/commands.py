@@ -3,6 +3,8 @@
 Each command runs as a process against a standalone daemon and moves one message, first outside a git repository and
 then inside one. There, HEAD does not move and the messages name no file; `bench.repository` measures those cases.
 The hook runs as `setup` installs it, shells included, and reports the starts and ends of turns.
+
+The commands that only report are compared with `send`, by CPU time, on a host whose agents each have a task.
 """
 
 from __future__ import annotations
@@ -15,20 +17,22 @@ from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 from pathlib import Path
 
+from fleettrio.bench.busy_agents import add_busy_agents
 from fleettrio.bench.context import Context
 from fleettrio.bench.installed_hook import HOOK, InstalledHook
 from fleettrio.bench.results import Row, ratio_at_least, row
 from fleettrio.bench.samples import Samples
-from fleettrio.testing.costs import EMPTY, cost_of
+from fleettrio.testing.costs import EMPTY, beside, cost_of
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.histories import make_history
 from fleettrio.testing.hosts import COMMAND, Host
 
 __all__ = ("measure",)
 
-MAX_SLOWDOWN, MAX_HOOK_SLOWDOWN = 2.5, 1.1
+MAX_SLOWDOWN, MAX_HOOK_SLOWDOWN, MAX_LIST_SLOWDOWN = 2.5, 1.1, 2.0
 _GOAL = ratio_at_least(1 / MAX_SLOWDOWN)
 _COMMITS = 100
+_FEW_AGENTS, _MANY_AGENTS = 20, 200
 _EXCHANGES = 5
 """The number of exchanges in a round, which yields their median."""
 _STEPS = {
@@ -40,7 +44,7 @@ _STEPS = {
 
 
 def measure(context: Context) -> Iterator[Row]:
-    """Yield the hook's rows, and one for each command through the installed script, if any, and with `python -m`."""
+    """Yield the rows of the hook, an exchange (with the installed script, if any, and `python -m`) and the views."""
     script = Path(sys.executable).with_name("fleettrio")
     programs = [("", "fleettrio", [str(script)])] * script.exists() + [(".module", "python -m fleettrio", [*COMMAND])]
     # An installed package has compiled bytecode, but a checkout may be unable to store it.
@@ -59,6 +63,34 @@ def measure(context: Context) -> Iterator[Row]:
                         name = f"commands.{step}{place}{suffix}"
                         title = f"Run {label} {'inbox --take' if step == 'take' else step}{where}"
                         yield row(name, title, "ms", ours, empty, peer_name="python -c pass", goal=_GOAL)
+    with Fleet(None, "alpha", more="", folder=context.folder / "views") as fleet, contextlib.chdir(fleet.folder):
+        yield from _view_rows(context, fleet["alpha"], tree, programs[0][2], cache)
+
+
+def _view_rows(
+    context: Context, host: Host, tree: Path, program: Sequence[str], cache: Mapping[str, str]
+) -> Iterator[Row]:
+    env = {**host.env, **cache, "FLEETTRIO_TOKEN": host.operator_token}
+    agent, task = add_busy_agents(host, range(_FEW_AGENTS), tree)
+
+    def compare(name: str, arguments: Sequence[str], agents: int) -> Row:
+        run = functools.partial(beside, [*program, *arguments], env, than=[*program, "send", "human", "A note."])
+        run(given=[b""])  # fills the cache
+        rounds = []
+        for number in range(context.rounds):
+            context.progress.step(name, number + 1, context.rounds)
+            rounds.append(run(given=[b""] * _EXCHANGES))
+            host.ok("inbox", "--take")
+        send, ours = (Samples(tuple(costs[side].cpu for costs in rounds)) for side in (0, 1))
+        title = f"Run {' '.join(['fleettrio', *arguments[:1]])} with {agents} agents: its CPU time"
+        goal = ratio_at_least(1 / MAX_LIST_SLOWDOWN) if "list" in arguments else None
+        return row(f"commands.{name}.cpu", title, "ms", ours, send, peer_name="fleettrio send", goal=goal)
+
+    views = {"list": ["list"], "status": ["status"], "show": ["show", task], "peek": ["peek", agent], "overview": []}
+    for name, arguments in views.items():
+        yield compare(name, arguments, _FEW_AGENTS)
+    add_busy_agents(host, range(_FEW_AGENTS, _MANY_AGENTS), tree)
+    yield compare("list.many", ["list"], _MANY_AGENTS)
 
 
 def _hook_rows(context: Context, host: Host) -> Iterator[Row]:

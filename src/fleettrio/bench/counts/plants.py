@@ -94,6 +94,7 @@ PLANTS = {
     "fast": Plant("micro", "encode", lambda *_: _ENCODED_TWICE),
     "heartbeat": Plant("heartbeat", "commits", lambda *_: _EVERY_HEARTBEAT_STORED),
     "hop": Plant("hop", "instructions", _slow_sends),
+    "list": Plant("start-up", "list", lambda folder, usual: _waste(folder, usual["list"])),
     "round-trip": Plant("round-trip", "instructions", _slow_sends),
     "seal": Plant("hop", "seals", lambda *_: _SEALED_TWICE),
     "start-up": Plant("start-up", "send", lambda folder, usual: _waste(folder, usual["send"])),

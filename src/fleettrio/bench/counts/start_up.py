@@ -7,10 +7,12 @@ import pathlib
 import tempfile
 from collections.abc import Iterable, Mapping
 
+from fleettrio.bench.busy_agents import add_busy_agents
 from fleettrio.bench.counts.cachegrind import REPEATABLE, Cachegrind, run_to_end
 from fleettrio.bench.installed_hook import HOOK, InstalledHook
 from fleettrio.schema import Attach, Send
 from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.histories import make_history
 from fleettrio.testing.hosts import COMMAND, Host
 
 __all__ = ("COMMANDS", "count_commands")
@@ -21,10 +23,13 @@ COMMANDS = {
     "inbox-take": (*COMMAND, "inbox", "--take"),
     "hook": HOOK,
     "mcp": (*COMMAND, "mcp"),
+    "list": (*COMMAND, "list"),
     "status": (*COMMAND, "status"),
+    "inbox": (*COMMAND, "inbox"),
     "help": (*COMMAND, "--help"),
 }
-"""`status` stands for the commands that click parses."""
+"""`inbox` stands for the commands that click parses."""
+_LISTED_AGENTS = 100
 
 
 def count_commands(folder: pathlib.Path, names: Iterable[str], env: Mapping[str, str]) -> dict[str, float]:
@@ -39,6 +44,8 @@ def _count(counter: Cachegrind, host: Host, name: str, env: Mapping[str, str]) -
     """Run a command twice as an agent of its own. The first run writes the bytecode caches and is not counted."""
     if name == "hook":
         return _count_hook(host, env)
+    if name == "list":
+        return _count_list(counter, env)
     agent = f"runs-{name}"
     with host.client() as operator:
         token = operator.call("attach", Attach(name=agent)).token
@@ -49,6 +56,17 @@ def _count(counter: Cachegrind, host: Host, name: str, env: Mapping[str, str]) -
                 (sent,) = operator.call("send", Send(to=[agent], body=b"please look at it\n" * 57)).messages
                 command = tuple(sent.msg_id if each == "ID" else each for each in command)
             pid = run_to_end([*prefix, *command], variables, host.paths.state_dir)
+    return counter.instructions(pid)
+
+
+def _count_list(counter: Cachegrind, env: Mapping[str, str]) -> int:
+    """Like `_count`, as the operator of a host of its own, so that the other commands do not change what is listed."""
+    with Fleet(None, "alpha", more="") as fleet:
+        host = fleet["alpha"]
+        add_busy_agents(host, range(_LISTED_AGENTS), make_history(fleet.folder / "project", 1))
+        variables = {**host.env, **REPEATABLE, **env, "FLEETTRIO_TOKEN": host.operator_token}
+        for prefix in ((), counter.command):
+            pid = run_to_end([*prefix, *COMMANDS["list"]], variables, host.paths.state_dir)
     return counter.instructions(pid)
 
 
