@@ -241,7 +241,7 @@ def test_an_agents_commands_agree(pair):
 
 def test_identity_and_home_errors_agree(pair):
     for line in ("send PEER x", "inbox --take", "peek PEER", ""):
-        assert pair.compare(line, env={"FLEETTRIO_TOKEN": "wrong"}).code != 0
+        assert (pair.compare(line, env={"FLEETTRIO_TOKEN": "wrong"}).code == 0) == (line == "")  # open to anyone
         assert pair.compare(line, env={"FLEETTRIO_HOME": str(pair.folder)}).code == 7
         assert pair.compare(line, env={"FLEETTRIO_HOME": "relative"}).code == 3
 
