@@ -123,8 +123,8 @@ gate: test-tools ## check counts against benchmarks/gates.toml; UPDATE=1 rewrite
 timing: test-tools ## run the tests that measure time, one by one; needs an idle machine
 	$(BIN)/python -m pytest -q -m timing tests
 
-peers: dev ## install the AMQP clients that the benchmarks compare with
-	$(BIN)/python -m pip install --quiet 'matplotlib>=3.9' 'pika>=1.3,<2' 'py-spy>=0.4' 'uvloop>=0.21'
+peers: dev ## install the AMQP clients and the task queue that the benchmarks compare with
+	$(BIN)/python -m pip install --quiet 'celery>=5.7,<6' 'matplotlib>=3.9' 'pika>=1.3,<2' 'py-spy>=0.4' 'uvloop>=0.21'
 	$(BIN)/python -m venv .venv-peers
 	.venv-peers/bin/python -m pip install --quiet -r benchmarks/peers/requirements-faststream.txt
 

@@ -2,8 +2,9 @@
 
 Usage: mirror.py [wheels] [conda]
 
-`wheels` has fleettrio's locked dependencies, the build requirements, py-rattler, uv and pipx. `conda` is a channel with
-RabbitMQ, Python and tmux from conda-forge. A part is downloaded again only when what it should hold has changed.
+`wheels` has fleettrio's locked dependencies, the build requirements, py-rattler, uv, pipx and Celery. `conda` is a
+channel with RabbitMQ, Python and tmux from conda-forge. A part is downloaded again only when what it should hold has
+changed.
 """
 
 import asyncio
@@ -33,6 +34,7 @@ PIP = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
 def wanted_wheels():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     needs = [*project["project"]["dependencies"], *project["build-system"]["requires"], RATTLER, "uv", "pipx"]
+    needs += [need for need in project["project"]["optional-dependencies"]["bench"] if need.startswith("celery")]
     pins = re.findall(r"^[\w.-]+==\S+", (ROOT / "requirements.lock").read_text(), re.MULTILINE)
     # pip would evaluate markers for this interpreter, whatever --python-version says.
     return {"needs": [need.partition(";")[0] for need in needs], "pins": pins, "pythons": PYTHONS}

@@ -47,6 +47,14 @@ _BASELINE = {
     "hop.baseline.cpu": "CPU per message",
     "hop.inboxes": "100 active inboxes, against one",
 }
+_TASKS = {
+    "tasks.rate": "Batch of 3,000, prefetch of 64, against Celery",
+    "tasks.rate.default": "Batch of 300, prefetch of 1, against Celery",
+    "tasks.call": "Single call, against Celery",
+    "tasks.cpu": "CPU of both daemons per task, with indexing",
+    "tasks.scaling": "Time per task in a batch of 30,000, against 3,000",
+    "tasks.memory": "Peak memory of the larger daemon in that batch",
+}
 _MAX_IDLE_LOAD_PER_CORE = 0.5
 _PROFILED_PACKAGES = 5
 
@@ -182,6 +190,7 @@ def _missed_goals(results: Results) -> str:
 
 
 TABLES: dict[str, Callable[[Results], str]] = {
+    "tasks": _comparison("tasks", "Compared with", _TASKS),
     "commands": _comparison(
         "commands",
         "Empty Python",

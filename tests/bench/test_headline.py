@@ -15,7 +15,7 @@ from fleettrio.testing.hosts import clean_environment
 pytestmark = pytest.mark.slow
 
 ROOT = pathlib.Path(__file__).parents[2]
-HIDE_PIKA = "import sys; sys.modules['pika'] = None"
+HIDE_PEERS = "import sys; sys.modules['pika'] = sys.modules['celery'] = None"
 
 
 @pytest.fixture(scope="module")
@@ -42,13 +42,15 @@ def headline(package: pathlib.Path, folder: pathlib.Path, prelude: str = "", **v
 
 def test_missing_broker_and_extension_are_explained(package: pathlib.Path, tmp_path: pathlib.Path) -> None:
     rows = headline(package, tmp_path, RABBITMQ_SBIN=str(tmp_path))
-    assert [name for name, row in rows.items() if row.measured is None] == ["hop.baseline"]
+    assert [name for name, row in rows.items() if row.measured is None] == ["hop.baseline", "tasks.rate"]
+    assert rows["tasks.rate"].notes == rows["hop.baseline"].notes
     assert "RABBITMQ_SBIN" in rows["hop.baseline"].notes[0]
     assert "compiler" in rows["send"].notes[0]
     assert rows["G11"].ratio is not None
 
 
-def test_hop_is_measured_without_pika(package: pathlib.Path, tmp_path: pathlib.Path) -> None:
-    hop = headline(package, tmp_path, HIDE_PIKA)["hop.baseline"]
-    assert (hop.measured is None, hop.ratio) == (False, None)
-    assert "pip install pika" in hop.notes[0]
+def test_hop_and_tasks_are_measured_without_peers(package: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    rows = headline(package, tmp_path, HIDE_PEERS)
+    for name, library in (("hop.baseline", "pika"), ("tasks.rate", "celery")):
+        assert (rows[name].measured is None, rows[name].ratio) == (False, None)
+        assert f"pip install {library}" in rows[name].notes[0]

@@ -23,6 +23,7 @@ HEADLINE = "headline"
 BENCHMARKS = {
     "commands": "fleettrio.bench.benchmarks.commands",
     "repository": "fleettrio.bench.benchmarks.repository",
+    "tasks": "fleettrio.bench.benchmarks.tasks",
     "baseline": "fleettrio.bench.benchmarks.baseline",
     "micro": "fleettrio.bench.benchmarks.micro",
     "wire": "fleettrio.bench.benchmarks.wire",

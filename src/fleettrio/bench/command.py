@@ -65,9 +65,10 @@ def bench(
     Compares fleettrio with other clients doing the same work in the same run. KIND is one of:
 
     \b
-    headline   the main figures, within a minute (the default)
+    headline   the main figures, in about a minute (the default)
     commands   start-up time of send, reply and inbox --take
     repository send from a large repository, against a small one
+    tasks      batches and single calls to Python workers, against Celery
     baseline   hop and round trip against a peer with equal guarantees
     micro      headers, frames, signatures and encryption in isolation
     wire       bytes and frames per message between host and broker

@@ -28,7 +28,7 @@ class HopResult:
     broker_s: float
     programs_s: float = 0.0
     latencies: Sequence[float] = ()
-    """Seconds that each message took from the sender's socket to the reader's. Empty for peers."""
+    """Seconds that each message took from the sender's socket to the reader's, or that each sequential call took."""
 
     @property
     def rate(self) -> float:

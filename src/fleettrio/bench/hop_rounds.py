@@ -41,16 +41,16 @@ class Rounds:
         self.patterns: dict[str, str] = {}
         """A description of the send pattern used for each host pair."""
 
-    def add(self, case: str, run: Callable[[int], HopResult]) -> None:
-        """Warm up `run(count)` and add it as a case, or record its failure."""
+    def add(self, case: str, run: Callable[[int], HopResult], count: int = 0) -> None:
+        """Warm up `run(count)` and add it as a case, or record its failure. A given `count` overrides `round_s`."""
         self._context.progress.step(f"{case}: warming up")
         try:
-            count = int(run(self._warmup).rate * self._round_s)
+            fitting = int(run(self._warmup).rate * self._round_s)
         except (MeasurementFailed, PeerMissing) as error:
             self.failures[case] = str(error)
             return
         self.hops[case] = []
-        self._cases[case] = run, max(self._warmup, min(_MAX_MESSAGES, count))
+        self._cases[case] = run, count or max(self._warmup, min(_MAX_MESSAGES, fitting))
 
     def add_pair(self, case: str, pair: HostPair) -> None:
         """Add a running pair of hosts, with its fastest send pattern."""
@@ -85,7 +85,8 @@ class Rounds:
             self.failures[case] = f"{case}: {error}"
             return f"{case}: failed"
         self.hops[case].append(hop)
-        return f"{case}: {hop.rate:.0f} msg/s, {hop.sending_us:.0f} + {hop.receiving_us:.0f} µs CPU per message"
+        cpu = f", {hop.sending_us:.0f} + {hop.receiving_us:.0f} µs CPU per message" if hop.receiving_s else ""
+        return f"{case}: {hop.rate:.0f} msg/s{cpu}"
 
     def samples(self, case: str, metric: Metric) -> Samples:
         return Samples(tuple(metric(hop) for hop in self.hops[case]))

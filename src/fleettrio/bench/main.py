@@ -93,6 +93,7 @@ def _show(names: Sequence[str], rows: Sequence[Row], metadata: dict[str, str]) -
         report.print_goals(rows)
     if HEADLINE in names:
         echo("The baseline is pika with encryption, signatures, deduplication, fsync and receipts, but no daemon.")
+        echo("Celery runs with its durable settings, but does not sign, encrypt or keep history.")
         echo(f"Measured on {metadata['machine']}; load average at start: {metadata['load']}.")
         echo("To run every benchmark: fleettrio bench all")
     else:

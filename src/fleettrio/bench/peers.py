@@ -5,8 +5,10 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import importlib.util
+import os
 import pathlib
 import secrets
+import signal
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -23,7 +25,7 @@ from fleettrio.testing.definitions import definitions
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("BASELINE", "PEERS", "Peer", "PeerMissing", "Peers", "command_of", "suspect")
+__all__ = ("BASELINE", "CELERY", "PEERS", "Peer", "PeerMissing", "Peers", "command_of", "suspect")
 
 QUEUES = ("hop", "ask", "answer")
 WINDOWS = (64, 256, 1024)
@@ -55,6 +57,8 @@ class Peer:
 
 BASELINE = Peer("baseline", "baseline.py", "pika", 0.0)
 """The peer with fleettrio's guarantees. Its rate depends on the disk, so it has no expected share."""
+CELERY = Peer("Celery", "celery_tasks.py", "celery", 0.0)
+"""A task queue. It runs only tasks, so it is not among the `PEERS` of a hop."""
 
 PEERS = {
     peer.name: peer
@@ -105,8 +109,7 @@ class Peers:
         with self._run(peer, "consume", job) as consumer:
             wait_ready(consumer)
             before = cpu_s(self._broker.pid)
-            with self._run(peer, "publish", job) as publisher:
-                sent = msgspec.json.decode(last_line(publisher), type=_Report)
+            sent = self._report(peer, "publish", job)
             received = msgspec.json.decode(last_line(consumer), type=_Report)
         broker = cpu_s(self._broker.pid) - before
         if not received.got == received.distinct == count:
@@ -123,11 +126,34 @@ class Peers:
     def _trips(self, peer: Peer, job: bytes) -> list[float]:
         with self._run(peer, "serve", job) as serving:
             wait_ready(serving)
-            with self._run(peer, "call", job) as calling:
-                seconds = msgspec.json.decode(last_line(calling), type=_Report).seconds
+            seconds = self._report(peer, "call", job).seconds
             if peer is BASELINE:
                 last_line(serving)  # If it were killed now, its last receipt would stay queued for the next round.
         return seconds
+
+    @contextlib.contextmanager
+    def workers(self, peer: Peer, processes: int, prefetch: int) -> Iterator[None]:
+        """Run a task queue's workers, which `batch` and `calls` need."""
+        command_of(peer)
+        with self._queues(), self._run(peer, "serve", self._job(processes, prefetch)) as parent:
+            try:
+                wait_ready(parent)
+                yield
+            finally:
+                if parent.poll() is None:
+                    os.killpg(parent.pid, signal.SIGKILL)
+
+    def batch(self, peer: Peer, count: int) -> HopResult:
+        """Send `count` tasks at once and collect their results. No CPU time is measured."""
+        report = self._report(peer, "batch", self._job(count, 1))
+        if report.got != count:
+            raise MeasurementFailed(f"{report.got} of {count} tasks got their own reply")
+        return HopResult(count, report.ended - report.began, 0, 0, 0)
+
+    def calls(self, peer: Peer, count: int) -> HopResult:
+        """Send `count` tasks, each after the result of the one before. No CPU time is measured."""
+        seconds = self._report(peer, "call", self._job(count, 1)).seconds
+        return HopResult(count, sum(seconds), 0, 0, 0, latencies=seconds)
 
     def best_window(self, peer: Peer, count: int) -> int:
         """Return the peer's fastest window size, trying each with `count` messages on first use."""
@@ -155,6 +181,10 @@ class Peers:
         address = {"host": "127.0.0.1", "port": self._port, "vhost": self._vhost}
         load = {"count": count, "window": window, "body": body}
         return msgspec.json.encode({**address, **load, "folder": str(self.folder)})
+
+    def _report(self, peer: Peer, mode: str, job: bytes) -> _Report:
+        with self._run(peer, mode, job) as process:
+            return msgspec.json.decode(last_line(process), type=_Report)
 
     def _run(self, peer: Peer, mode: str, job: bytes) -> contextlib.AbstractContextManager[Process]:
         command = [*command_of(peer), mode, *peer.options]

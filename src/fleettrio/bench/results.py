@@ -31,7 +31,7 @@ __all__ = (
     "single_round",
 )
 
-MORE_IS_BETTER = frozenset({"msg/s", "ids/s", "×", "MB/s"})
+MORE_IS_BETTER = frozenset({"msg/s", "tasks/s", "ids/s", "×", "MB/s"})
 """Units for which higher values are better. For all other units, lower is better."""
 TOLERANCE = 0.2
 """The fraction by which a ratio may drop between runs, to allow for differences in machine conditions."""

@@ -20,7 +20,7 @@ from fleettrio.bench.samples import Samples
 from fleettrio.schema import Attach, Pull, Reply
 from fleettrio.testing.hosts import Host
 
-__all__ = ("measure",)
+__all__ = ("attach", "measure")
 
 _LARGE, _SMALL = 20, 2
 
@@ -32,8 +32,8 @@ def measure(context: Context, tasks: int = 500) -> Iterator[Row]:
         members = {f"w{size}-{number}": f"of{size}" for size in sizes for number in range(size)}
         try:
             for name, role in members.items():
-                threads.submit(_work, hosts.beta, _attach(hosts.beta, name, role), stop)
-            lead = _attach(hosts.alpha, "lead", "lead")
+                threads.submit(_work, hosts.beta, attach(hosts.beta, name, role), stop)
+            lead = attach(hosts.alpha, "lead", "lead")
             hosts.wait_known("lead@alpha", *(f"{name}@beta" for name in members))
             for number in range(context.rounds + 1):  # the first round warms up
                 context.progress.step("sending a batch to each pool", number, context.rounds)
@@ -46,7 +46,8 @@ def measure(context: Context, tasks: int = 500) -> Iterator[Row]:
     yield row("pool.cpu", title, "µs", large, small, peer_name=f"pool of {_SMALL}", goal=ratio_at_least(1 / 1.5))
 
 
-def _attach(host: Host, name: str, role: str) -> str:
+def attach(host: Host, name: str, role: str) -> str:
+    """Attach a pull agent and return its token."""
     with host.client() as client:
         token: str = client.call("attach", Attach(name=name, role=role, takes="pull")).token
     return token

@@ -16,7 +16,7 @@ from fleettrio.testing.broker_process import BrokerNodeError
 
 __all__ = ("commit", "cores", "environment", "history", "load", "machine", "python")
 
-_LIBRARIES = ("aio-pika", "aiormq", "pamqp", "trio", "pynacl", "cbor2", "pika", "uvloop", "faststream")
+_LIBRARIES = ("aio-pika", "aiormq", "pamqp", "trio", "pynacl", "cbor2", "pika", "uvloop", "faststream", "celery")
 
 
 def environment(broker: BrokerNode | None = None, load_before: str = "") -> dict[str, str]:

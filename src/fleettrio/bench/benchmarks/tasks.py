@@ -1,0 +1,158 @@
+"""Pool tasks through the public Python client, against Celery on the same broker.
+
+An agent on alpha sends tasks to four worker processes on beta, which echo them. The peer is
+`benchmarks/peers/celery_tasks.py`, with as many worker processes and the same prefetch.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import math
+import os
+import sys
+import time
+from collections.abc import Callable, Iterator
+
+import fleettrio
+from fleettrio.bench.benchmarks.many_agents import rss_mib
+from fleettrio.bench.benchmarks.pool import attach
+from fleettrio.bench.context import Context
+from fleettrio.bench.hop_result import HopResult, cpu_s
+from fleettrio.bench.hop_rounds import Rounds, rate
+from fleettrio.bench.host_pair import BODY, HostPair
+from fleettrio.bench.peers import CELERY, Peer, PeerMissing, Peers
+from fleettrio.bench.processes import MeasurementFailed, run_process
+from fleettrio.bench.results import Goal, Row, at_most, ratio_at_least, row
+from fleettrio.bench.samples import Samples, quantile
+from fleettrio.client.errors import ClientError
+from fleettrio.testing.waiting import wait_until
+
+__all__ = ("BATCH_TITLE", "measure", "measure_batch")
+
+BATCH_TITLE = "Python tasks between two hosts"
+_OURS, _POOL = "fleettrio", "role:worker"
+_WORKERS, _PREFETCH = 4, 64
+_WORKER = "import fleettrio\nwith fleettrio.connect() as client: client.serve(lambda m: m.text, prefetch={})"
+_MAX_ROUNDS = 3
+"""A round of full size takes up to half a minute on two cores."""
+_TIMEOUT_S = 600.0
+_MAX_RESIDENT_MIB = 128
+
+
+def measure(
+    context: Context, tasks: int = 3_000, large: int = 30_000, unbatched: int = 300, calls: int = 50
+) -> Iterator[Row]:
+    """Measure batches of `tasks`, one of `large`, batches of `unbatched` with a prefetch of 1, and sequential calls."""
+    with HostPair(context, agents=0) as pair, _Pool(context, pair, min(context.rounds, _MAX_ROUNDS)) as pool:
+        with pool.serving(_PREFETCH):
+            batches = pool.batches(tasks)
+            yield _rate_row("tasks.rate", batches, tasks, _PREFETCH, ratio_at_least(1))
+            title = "CPU of both daemons per task, including the history's index"
+            yield batches.row("tasks.cpu", title, "µs", lambda batch: batch.sending_us + batch.receiving_us, _OURS)
+            title = "single call to a pool: median"
+            yield pool.calls(calls).row("tasks.call", title, "ms", _median_ms, _OURS, CELERY.name)
+            if not batches.failure_of(_OURS):
+                context.progress.step(f"one batch of {large:,}")
+                yield from _large_rows(pair, pool.batch(large), batches, tasks)
+        with pool.serving(1):
+            yield _rate_row("tasks.rate.default", pool.batches(unbatched), unbatched, 1)
+
+
+def measure_batch(context: Context, pair: HostPair, tasks: int) -> Row:
+    """Measure only the rate in a single batch of `tasks`, on hosts that are already running."""
+    with _Pool(context, pair, rounds=1) as pool, pool.serving(_PREFETCH):
+        return _rate_row("tasks.rate", pool.batches(tasks), tasks, _PREFETCH)
+
+
+def _rate_row(row_id: str, batches: Rounds, tasks: int, prefetch: int, goal: Goal | None = None) -> Row:
+    title = f"{BATCH_TITLE}, batch of {tasks:,}, prefetch of {prefetch}"
+    return batches.row(row_id, title, "tasks/s", rate, _OURS, CELERY.name, goal=goal)
+
+
+def _large_rows(pair: HostPair, large: HopResult, batches: Rounds, tasks: int) -> Iterator[Row]:
+    ours, usual = (Samples((1e6 / value,)) for value in (large.rate, batches.samples(_OURS, rate).median))
+    title, goal = f"time per task in a batch of {large.count:,}", ratio_at_least(1 / 1.2)
+    yield row("tasks.scaling", title, "µs", ours, usual, peer_name=f"batch of {tasks:,}", goal=goal)
+    peak = Samples((max(rss_mib(host.pid, peak=True) for host in (pair.alpha, pair.beta)),))
+    title = f"peak memory of the larger daemon, batch of {large.count:,}"
+    yield row("tasks.memory", title, "MiB", peak, goal=at_most(_MAX_RESIDENT_MIB))
+
+
+def _median_ms(calls: HopResult) -> float:
+    return 1e3 * quantile(calls.latencies, 0.5)
+
+
+class _Pool(contextlib.AbstractContextManager["_Pool"]):
+    """The sender and the workers of both systems. Measure only inside `serving`."""
+
+    def __init__(self, context: Context, pair: HostPair, rounds: int) -> None:
+        self._context, self._pair, self._peers, self._rounds = context, pair, Peers(context), rounds
+        self._tokens = [attach(pair.beta, f"w{number}", "worker") for number in range(_WORKERS)]
+        token = attach(pair.alpha, "lead", "lead")
+        self._client = fleettrio.connect(home=pair.alpha.env["FLEETTRIO_HOME"], token=token)
+        self._celery_failure = ""
+
+    def __exit__(self, *_: object) -> None:
+        self._client.close()
+
+    @contextlib.contextmanager
+    def serving(self, prefetch: int) -> Iterator[None]:
+        """Run the workers of both systems, or only fleettrio's if Celery's cannot start."""
+        self._context.progress.step(f"starting {_WORKERS} workers with a prefetch of {prefetch}")
+        command = [sys.executable, "-P", "-c", _WORKER.format(prefetch)]
+        with contextlib.ExitStack() as workers:
+            for token in self._tokens:
+                workers.enter_context(run_process(command, b"", {**self._pair.beta.env, "FLEETTRIO_TOKEN": token}))
+            try:
+                workers.enter_context(self._peers.workers(CELERY, _WORKERS, prefetch))
+            except (PeerMissing, MeasurementFailed) as error:
+                self._celery_failure = str(error)
+            wait_until(
+                "the sender sees every worker's room",
+                lambda: [agent.room for agent in self._client.agents()].count(prefetch) == _WORKERS,
+            )
+            yield
+
+    def batches(self, count: int) -> Rounds:
+        return self._compare(count, self.batch, self._peers.batch)
+
+    def calls(self, count: int) -> Rounds:
+        return self._compare(count, self._calls, self._peers.calls)
+
+    def _compare(
+        self, count: int, ours: Callable[[int], HopResult], theirs: Callable[[Peer, int], HopResult]
+    ) -> Rounds:
+        rounds = Rounds(self._context, 0, warmup=math.ceil(count / 10))
+        rounds.add(_OURS, ours, count)
+        if self._celery_failure:
+            rounds.failures[CELERY.name] = self._celery_failure
+        else:
+            rounds.add(CELERY.name, functools.partial(theirs, CELERY), count)
+        rounds.run(rounds=self._rounds)
+        return rounds
+
+    def batch(self, count: int) -> HopResult:
+        return self._measured(count, lambda texts: self._client.map(_POOL, texts, any=True, timeout_s=_TIMEOUT_S))
+
+    def _calls(self, count: int) -> HopResult:
+        return self._measured(count, lambda texts: (self._client.request(_POOL, text, any=True) for text in texts))
+
+    def _measured(self, count: int, send: Callable[[list[str]], Iterator[fleettrio.Message]]) -> HopResult:
+        """Time `count` tasks and check their replies. The CPU time runs on until the daemons have indexed them."""
+        texts = [os.urandom(BODY // 2).hex() for _ in range(count)]
+        pids = [self._pair.alpha.pid, self._pair.beta.pid, self._context.broker().pid]
+        before, times = [*map(cpu_s, pids)], [time.perf_counter()]
+        try:
+            for text, reply in zip(texts, send(texts), strict=True):
+                if reply.text != text:
+                    raise MeasurementFailed(f"task {len(times)} of {count} got the wrong reply")
+                times.append(time.perf_counter())
+        except ClientError as error:
+            raise MeasurementFailed(f"task {len(times)} of {count} failed: {error}") from None
+        self._pair.wait_idle()
+        self._pair.wait_indexed()
+        alpha_s, beta_s, broker_s = (cpu_s(pid) - begun for pid, begun in zip(pids, before, strict=True))
+        waits = [ended - began for began, ended in itertools.pairwise(times)]
+        return HopResult(count, times[-1] - times[0], alpha_s, beta_s, broker_s, latencies=waits)
