@@ -34,6 +34,8 @@ NURSERY_OWNERS = {
 TOOLS = ("bench/", "demo/", "testing/")
 """Packages outside the daemon, which manage their own tasks."""
 BOUNDARIES = {
+    "client/blocking.py": "one thread of a worker: the thread that called `serve` raises its error",
+    "client/worker.py": "one call of a worker's handler: a failure is logged and fails the task",
     "daemon/api/server/connection.py": "one request: a failure is logged and returned to the caller",
     "daemon/broker/amqp.py": "aborting one connection: a failure is logged and the others still close",
     "daemon/runtime/tasks/consume.py": "one delivery: a failure is logged and the message is refused",

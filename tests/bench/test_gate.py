@@ -149,12 +149,12 @@ KEY_PER_MESSAGE = "from fleettrio.wire import sealing; sealing.KEY_LIFETIME_S = 
 @pytest.mark.parametrize(
     ("table", "name", "code"),
     [
-        *((plant.table, plant.name, plant.code(None, {})) for plant in (PLANTS["heartbeat"], PLANTS["seal"])),
+        *((plant.table, plant.name, plant.code(None, {})) for plant in map(PLANTS.get, ("heartbeat", "seal", "task"))),
         ("hop", "keys", KEY_PER_MESSAGE),
     ],
-    ids=["heartbeat", "seal", "key per message"],
+    ids=["heartbeat", "seal", "task", "key per message"],
 )
-def test_stored_heartbeats_and_extra_sealing_exceed_their_bounds(folder, table, name, code):
+def test_stored_heartbeats_extra_sealing_and_unbatched_tasks_exceed_their_bounds(folder, table, name, code):
     counts = count_messages(folder, [table], patched(folder, code), under_valgrind=False)
     assert f"{table}: {name}" in [bound.name for bound in compare(read_gates(BOUNDS), counts) if not bound.is_met]
 

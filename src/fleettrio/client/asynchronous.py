@@ -20,7 +20,7 @@ from fleettrio.client.effects import Acquire, Effect, Invoke, Offload, Operation
 from fleettrio.client.errors import ClientClosed, ClientError
 from fleettrio.client.operations import RECONNECT_S, AttachOptions, BaseClient, MapOptions, Operations
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent
-from fleettrio.client.worker import Worker, stopped_by_sigterm
+from fleettrio.client.worker import Worker, handling, reply_body, stopped_by_sigterm
 from fleettrio.schema import InboxMessage
 
 __all__ = ("AsyncClaim", "AsyncClient", "AsyncMessage", "connect_async")
@@ -292,7 +292,7 @@ class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
 
 async def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concurrency: int) -> None:
     """Run a worker. Cancellation interrupts its handlers, and leaves it a few seconds to hand in the rest."""
-    changed, errors, loop = anyio.Event(), list[Exception](), anyio.CancelScope(shield=True)
+    changed, errors, loop = anyio.Event(), list[ClientError](), anyio.CancelScope(shield=True)
 
     def on_change() -> None:
         nonlocal changed
@@ -300,13 +300,10 @@ async def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concu
         changed = anyio.Event()
 
     async def work(message: InboxMessage) -> None:
-        value, error = None, None
-        try:
+        with handling(message) as result:
             value = handle(message)
-            value = await value if inspect.isawaitable(value) else value
-        except Exception as raised:  # noqa: BLE001 - it becomes the task's result
-            value, error = None, raised
-        await _run(worker.finish(message, value, error))
+            result.body = reply_body(message, await value if inspect.isawaitable(value) else value)
+        await _run(worker.finish(message, result))
 
     async def slot() -> None:
         message = None
@@ -323,7 +320,7 @@ async def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concu
         with loop:
             try:
                 await _run(worker.exchange())
-            except Exception as error:  # noqa: BLE001 - it is raised outside the group, once the slots have ended
+            except ClientError as error:  # it is raised outside the group, once the slots have ended
                 errors.append(error)
 
     worker.on_change = on_change

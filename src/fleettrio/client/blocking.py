@@ -15,7 +15,7 @@ from fleettrio.client.effects import Operation, run
 from fleettrio.client.errors import ClientClosed, ClientError
 from fleettrio.client.operations import RECONNECT_S, AttachOptions, BaseClient, MapOptions, Operations
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent
-from fleettrio.client.worker import Worker, stopped_by_sigterm
+from fleettrio.client.worker import Worker, handling, reply_body, stopped_by_sigterm
 from fleettrio.schema import InboxMessage
 
 __all__ = ("Claim", "Client", "Message", "connect")
@@ -153,13 +153,6 @@ class Client(BaseClient[Message, Claim]):
         self.close()
 
 
-def _outcome(handle: Callable[[InboxMessage], object], message: InboxMessage) -> tuple[object, Exception | None]:
-    try:
-        return handle(message), None
-    except Exception as error:  # noqa: BLE001 - it becomes the task's result
-        return None, error
-
-
 def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concurrency: int) -> None:
     """Run one slot in this thread, where Ctrl-C interrupts it, and the rest of the worker in others."""
     changed, errors = threading.Condition(), list[BaseException]()
@@ -177,7 +170,9 @@ def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concurrency
     def slot() -> None:
         while message := next_message():
             try:
-                run(worker.finish(message, *_outcome(handle, message)))
+                with handling(message) as result:
+                    result.body = reply_body(message, handle(message))
+                run(worker.finish(message, result))
             except BaseException:
                 worker.abandon(message)
                 raise

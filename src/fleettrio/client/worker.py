@@ -33,13 +33,14 @@ from fleettrio.limits import MAX_POLL_S, MAX_ROOM
 from fleettrio.schema import InboxMessage
 from fleettrio.schema.work import MAX_FETCH, Result, Work, Worked
 
-__all__ = ("AHEAD_S", "RETURN_S", "Worker", "stopped_by_sigterm")
+__all__ = ("AHEAD_S", "RETURN_S", "Worker", "handling", "reply_body", "stopped_by_sigterm")
 
 AHEAD_S, RETURN_S = 1.0, 2.0
 _RETRY_S = 1.0
 _RESULTS_BYTES = MAX_BYTES - 64 * MAX_ROOM
 _MAX_BODY = _RESULTS_BYTES // 4 * 3 - 128
 _MAX_CAUSE = 16_384
+_NO_REPLY = b"the handler returned no reply"
 
 log = logging.getLogger("fleettrio.client")
 
@@ -103,15 +104,14 @@ class Worker:
             self._running[message.msg_id] = message
             return message
 
-    def finish(self, message: InboxMessage, value: object, error: Exception | None) -> Operation[None]:
-        """Record what the handler returned or raised."""
+    def finish(self, message: InboxMessage, result: Result) -> Operation[None]:
+        """Record the result from `handling`."""
         self._pool.check_process()
-        result = _result(message, value, error)
         if message.kind == "ASK":
             try:
                 yield from self._answer(message.msg_id, b"error: " * result.failed + result.body)
             except ClientError as problem:  # the handler has answered it, or the asker has stopped waiting
-                log.log(logging.INFO if value is None else logging.WARNING, "cannot answer: %s", problem)
+                log.log(logging.INFO if result.body == _NO_REPLY else logging.WARNING, "cannot answer: %s", problem)
         with self._lock:
             del self._running[message.msg_id]
             self._finished_at.append(time.monotonic())
@@ -241,26 +241,31 @@ class Worker:
                     self._fetched.append((message, now))
 
 
-def _result(message: InboxMessage, value: object, error: Exception | None) -> Result:
-    """Turn what a handler returned or raised into the reply, or the cause of a failure."""
-    if error is None and not (message.wants_reply or message.kind == "ASK"):
-        return Result(message.msg_id)
+@contextlib.contextmanager
+def handling(message: InboxMessage) -> Iterator[Result]:
+    """Yield the result of a message, for the handler's call to complete. An exception becomes its failure."""
+    result = Result(message.msg_id)
     try:
-        if error is not None:
-            raise error
-        body = value.encode() if isinstance(value, str) else b"" if value is None else value
-        if not isinstance(body, bytes):
-            raise TypeError(f"the handler must return str or bytes, not {type(value).__name__}")
-        if len(body) > _MAX_BODY:
-            raise ValueError(f"the handler's reply of {len(body)} bytes is too large; attach it as a file")
+        yield result
     except Exception as problem:
         log.exception("message %s from %s failed", message.short, message.sender)
         text = f"{type(problem).__name__}: {problem}".removesuffix(": ")
         cause = text if len(text) <= 2 * _MAX_CAUSE else f"{text[:_MAX_CAUSE]} […] {text[-_MAX_CAUSE:]}"
-        return Result(message.msg_id, cause.encode("utf-8", "replace"), failed=True)
-    if body and not body.isspace():
-        return Result(message.msg_id, body)
-    return Result(message.msg_id, b"the handler returned no reply", failed=True)
+        result.body, result.failed = cause.encode("utf-8", "replace"), True
+    if not result.body or result.body.isspace():
+        result.body, result.failed = _NO_REPLY, True
+
+
+def reply_body(message: InboxMessage, value: object) -> bytes:
+    """Return the reply for what a handler returned."""
+    if value is None or not (message.wants_reply or message.kind == "ASK"):
+        return b""
+    body = value.encode() if isinstance(value, str) else value
+    if not isinstance(body, bytes):
+        raise TypeError(f"the handler must return str or bytes, not {type(value).__name__}")
+    if len(body) > _MAX_BODY:
+        raise ValueError(f"the handler's reply of {len(body)} bytes is too large; attach it as a file")
+    return body
 
 
 def _explained(problem: CallFailed) -> CallFailed:

@@ -33,6 +33,12 @@ assert peer_records._is_routine
 peer_records._is_routine = lambda before, peer: False
 """
 
+_ONE_TASK_AT_A_TIME = """\
+from fleettrio.core.outbound.pool_members import Members
+assert Members._room
+Members._room = lambda self, gid: 1
+"""
+
 _WASTE = "sum(range({}))"
 _SAMPLE = 1_000_000
 
@@ -99,4 +105,5 @@ PLANTS = {
     "seal": Plant("hop", "seals", lambda *_: _SEALED_TWICE),
     "start-up": Plant("start-up", "send", lambda folder, usual: _waste(folder, usual["send"])),
     "store": Plant("hop", "rows", _extra_rows),
+    "task": Plant("task", "commits", lambda *_: _ONE_TASK_AT_A_TIME),
 }

@@ -1,4 +1,4 @@
-"""Count what both daemons spend on a hop, a round trip and a same-host message of 1 KiB, and on a heartbeat.
+"""Count what both daemons spend on a hop, round trip, same-host message or batched task of 1 KiB, and on a heartbeat.
 
 Each count includes the work that follows delivery: acknowledgements, receipts, deferred commits and the checkpoint.
 """
@@ -6,13 +6,18 @@ Each count includes the work that follows delivery: acknowledgements, receipts, 
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import pathlib
 import random
 from collections.abc import Callable, Iterable, Mapping
 
+import msgspec
+
 from fleettrio.bench.counts.cachegrind import CountingFailed
 from fleettrio.bench.counts.lock_step import Caller, LockStep, open_lock_step
 from fleettrio.schema import Attach, Confirm, Empty, Pull, Reply, Send, SendMany, Show, Wait
+from fleettrio.schema.messages import Ack, Watch
+from fleettrio.schema.work import Result, Work
 
 __all__ = ("WORKLOADS", "count_messages")
 
@@ -31,17 +36,20 @@ class _Agents:
 
     def __init__(self, hosts: LockStep) -> None:
         self.hosts = hosts
+        self._keys = map("task-{:04}".format, itertools.count())
         self.operator = hosts.connect("alpha")
         self.near, self.far = self._attach("near", "alpha"), self._attach("far", "beta")
-        hosts.wait("alpha to list the agent on beta", self._is_listed)
+        hosts.wait("alpha to list the agent on beta", lambda: self._room() is not None)
 
     def _attach(self, name: str, host: str) -> Caller:
         return self.hosts.connect(
             host, self.hosts.connect(host).call("attach", Attach(name=name, takes="pull"))["token"]
         )
 
-    def _is_listed(self) -> bool:
-        return any(agent["address"] == "far@beta" for agent in self.operator.call("status", Empty())["fleet"]["agents"])
+    def _room(self) -> int | None:
+        """Return the room of the agent on beta, as alpha knows it."""
+        agents = self.operator.call("status", Empty())["fleet"]["agents"]
+        return next((agent["room"] for agent in agents if agent["address"] == "far@beta"), None)
 
     def hop(self) -> list[str]:
         return self._send_batch("far@beta", self.far)
@@ -77,6 +85,29 @@ class _Agents:
         self.operator.call("confirm", Confirm(waited["cursor"]))
         return [sent["msg_id"]]
 
+    def start_worker(self) -> None:
+        self.far.call("work", Work(room=_BATCH))
+        self.hosts.wait("alpha to know the worker's room", lambda: self._room() == _BATCH)
+
+    def task(self) -> list[str]:
+        """Run a batch with the calls that `map` and `serve` make."""
+        task = Send(to=["far@beta"], body=b"", any=True, wants_reply=True, call=True, queue=True, depth=1)
+        keys = itertools.islice(self._keys, _BATCH)
+        tasks = [msgspec.structs.replace(task, body=key.encode() + _BODY[len(key) :], key=key) for key in keys]
+        sent = [result["messages"][0]["msg_id"] for result in self.near.call("send_many", SendMany(tasks))["results"]]
+        watching, done = self.near.begin("watch", Watch(sent, limit_s=50)), 0
+        while done < _BATCH:
+            fetched = self.far.call("work", Work(room=_BATCH, limit=_BATCH, wait_s=50))["messages"]
+            self.far.call("work", Work(room=_BATCH, results=[Result(each["msg_id"], _BODY) for each in fetched]))
+            done += len(fetched)
+        while done:
+            replies = [outcome["reply"]["msg_id"] for outcome in self.near.result(watching)["outcomes"]]
+            for ack in [self.near.begin("ack", Ack([reply])) for reply in replies]:
+                self.near.result(ack)
+            if done := done - len(replies):
+                watching = self.near.begin("watch", Watch(limit_s=50))
+        return sent
+
     def heartbeat(self) -> list[str]:
         """Let each host send one heartbeat, and return the senders."""
         self.hosts.sleep(_LONGEST_BEAT_MS)
@@ -104,6 +135,7 @@ class _Workload:
     """The time between rounds. It is about what a round takes at full speed."""
     check: Callable[[_Agents, list[str]], None] = _Agents.check_receipt
     """Raise `CountingFailed` if the work on these items did not finish."""
+    prepare: Callable[[_Agents], None] = lambda _: None
 
 
 WORKLOADS = {
@@ -111,19 +143,21 @@ WORKLOADS = {
     "round-trip": _Workload(_Agents.round_trip, 10, 24, 8),
     "local": _Workload(_Agents.local, 2, 8, 10),
     "heartbeat": _Workload(_Agents.heartbeat, 2, 60, 0, _Agents.check_online),
+    "task": _Workload(_Agents.task, 1, 4, 50, prepare=_Agents.start_worker),
 }
 
 
 def count_messages(
     folder: pathlib.Path, names: Iterable[str], env: Mapping[str, str], *, under_valgrind: bool
 ) -> dict[str, dict[str, float]]:
-    """Return each workload's counts per message, round trip or heartbeat. Raises `CountingFailed`."""
+    """Return each workload's counts per message, round trip, task or heartbeat. Raises `CountingFailed`."""
     with open_lock_step(folder, env, under_valgrind=under_valgrind) as hosts:
         agents = _Agents(hosts)
         return {name: _count(agents, WORKLOADS[name]) for name in names}
 
 
 def _count(agents: _Agents, workload: _Workload) -> dict[str, float]:
+    workload.prepare(agents)
     agents.hosts.sleep(_BEAT_MS)
     _repeat(agents, workload, workload.warm_up)
     before = agents.hosts.totals()
