@@ -62,13 +62,16 @@ def _cost_rows(context: Context) -> Iterator[Row]:
 
     def rate(name: str) -> float:
         context.progress.step(f"{_COUNT} messages, {name}")
-        return pairs[name].hop(_COUNT, pattern=_PATTERN).rate
+        hop = pairs[name].hop(_COUNT, pattern=_PATTERN)
+        pairs[name].wait_indexed()
+        return hop.rate
 
     with contextlib.ExitStack() as stack:
         pairs = {name: stack.enter_context(HostPair(context, patch=patch)) for name, patch in patches.items()}
         try:
             for name, pair in pairs.items():
                 pair.hop(_WARMUP, pattern=_PATTERN)
+                pair.wait_indexed()
                 _check_encryption(pair, name)
             rates = interleaved({name: functools.partial(rate, name) for name in _ORDER}, context.rounds)
         except MeasurementFailed as error:
