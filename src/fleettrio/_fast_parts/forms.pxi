@@ -1,10 +1,11 @@
 # Syntax checks for names and ids; see `_pure/forms.py`. Valid values are ASCII, so these work on UTF-8 bytes.
 
 cdef inline bint _is_hex(const uint8_t *data, Py_ssize_t size) noexcept nogil:
+    """Check without branches, which the processor could not predict for the random digits of an id."""
     cdef Py_ssize_t at
-    cdef bint good = True
+    cdef uint8_t good = 1
     for at in range(size):
-        good = good and (48 <= data[at] <= 57 or 97 <= data[at] <= 102)
+        good &= (<uint8_t> (data[at] - 48) < 10) | (<uint8_t> (data[at] - 97) < 6)
     return good
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -176,3 +177,11 @@ def test_implementations_agree_on_syntax_checks(text: str) -> None:
     for name in ("is_gid", "is_key", "is_msg_id", "is_name", "is_trace_id", "is_word"):
         for impl in IMPLEMENTATIONS:
             assert getattr(impl, name)(text) is getattr(_pure, name)(text)
+
+
+@pytest.mark.parametrize("at", [0, 15, 16, 31])
+def test_only_lower_case_hex_digits_form_a_trace_id(at: int) -> None:
+    for impl in IMPLEMENTATIONS:
+        accepted = [digit for digit in map(chr, range(128)) if impl.is_trace_id(("0" * at + digit).ljust(32, "0"))]
+        assert "".join(accepted) == "0123456789abcdef"
+        assert not impl.is_trace_id("\u1c30".ljust(30, "0"))  # 32 bytes, three of which are digits plus 128
