@@ -66,13 +66,16 @@ class MsgIds:
     """Generates message ids that sort in creation order, even within a millisecond (RFC 9562, 6.2, method 1)."""
 
     def __init__(self) -> None:
-        self._wall_ms = self._count = 0
+        self._wall_ms, self._count, self._prefix = -1, 0, ""
 
     def new(self, wall_ms: int, entropy: bytes) -> MsgId:
         """Generate an id like `new_msg_id`. After 4096 ids in one millisecond, further ones sort randomly."""
-        self._count = min(self._count + 1, _MAX_COUNTER) if wall_ms == self._wall_ms else 0
-        self._wall_ms = wall_ms
-        return MsgId(_format_uuid(wall_ms << 80 | self._count << 64 | int.from_bytes(entropy[2:10], "big"), version=7))
+        if wall_ms != self._wall_ms:
+            self._wall_ms, self._count, self._prefix = wall_ms, 0, new_msg_id(wall_ms, entropy)[:15]
+        elif self._count < _MAX_COUNTER:
+            self._count += 1
+        digits, variant = entropy.hex(), "89ab"[entropy[2] >> 4 & 3]
+        return MsgId(f"{self._prefix}{self._count:03x}-{variant}{digits[5:8]}-{digits[8:20]}")
 
 
 _MAX_COUNTER = 0xFFF
@@ -94,11 +97,7 @@ def is_operator_address(address: str) -> bool:
 
 
 def _uuid(raw: bytes, *, version: int) -> str:
-    return _format_uuid(int.from_bytes(raw, "big"), version=version)
-
-
-def _format_uuid(bits: int, *, version: int) -> str:
-    digits = f"{bits & _PAYLOAD_BITS | version << 76 | 0x2 << 62:032x}"
+    digits = f"{int.from_bytes(raw, 'big') & _PAYLOAD_BITS | version << 76 | 0x2 << 62:032x}"
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
 

@@ -216,6 +216,13 @@ def test_message_id_is_a_uuid7_built_from_time_and_entropy() -> None:
         new_msg_id(NOW, bytes(9))
 
 
+def test_generated_id_has_a_counter_in_place_of_the_first_random_bits() -> None:
+    generator = MsgIds()
+    for count in range(4_100):
+        entropy = os.urandom(10)
+        assert generator.new(NOW, entropy) == new_msg_id(NOW, min(count, 0xFFF).to_bytes(2, "big") + entropy[2:])
+
+
 def test_ids_from_one_millisecond_sort_in_creation_order() -> None:
     generator, entropy = MsgIds(), b"\xff" * 10
     timestamps = [NOW] * 4_000 + [NOW + 1] * 300 + [NOW - 5] * 2
