@@ -183,13 +183,13 @@ class Fleet(msgspec.Struct, frozen=True):
 
         That is so if it manages that host, or if both have `own`.
         """
-        if self.manages(host, target_host):
+        if "own" in self.grants(host) and "own" in self.grants(target_host) and self.trusts(host):
             return True
-        return self.trusts(host) and "own" in self.grants(host) and "own" in self.grants(target_host)
+        return self.manages(host, target_host)
 
     def manages(self, host: str, target_host: str) -> bool:
         """Return whether `host` is `target_host`, or has the grant `manage:` for it."""
-        return host == target_host or (self.trusts(host) and f"manage:{target_host}" in self.grants(host))
+        return host == target_host or (f"manage:{target_host}" in self.grants(host) and self.trusts(host))
 
     def is_expired(self, now: WallMs | int) -> bool:
         """Return whether this revision has expired.
