@@ -77,7 +77,7 @@ class Router:
         for target, unstamped in messages:
             envelope = self._loop_guard.stamp(unstamped, target.host, body, now)
             row = sent_row(envelope, encode_envelope(envelope), body, target.gid, target.host)
-            if stores and row.to_host != self._me.host and not self._links.barrier(row.to_host, row.kind):
+            if stores and row.to_host != self._me.host:
                 row, more = self._backlog.add(row, body, now)
             else:
                 row, more = self._route(row, envelope, body, keyed if is_single else None, now, is_durable=is_durable)

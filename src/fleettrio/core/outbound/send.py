@@ -330,6 +330,9 @@ class Sender:
             ]
         if event.files and (failed := self.recipients.check_files(event.call, target.host)):
             return [failed]
+        is_remote = target.host != self._me.host
+        if event.is_stored_first and is_remote and (barrier := self._links.barrier(target.host, Kind.REPLY)):
+            return [send_failure(event.call, barrier, "")]
         envelope = message(
             self._me,
             Kind.REPLY,
