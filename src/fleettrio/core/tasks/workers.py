@@ -86,7 +86,7 @@ class Workers:
             failure = f"its reply could not be sent: {error.message}"
             warnings.append(f"{short_id(task.msg_id)}: {failure}")
         actions = self._fail(FailureReported(NO_CALL, task, failure), now)
-        return [action for action in actions if not isinstance(action, Resolve | Fail)]
+        return [action for action in actions if not (isinstance(action, Resolve | Fail) and action.call == NO_CALL)]
 
     def _announce(self, gid: Gid, now: Now) -> None:
         room = min(MAX_ROOM, sum(room for owner, room in self._sessions.values() if owner == gid))
