@@ -47,6 +47,8 @@ __all__ = ("LEASE_S", "PullDelivery", "is_unacknowledged")
 LEASE_S = 120.0
 FETCHING_S = 0.25
 """A client that fetched or acknowledged this recently is expected to fetch again immediately."""
+_ROLLED_BACK = ""
+"""The session of a lease that a failed write has restored. Its client is no longer known."""
 
 
 class _Offer(msgspec.Struct, frozen=True):
@@ -234,7 +236,8 @@ class PullDelivery:
         actions: list[Action] = []
         for key in [(msg_id, gid) for msg_id in msg_ids]:
             row, offer = self._ledger.rows.get(key), self._offers.get(self._cursor_by_key.get(key, 0))
-            if row is None or offer is None or offer.session != session or row.state is not InboxState.OFFERED:
+            is_leased = offer is not None and offer.session in (session, _ROLLED_BACK)
+            if row is None or not is_leased or row.state is not InboxState.OFFERED:
                 continue
             if key in self._recalled and not row.repeat:
                 self.forget(row)
@@ -302,10 +305,13 @@ class PullDelivery:
 
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
         """Handle a failed store write. A row that rolls back to `offered` gets a new lease of its own."""
-        key = row.key
+        key, was_offered = row.key, before is not None and before.state is InboxState.OFFERED
+        if was_offered and row.state is InboxState.OFFERED:  # it still has its lease
+            return
         self._cursor_by_key.pop(key, None)
-        if before is not None and before.state is InboxState.OFFERED:
-            self._lease("", None, (key,), now)
+        self._recalled.discard(key)
+        if was_offered:
+            self._lease(_ROLLED_BACK, None, (key,), now)
 
     def withdraw(self, row: InboxRow) -> None:
         """Finish `row` when its lease ends instead of offering it again."""
