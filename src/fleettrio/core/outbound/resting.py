@@ -6,9 +6,12 @@ Rules:
 2. It rests only while another member *works*, since the tasks may be at fault. That member is not suspect, and either
    is busy with a task or has answered its last one. It may be at a limit or offline for now.
 3. An outage, an interrupt and a refusal that is about the task do not count.
+4. Nor does a failure once a later task has been answered. The replies of a worker's batch overtake its failures.
 """
 
 from __future__ import annotations
+
+import itertools
 
 import msgspec
 
@@ -49,6 +52,13 @@ class Standing(msgspec.Struct, frozen=True, omit_defaults=True):
     """The last three are those of the task that it failed last."""
 
 
+class _Task(msgspec.Struct):
+    number: int
+    """In the order of handing out."""
+    until: float = 0.0
+    """Until when it counts as work."""
+
+
 class Rests:
     """Keeps each member's standing."""
 
@@ -60,8 +70,11 @@ class Rests:
             self._standings = {}
         self._stored = stored
         self._has_changed = False
-        self._tasks: dict[Gid, dict[MsgId, float]] = {}
-        """The tasks of each member that have no result yet, and until when each counts as work."""
+        self._tasks: dict[Gid, dict[MsgId, _Task]] = {}
+        """The tasks of each member that have no result yet."""
+        self._numbers = itertools.count(1)
+        self._answered: dict[Gid, int] = {}
+        """For each of those members, the highest number of a task that it has answered."""
 
     def is_suspect(self, gid: Gid) -> bool:
         return gid in self._standings and self._standings[gid].failures >= MAX_FAILURES
@@ -72,7 +85,7 @@ class Rests:
         return standing if standing and standing.until - standing.rest_ms <= now.wall < standing.until else None
 
     def is_busy(self, gid: Gid, now: Now) -> bool:
-        return any(now.mono < until for until in self._tasks.get(gid, {}).values())
+        return any(now.mono < task.until for task in self._tasks.get(gid, {}).values())
 
     def holders(self) -> list[Gid]:
         """Return the members that have a task without a result."""
@@ -85,17 +98,21 @@ class Rests:
         """Count the result of a member's task, once."""
         tasks = self._tasks.setdefault(row.gid, {})
         if is_open(row) or (row.wants_reply and may_get_reply(row)):
-            tasks[row.msg_id] = now.mono + (DELIVERY_S if is_open(row) else WORK_S)
+            task = tasks.get(row.msg_id) or tasks.setdefault(row.msg_id, _Task(next(self._numbers)))
+            task.until = now.mono + (DELIVERY_S if is_open(row) else WORK_S)
             if len(tasks) > _MAX_TASKS and len(tasks) > _MAX_TASKS + self._room(row.gid):
                 del tasks[next(iter(tasks))]
-        elif tasks.pop(row.msg_id, None):
-            outcome = outcome_of(row)
+        elif ended := tasks.pop(row.msg_id, None):
+            outcome, is_latest = outcome_of(row), ended.number > self._answered.get(row.gid, 0)
             if outcome in (Outcome.ANSWERED, Outcome.DELIVERED):
                 self._set(row.gid, Standing())
-            elif outcome not in (Outcome.CANCELLED, Outcome.EXPIRED) and not _is_excused(row):
+                if is_latest:
+                    self._answered[row.gid] = ended.number
+            elif is_latest and outcome not in (Outcome.CANCELLED, Outcome.EXPIRED) and not _is_excused(row):
                 self._set(row.gid, _after_failure(self._standings.get(row.gid, Standing()), row, now))
         if not tasks:
             del self._tasks[row.gid]
+            self._answered.pop(row.gid, None)
 
     def clear(self, gid: Gid) -> list[Action]:
         """Forget a member's failures, because the operator has resumed it."""
