@@ -11,6 +11,7 @@ from fleettrio.core.model.outcome import outcome_of
 from fleettrio.core.outbound.resting import MAX_FAILURES
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import World, agent
+from tests.support.core.pauses import set_paused
 
 on_either_host = pytest.mark.parametrize("host", ["alpha", "beta"])
 
@@ -165,6 +166,19 @@ def test_failures_between_answers_are_not_in_a_row_although_they_are_reported_to
     worker.work(done=tasks[1::2], failed=tasks[::2])
     pool.wait(1)
     assert pool.shares(pool.send(5)) == [5]
+
+
+@on_either_host
+def test_paused_worker_finishes_what_it_has_and_fetches_nothing_until_it_is_resumed(host):
+    pool, worker, tasks = holding(2, host)
+    set_paused(worker.host, worker.gid)
+    assert worker.work(done=tasks[:1], returned=tasks[1:], limit=8) == []
+    pool.wait(2)
+    later = pool.send(2)
+    assert worker.fetch() == []
+    set_paused(worker.host, worker.gid, on=False)
+    pool.wait(3)
+    assert (pool.outcomes(tasks[:1]), worker.fetch()) == (["answered"], tasks[1:] + later)
 
 
 def test_push_agent_cannot_be_a_worker():
@@ -330,6 +344,14 @@ def test_failed_task_with_attempts_goes_to_another_member(host):
     pool.wait(1)
     second.work(done=second.fetch())
     assert (pool.shares(tasks, first, second), pool.outcomes(tasks)) == ([1, 1], ["answered"] * 2)
+
+
+@on_either_host
+def test_removal_of_the_agent_leaves_its_tasks_in_doubt_and_refuses_their_results(host):
+    pool, worker, tasks = holding(2, host)
+    worker.host.run(ask.DetachRequested(worker.host.call(), worker.gid, forget=True))
+    worker.work(done=tasks)
+    assert (worker.result.reason, pool.outcomes(tasks)) == ("usage", ["unconfirmed(offered)"] * 2)
 
 
 # --- store failures
