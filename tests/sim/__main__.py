@@ -19,6 +19,7 @@ from tests.sim.seeds import Tally
 from tests.sim.ssh_links import run_ssh_links
 from tests.sim.steering.run import run_steering
 from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
+from tests.sim.workers import run_worker_seed
 
 PROGRESS_EVERY = 100
 SCENARIOS = {
@@ -27,6 +28,7 @@ SCENARIOS = {
     "regions": (run_regions, 20),
     "membership": (run_membership, 20),
     "pools": (run_pool_seed, 20),
+    "workers": (run_worker_seed, 20),
     "ssh-links": (run_ssh_links, 20),
     "files": (run_files, 20),
     "steering": (run_steering, 20),

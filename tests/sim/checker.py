@@ -111,7 +111,9 @@ def _check_one_outcome(
         violations.append(f"{name} is reported as injected but never reached the agent")
     if last == "drained" and (message.number, message.to.gid) not in history.confirmed:
         violations.append(f"{name} is reported as drained but no client confirmed it")
-    by_peer = [status.state for status in statuses if _is_final(status, message)]
+    # A reply counts as `injected`, and may overtake the receipt.
+    same = {"drained": "injected"} if any(status.is_answered for status in statuses) else {}
+    by_peer = [same.get(status.state, status.state) for status in statuses if _is_final(status, message)]
     changes = [state for state, before in zip(by_peer, ["", *by_peer], strict=False) if state != before]
     if len(changes) > 1 and changes[0] != "failed" and changes != ["unconfirmed", "injected"]:
         violations.append(f"{name} had more than one outcome: {' then '.join(changes)}")

@@ -33,17 +33,19 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound import intake
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.hook_delivery import HookDelivery
+from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.intake import Intake
 from fleettrio.core.inbound.pull import PullDelivery
 from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.notices import PROBE
 from fleettrio.core.model.outage import Outage
-from fleettrio.core.model.rows import Entity, InboxState, SentRow, SentState, Source
+from fleettrio.core.model.rows import Entity, InboxRow, InboxState, SentRow, SentState, Source
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.notify.outcomes import OutcomeNotices
 from fleettrio.core.outbound import pool
 from fleettrio.core.outbound.backlog import Backlog
+from fleettrio.core.outbound.pool_members import Members
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.outbound.takers import Takers
 from fleettrio.core.receipts import incoming
@@ -60,6 +62,8 @@ from fleettrio.core.tasks.requests import Requests
 from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
+from fleettrio.core.tasks.worker_failures import WorkerFailures
+from fleettrio.daemon.api.messages import work
 from fleettrio.daemon.runtime import distribution
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.consume import Consumer
@@ -75,6 +79,7 @@ from tests.sim.pools import run_pool_seed
 from tests.sim.run import Run, run_seed
 from tests.sim.steering.run import run_steering
 from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
+from tests.sim.workers import run_worker_seed
 
 __all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
 
@@ -135,7 +140,39 @@ def _attempts_with(*faults: str) -> Callable[[int], Run]:
     return functools.partial(run_attempts, faults=faults)
 
 
+def _workers_with(*faults: str) -> Callable[[int], Run]:
+    """Return the simulation of workers with only these faults."""
+    return functools.partial(run_worker_seed, faults=faults)
+
+
 # --- patches
+
+
+def _one_more_place(room: Any) -> Any:
+    return lambda *arguments: room(*arguments) + 1
+
+
+def _store_reply_later(reply: Any) -> Any:
+    return lambda self, event, now: reply(self, msgspec.structs.replace(event, is_stored_first=False), now)
+
+
+def _recall_even_if_offered(recall: Any) -> Any:
+    def broken(self: Inbox, row: InboxRow, now: Any) -> Any:
+        if row.state is InboxState.OFFERED:
+            self.pull_delivery.forget(row)
+            self.ledger.requeue(row, now, repeat=False)
+        return recall(self, row, now)
+
+    return broken
+
+
+def _never_free_a_place(on_task_changed: Any) -> Any:
+    def broken(self: Members, row: SentRow, now: Any) -> None:
+        on_task_changed(self, row, now)
+        if row.state is SentState.RECALLED:
+            self._records[row.gid].open.add(row.msg_id)
+
+    return broken
 
 
 def _ack_first(perform: Any) -> Any:
@@ -631,6 +668,27 @@ MUTANTS = (
         "deliveries: one too few", ((Ledger, "requeue_after_disconnect", _count_one_more),), _attempts_with(), seed=10
     ),
     Mutant("fresh: conversation kept", ((Conversations, "check", _returning(None)),), _tasks_with("fresh")),
+    Mutant("workers: one task too many", ((Members, "_room", _one_more_place),), _workers_with()),
+    Mutant("workers: acknowledged before the reply", ((Sender, "reply", _store_reply_later),), _workers_with()),
+    Mutant(
+        "workers: repeated result sent again",
+        ((work, "is_unacknowledged", _returning(True)),),
+        _workers_with("restart", "crash"),
+        seed=1,
+    ),
+    Mutant(
+        "workers: started task recalled",
+        ((InboxRow, "may_be_seen", _constant(False)), (Inbox, "recall", _recall_even_if_offered)),
+        _workers_with(),
+    ),
+    Mutant(
+        "workers: lease not renewed",
+        ((PullDelivery, "on_lease_due", lambda _: PullDelivery.end_lease),),
+        _workers_with(),
+    ),
+    Mutant("workers: failure dropped", ((WorkerFailures, "report", _returning([])),), _workers_with()),
+    Mutant("workers: returned task stays", ((Members, "share", _returning(0)),), _workers_with(), seed=2),
+    Mutant("workers: place never freed", ((Members, "on_task_changed", _never_free_a_place),), _workers_with(), seed=2),
 )
 
 

@@ -70,9 +70,12 @@ class Pools(_Waiting):
         is_scheduled = ScheduledSends.name in self.stage.features and self.world.rng.random() < 0.25
         await self.stage.sender.send_task(sender, members, lifetime_s, is_scheduled=is_scheduled)
 
+    def _members(self):
+        return self.stage.agents
+
     def check_expired(self):
         history, counts = self.world.history, self.world.faults.fault_counts
-        members = {party.gid for party in self.stage.agents}
+        members = {party.gid for party in self._members()}
         for task in history.tasks.values():
             statuses = [status for status in history.statuses if status.msg_id == task.msg_id]
             counts["task-moved"] += len(members & {status.gid for status in statuses}) > 1
