@@ -48,7 +48,7 @@ test-all:
 	@bash scripts/test-commit.sh '$(COMMIT)' $@
 endif
 
-FAIL_POINT_TESTS := tests/faults/test_kill_rounds.py tests/e2e/client/test_restarts.py \
+FAIL_POINT_TESTS := tests/faults/test_kill_rounds.py tests/faults/test_workers.py tests/e2e/client/test_restarts.py \
 	tests/e2e/agents/test_spawn.py::test_crash_at_any_spawn_step_reports_outcome_and_leaves_no_orphan \
 	tests/e2e/client/test_two_hosts.py::test_sender_crash_delivers_exactly_once \
 	tests/e2e/messages/test_batches.py::test_batch_outlives_the_daemon \

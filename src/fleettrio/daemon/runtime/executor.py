@@ -571,3 +571,8 @@ def _failpoints(records: Sequence[do.Action]) -> None:
             failpoint("P5-announced")
         elif isinstance(action, do.RecordInbox) and action.row.state is InboxState.INJECTED and not action.row.notified:
             failpoint("R7-recorded", msg_id=action.row.msg_id)
+        elif isinstance(action, do.RecordInbox) and action.before and action.before.state is not action.row.state:
+            if action.row.state is InboxState.OFFERED:
+                failpoint("W1-offered")
+            elif action.row.state is InboxState.DRAINED:
+                failpoint("W2-result-stored")
