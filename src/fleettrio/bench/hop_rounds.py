@@ -56,9 +56,7 @@ class Rounds:
         """Add a running pair of hosts, with its fastest send pattern."""
 
         def run(count: int) -> HopResult:
-            hop = pair.hop(count, pattern=pair.best_pattern(_TUNING))
-            pair.wait_indexed()
-            return hop
+            return pair.indexed_hop(count, pattern=pair.best_pattern(_TUNING))
 
         self.add(case, run)
         self.patterns[case], self.lanes[case] = pair.pattern, pair.lane

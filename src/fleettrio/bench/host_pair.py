@@ -172,6 +172,12 @@ class HostPair:
             count, received.ended - sent.began, alpha_s, beta_s, broker_s, sent.cpu + received.cpu, latencies
         )
 
+    def indexed_hop(self, count: int, **options: Any) -> HopResult:
+        """Like `hop`, and then let the daemons index the messages, which would slow down the next measurement."""
+        result = self.hop(count, **options)
+        self.wait_indexed()
+        return result
+
     def wait_indexed(self) -> None:
         """Wait until the history is indexed. That starts in a pause, and would slow down the next measurement."""
         time.sleep(2 * BUSY_S - _QUIET_S)

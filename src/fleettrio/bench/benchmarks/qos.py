@@ -62,16 +62,13 @@ def _cost_rows(context: Context) -> Iterator[Row]:
 
     def rate(name: str) -> float:
         context.progress.step(f"{_COUNT} messages, {name}")
-        hop = pairs[name].hop(_COUNT, pattern=_PATTERN)
-        pairs[name].wait_indexed()
-        return hop.rate
+        return pairs[name].indexed_hop(_COUNT, pattern=_PATTERN).rate
 
     with contextlib.ExitStack() as stack:
         pairs = {name: stack.enter_context(HostPair(context, patch=patch)) for name, patch in patches.items()}
         try:
             for name, pair in pairs.items():
-                pair.hop(_WARMUP, pattern=_PATTERN)
-                pair.wait_indexed()
+                pair.indexed_hop(_WARMUP, pattern=_PATTERN)
                 _check_encryption(pair, name)
             rates = interleaved({name: functools.partial(rate, name) for name in _ORDER}, context.rounds)
         except MeasurementFailed as error:

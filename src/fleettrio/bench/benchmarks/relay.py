@@ -46,6 +46,7 @@ def _throughput(context: Context) -> Iterator[Row]:
             if pair is relayed:
                 relays_us = 1e6 * (sum(map(cpu_s, relays)) - before) / _COUNT
                 costs.append((relays_us, result.sending_us + result.receiving_us))
+            pair.wait_indexed()
             return result.rate
 
         rates = interleaved({"relayed": lambda: rate(relayed), "direct": lambda: rate(direct)}, context.rounds)
