@@ -37,6 +37,8 @@ __all__ = ("AHEAD_S", "RETURN_S", "Worker", "handling", "reply_body", "stopped_b
 
 AHEAD_S, RETURN_S = 1.0, 2.0
 _RETRY_S = 1.0
+_TRANSIENT = ("store", "busy", "failed")
+"""The reasons of the errors that are retried. The last is that of a failed read."""
 _RESULTS_BYTES = MAX_BYTES - 64 * MAX_ROOM
 _MAX_BODY = _RESULTS_BYTES // 4 * 3 - 128
 _MAX_CAUSE = 16_384
@@ -146,7 +148,7 @@ class Worker:
                     yield from self._pool.run(Use.INBOX, self._step, time.monotonic() + _RETRY_S)
                     down_since = 0.0
                 except (DaemonMissing, ConnectionLost, CallFailed) as problem:
-                    if isinstance(problem, CallFailed) and problem.reason not in ("store", "busy"):
+                    if isinstance(problem, CallFailed) and problem.reason not in _TRANSIENT:
                         raise _explained(problem) from None
                     if not down_since:
                         down_since = time.monotonic()

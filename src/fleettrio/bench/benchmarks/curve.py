@@ -95,7 +95,9 @@ def _measure_curve(context: Context, curve: Curve, pairs: Mapping[str, HostPair]
     cases: dict[tuple[str, int], Callable[[], HopResult]] = {}
     for point in curve.points:
         for name, pair in pairs.items():
-            cases[name, point.size] = functools.partial(pair.indexed_hop, point.count, body=point.body, pattern=point.pattern)
+            cases[name, point.size] = functools.partial(
+                pair.indexed_hop, point.count, body=point.body, pattern=point.pattern
+            )
         cases[_PEER.name, point.size] = functools.partial(
             peers.hop, _PEER, point.count, min(point.in_flight, point.count), point.body
         )
@@ -113,7 +115,11 @@ def _measure_inboxes(context: Context) -> Iterator[Row]:
             pair.grow(point.size)
             wait_until(f"{point.size} open inboxes", functools.partial(_are_open, pair, point.size), _TIMEOUT_S)
             run = functools.partial(
-                pair.indexed_hop, point.count, body=point.body, pattern=point.pattern, readers=min(point.size, _MAX_READERS)
+                pair.indexed_hop,
+                point.count,
+                body=point.body,
+                pattern=point.pattern,
+                readers=min(point.size, _MAX_READERS),
             )
             key = (pair.implementation, point.size)
             yield from _rows(INBOXES, point, pair, _hops(context, INBOXES, {key: run})[key], "")
