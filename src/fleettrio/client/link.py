@@ -50,6 +50,7 @@ CALL_TIMEOUT_S = 75.0
 RECONNECT_S = 60.0
 """How long a waiting command waits for the daemon to restart."""
 _RETRY_S = 0.1
+_CONNECT_S = 5.0
 
 
 class BaseCodec:
@@ -232,8 +233,7 @@ def open_socket(path: str | os.PathLike[str], kind: type[_S]) -> _S:
     try:
         connection = kind(_socket.AF_UNIX, _socket.SOCK_STREAM)
         try:
-            connection.settimeout(5.0)
-            connect_client(connection, path)
+            _connect(connection, path)
         except BaseException:
             connection.close()
             raise
@@ -257,6 +257,19 @@ def open_socket(path: str | os.PathLike[str], kind: type[_S]) -> _S:
             else "start it with `fleettrio up`",
         ) from None
     return connection
+
+
+def _connect(connection: _socket.socket, path: str | os.PathLike[str]) -> None:
+    """Connect, and wait for room if the backlog is full, which Linux reports at once to a socket with a timeout."""
+    connection.settimeout(_CONNECT_S)
+    deadline = time.monotonic() + _CONNECT_S
+    while True:
+        try:
+            return connect_client(connection, path)
+        except BlockingIOError:
+            if time.monotonic() >= deadline:
+                raise
+        time.sleep(_RETRY_S / 10)
 
 
 def timeout_error(method: str, limit_s: float) -> ConnectionLost:

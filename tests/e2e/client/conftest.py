@@ -13,6 +13,7 @@ import anyio.from_thread
 import pytest
 
 import fleettrio
+from fleettrio.bench.patches import patched
 from fleettrio.schema import Attach
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
@@ -54,6 +55,20 @@ def host() -> Iterator[Host]:
     """A standalone host. A test that stops its daemon must start it again."""
     with Fleet(None, "alpha") as fleet:
         yield fleet["alpha"]
+
+
+@pytest.fixture
+def limited_host(tmp_path):
+    """Start the daemon of the test's own standalone host with these limits on open files, and return the host."""
+    host = Host("alpha", tmp_path / "home")
+    host.configure()
+
+    def start(soft, hard):
+        host.up(patched(tmp_path, f"import resource\nresource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard}))"))
+        return host
+
+    yield start
+    host.stop()
 
 
 @pytest.fixture

@@ -161,7 +161,8 @@ def test_threads_share_a_client_that_keeps_no_more_connections_or_memory(host, b
     assert after - before < 25_000
 
 
-def test_call_waits_while_the_daemon_has_too_many_connections(host, background, connect, new_token):
+def test_call_waits_while_the_daemon_has_too_many_connections(limited_host, background, connect, new_token):
+    host = limited_host(256, 256)
     token = new_token(host)
     impatient, patient = connect(host, token, reconnect_s=0), connect(host, token)
     sent = patient.send(patient.address, "hello")

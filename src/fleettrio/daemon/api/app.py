@@ -45,6 +45,7 @@ from fleettrio.daemon.api.messages.history import HistoryMethods
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.server import token_socket
+from fleettrio.daemon.api.server.admission import Admission
 from fleettrio.daemon.api.server.host_calls import HostCalls
 from fleettrio.daemon.api.server.listener import Connection, Handler, serve, serve_all
 from fleettrio.daemon.api.server.sessions import Sessions
@@ -87,7 +88,7 @@ async def run_local_socket(
 
     See `api.server.listener.serve` for start-up and errors.
     """
-    uses = TokenUse()
+    uses, admission = TokenUse(), Admission()
     host_calls = HostCalls(executor)
     methods: dict[str, Handler] = {}
     attention = AttentionMethods(executor, ManagedHosts(executor, host_calls, methods))
@@ -100,7 +101,16 @@ async def run_local_socket(
         files,
         attach,
         StatusMethods(
-            executor, config, executor.clock.now().wall, trust, stopping.set, notifier, hooks.last_seen, relay, links
+            executor,
+            config,
+            executor.clock.now().wall,
+            trust,
+            stopping.set,
+            notifier,
+            hooks.last_seen,
+            relay,
+            links,
+            admission.checks,
         ),
         RegionMethods(executor, relay),
         HostMethods(executor),
@@ -144,6 +154,7 @@ async def run_local_socket(
         callers=_callers(config, executor.gateway, executor.store.former_gids, uses, operator_token, launches.profiles),
         batch_handlers=messages.sending.batch_handlers(),
         on_close=on_disconnect,
+        admission=admission,
     )
     await serve_all(
         # The token socket comes first, because `fleettrio up` returns once the main one answers.
@@ -152,7 +163,6 @@ async def run_local_socket(
             config.paths.token_socket,
             shared,
             streams={"mcp": shared_mcp.serve},
-            limits=token_socket.LIMITS,
             is_token_only=True,
         ),
         functools.partial(socket, config.paths.socket, methods, streams={"mcp": mcp.serve}, on_call=operator.on_call),

@@ -7,7 +7,7 @@ hooks are running and which agents could read this host's key.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -97,7 +97,9 @@ class Diagnostics:
         notifier: Notifier,
         relay: RelayAdmin | None,
         links: SshLinks | None,
+        connection_checks: Callable[[], list[Check]],
     ) -> None:
+        self._connection_checks = connection_checks
         self._links = links
         self._executor = executor
         self._gateway = executor.gateway
@@ -123,6 +125,7 @@ class Diagnostics:
             detail = f"this fleet's lead is {leads.coord_id}; dead letters are reported by {reporters}"
             checks.append(Check("coordinator", True, f"{broker_status(self._gateway.coordination.link)}; {detail}"))
         checks += [check for check in (*self._ssh_checks(), *self._route_checks()) if check.ok]
+        checks += [check for check in self._connection_checks() if check.ok]
         checks += [check for check in encryption_checks(gateway) if check.ok]
         if rights := describe_rights(gateway.trust.rights()):
             checks.append(Check("rights", True, f"other hosts' rights over the agents here: {rights}"))
@@ -147,6 +150,7 @@ class Diagnostics:
             *self._reporter_problems(),
             *self._clock_problems(),
             *disk_problems(self._config.paths.state_dir),
+            *(check for check in self._connection_checks() if not check.ok),
             *self._peer_problems(),
             *(check for check in encryption_checks(self._gateway) if not check.ok),
             *fleet_file_problems(self._gateway, is_owner=self._config.paths.owner_key_file.exists()),

@@ -223,11 +223,12 @@ class StatusMethods:
         hooks_seen: Mapping[str, WallMs],
         relay: RelayAdmin | None = None,
         links: SshLinks | None = None,
+        connection_checks: Callable[[], list[schema.Check]] = list,
     ) -> None:
         self._executor = executor
         self._links = links
         self._gateway = executor.gateway
-        self._diagnostics = Diagnostics(executor, config, trust, notifier, relay, links)
+        self._diagnostics = Diagnostics(executor, config, trust, notifier, relay, links, connection_checks)
         self._view = FleetView(executor, config, trust, self._diagnostics)
         self._config = config
         self._started_at = started_at

@@ -169,9 +169,9 @@ def too_long(limit: int) -> BadRequest:
     return BadRequest(_INVALID, f"a request is longer than {limit} bytes", hint)
 
 
-def busy(detail: str) -> ErrorBody:
-    """Build the overload error, which tells the client when to retry."""
-    hint = f"try again in {_RETRY_MS // 1000} s"
+def busy(detail: str, fix: str = "") -> ErrorBody:
+    """Build the overload error, which tells the client when to retry, and the `fix` if the overload lasts."""
+    hint = f"try again in {_RETRY_MS // 1000} s" + (f"; if it persists, {fix}" if fix else "")
     return ErrorBody(_APP_ERROR, f"too busy: {detail}", ErrorData("busy", hint, FAILED, _RETRY_MS))
 
 

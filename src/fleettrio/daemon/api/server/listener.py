@@ -9,6 +9,7 @@ Invariants:
    read together may run as a batch, and responses that are ready together share a write. Nothing is delayed to fill a
    batch.
 3. No client can block another. Line length, open requests, the send buffer and write time are bounded per connection.
+   The number of connections is bounded too, and some are kept for the operator (`api.server.admission`).
 4. When a connection ends, its running requests are cancelled and then `on_close` runs.
 5. Expected errors become error responses. Any other exception is a bug: it is logged, the request fails with
    `internal-error`, and both the connection and the daemon continue. Outside a request, it closes only that connection.
@@ -38,6 +39,7 @@ from fleettrio._util.locations import CLIENT_NAME, SocketAddress
 from fleettrio._util.observe import get_logger
 from fleettrio.daemon.api.auth.callers import CallerRules
 from fleettrio.daemon.api.server import jsonrpc
+from fleettrio.daemon.api.server.admission import MAX_CONNECTIONS, Admission, Quota, peek_greeting
 from fleettrio.daemon.api.server.connection import ConnectionHandler, log_internal_errors
 from fleettrio.daemon.api.server.jsonrpc import CallError
 from fleettrio.daemon.api.server.service import (
@@ -70,6 +72,8 @@ __all__ = (
 )
 
 _CLOSE_LIMIT_S = 2.0
+_CLIENT_GREETING_S, _OTHER_GREETING_S = 2.0, 0.1
+"""How long a full socket waits for the first request of a bundled client, and of one that may never send any."""
 _REBIND_S = 1.0
 """How often the daemon checks that its socket file still exists."""
 OnClose = Callable[[Connection], Awaitable[None]]
@@ -100,6 +104,7 @@ async def serve(
     on_close: OnClose | None = None,
     on_call: OnCall | None = None,
     limits: Limits | None = None,
+    admission: Admission | None = None,
     is_token_only: bool = False,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
@@ -107,19 +112,20 @@ async def serve(
 
     Methods in `streams` take over the connection. `on_call` runs before each request or batch. `on_close` runs once per
     connection, after its last request has ended, and is limited to 2 s. `started()` is called once clients can connect.
+    The sockets of one process must share an `admission`.
     Raises `FleetTrioError` if the socket cannot be created or another daemon is listening on it.
 
     Cancellation closes every connection, cancels every running request and removes the socket file.
     """
     service = Service(methods, batch_handlers or {}, streams or {}, callers, on_call, limits or Limits(), is_token_only)
-    server = _Server(service, on_close)
+    server = _Server(service, on_close, admission or Admission())
     with contextlib.closing(_SocketFile(path, _listen_shared if is_token_only else listen)) as file:
         async with trio.open_nursery() as nursery:
             task_status.started()
             while True:
                 with trio.move_on_after(_REBIND_S):
                     while True:
-                        nursery.start_soon(server.handle, await accept(file.listener))
+                        nursery.start_soon(server.handle, await server.accept(file.listener))
                 file.rebind_if_removed()
 
 
@@ -161,27 +167,62 @@ class _SocketFile:
 class _Server:
     """State shared by all connections."""
 
-    def __init__(self, service: Service, on_close: OnClose | None) -> None:
+    def __init__(self, service: Service, on_close: OnClose | None, admission: Admission) -> None:
         self._service = service
         self._on_close = on_close
-        self._open = 0
+        self._admission = admission
+        self._undecided = 0
+        self._decided = trio.lowlevel.ParkingLot()
+
+    async def accept(self, listener: trio.socket.SocketType) -> trio.SocketStream:
+        """Accept the next client, for `handle`. If cancelled, the client stays in the backlog."""
+        if self._undecided >= self._admission.undecided:
+            await self._decided.park()
+        stream = self._admission.descriptors.move_up(await accept(listener))
+        self._undecided += 1
+        return stream
 
     async def handle(self, stream: trio.SocketStream) -> None:
-        """Serve an accepted connection until it closes."""
-        self._open += 1
+        """Serve an accepted connection until it closes, or refuse it."""
         try:
-            if self._open > self._service.limits.connections:
-                with trio.move_on_after(_CLOSE_LIMIT_S), contextlib.suppress(trio.BrokenResourceError):
-                    await stream.send_all(
-                        jsonrpc.encode_error(None, jsonrpc.busy(f"{self._open - 1} clients are connected"))
-                    )
-            else:
-                with log_internal_errors("connection"):
-                    await self._serve_one(stream)
+            with log_internal_errors("connection"):
+                if quotas := await self._admit(stream):
+                    with self._admission.holding(quotas):
+                        await self._serve_one(stream)
         finally:
-            self._open -= 1
             # Avoid `aclose()`: it is a checkpoint, so during shutdown `Cancelled` could mask another exception.
             stream.socket.close()
+
+    async def _admit(self, stream: trio.SocketStream) -> tuple[Quota, ...]:
+        """Return the quotas that have room for the client. If there are none, send it the error."""
+        admission, is_token_only = self._admission, self._service.is_token_only
+        try:
+            if quotas := admission.ordinary(stream.socket.fileno(), is_token_only=is_token_only):
+                return quotas
+            if (quota := await self._own_quota(stream)) and quota.has_room:
+                return (quota,)
+            with contextlib.suppress(OSError):  # the buffer of a new connection is empty, so the line fits
+                error = admission.refuse(is_token_only=is_token_only)
+                os.write(stream.socket.fileno(), jsonrpc.encode_error(None, error))
+            return ()
+        finally:
+            self._undecided -= 1
+            self._decided.unpark()
+
+    async def _own_quota(self, stream: trio.SocketStream) -> Quota | None:
+        """Return the quota that is kept for this kind of client, if any."""
+        greeting = await peek_greeting(stream, _CLIENT_GREETING_S if _is_client(stream) else _OTHER_GREETING_S)
+        if greeting is None:
+            return None
+        callers = self._service.callers
+        is_agent = not callers.by_token_only(greeting.token).problem
+        if greeting.is_hook_event:
+            return self._admission.hooks if is_agent or not self._service.is_token_only else None
+        # Refused workers keep trying, so do not read their processes.
+        if is_agent or self._service.is_token_only or (found := await self._connection_of(stream)) is None:
+            return None
+        is_operator = callers.decide(found.ancestors, found.uid, greeting.token).is_operator
+        return self._admission.operator if is_operator else None
 
     async def _connection_of(self, stream: trio.SocketStream) -> Connection | None:
         """Describe the client's process. Return None if it has already disconnected."""
@@ -189,11 +230,10 @@ class _Server:
             return Connection(pid=0, uid=-1)
         try:
             connection = Connection(*peer_of(stream.socket))
-            is_client = CLIENT_NAME in os.fsdecode(stream.socket.getpeername())
         except OSError:
             return None
         # Use a thread, because reading a stuck process's environment blocks.
-        lineage = self._service.callers.lineage
+        lineage, is_client = self._service.callers.lineage, _is_client(stream)
         connection.ancestors = await trio.to_thread.run_sync(lineage, connection.pid, is_client, abandon_on_cancel=True)
         return connection
 
@@ -217,6 +257,14 @@ class _Server:
                     await self._on_close(connection)
 
 
+def _is_client(stream: trio.SocketStream) -> bool:
+    """Return whether the peer is a bundled client (`locations.connect_client`) that is still connected."""
+    try:
+        return CLIENT_NAME in os.fsdecode(stream.socket.getpeername())
+    except OSError:
+        return False
+
+
 def listen(path: pathlib.Path) -> trio.socket.SocketType:
     """Create a listening socket at `path` that only this user can access. Raises `FleetTrioError` on failure."""
     _prepare_folder(path.parent, 0o700)
@@ -227,7 +275,7 @@ def listen(path: pathlib.Path) -> trio.socket.SocketType:
             listener.bind(address)
         # Clients cannot connect before listen(), so there is no window with the wrong mode.
         path.chmod(0o600)
-        listener.listen(128)
+        listener.listen(MAX_CONNECTIONS)  # after a restart, all clients connect at once
         return trio.socket.from_stdlib_socket(listener)
     except OSError as problem:
         listener.close()

@@ -15,12 +15,11 @@ __all__ = ("BatchHandler", "BatchItem", "Connection", "Handler", "Limits", "Line
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
-    """Resource limits. All except `connections` apply per connection."""
+    """The resource limits of one connection. `api.server.admission` limits their number."""
 
     line_bytes: int = 2 * 1024 * 1024
     """Enough for a 1 MiB body in base64, plus overhead."""
     in_flight: int = 64
-    connections: int = 256
     outbox: int = 16
     """The number of queued responses at which unbatched requests wait for the writer."""
     write_s: float = 10.0

@@ -13,10 +13,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.server.listener import CallError, Connection, Handler, Limits
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.errors import FAILED
 
-__all__ = ("ALLOWED", "LIMITS", "restricted")
+__all__ = ("ALLOWED", "restricted")
 
 ALLOWED = frozenset(
     {
@@ -29,8 +29,6 @@ ALLOWED = frozenset(
         *("hook", "hook.wait", "hook.decision"),
     }
 )
-LIMITS = Limits(connections=128)
-"""They are counted separately, so a container cannot use up the connections of the main socket."""
 
 
 def restricted(methods: Mapping[str, Handler]) -> dict[str, Handler]:

@@ -6,12 +6,14 @@ import functools
 import json
 import os
 import pathlib
+import resource
 import shutil
 import socket
 import stat
 import tempfile
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from typing import Any
 
 import pytest
@@ -20,10 +22,13 @@ import trio.testing
 from structlog.testing import capture_logs
 
 from fleettrio import schema
+from fleettrio.client import link
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, CallerRules, Process, hash_token
+from fleettrio.daemon.api.server.admission import REPORT_S, Admission
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler, Limits, serve
 from fleettrio.errors import FleetTrioError, ProtocolMisuse, SessionLost
+from fleettrio.integrations import hook
 
 HUMAN = "00000000-0000-4000-8000-000000000001"
 OPERATOR = "operator-token"
@@ -63,11 +68,20 @@ async def serving(
     limits: Limits | None = None,
     on_close: Callable[[Connection], Awaitable[None]] | None = None,
     callers: CallerRules | None = None,
+    admission: Admission | None = None,
 ) -> AsyncIterator[None]:
     async with trio.open_nursery() as nursery:
 
         async def run(task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-            await serve(path, methods, callers or rules(), limits=limits, on_close=on_close, task_status=task_status)
+            await serve(
+                path,
+                methods,
+                callers or rules(),
+                limits=limits,
+                on_close=on_close,
+                admission=admission,
+                task_status=task_status,
+            )
 
         await nursery.start(run)
         yield
@@ -337,7 +351,7 @@ async def test_request_over_the_limit_is_refused_with_a_retry_delay(path: pathli
 
 
 async def test_connection_over_the_limit_is_refused_as_busy(path: pathlib.Path) -> None:
-    async with serving(path, {"down": done}, limits=Limits(connections=2)):
+    async with serving(path, {"down": done}, admission=Admission(2)):
         async with connected(path) as one, connected(path) as two:
             for peer in (one, two):
                 await peer.ask("down")
@@ -351,6 +365,69 @@ async def test_connection_over_the_limit_is_refused_as_busy(path: pathlib.Path) 
                     await four.ask("down")
                     if "result" in await four.answer():
                         break
+
+
+async def greet(peer, token=""):
+    """Say hello, and return the reason if it is refused."""
+    await peer.ask("hello", {"token": token})
+    return (await peer.answer()).get("error", {}).get("data", {}).get("reason")
+
+
+@pytest.mark.parametrize(
+    ("tty", "token", "reason"), [("", OPERATOR, None), ("/dev/pts/9", "", None), ("", "", "busy"), ("", "x", "busy")]
+)
+async def test_full_socket_admits_the_operator_by_token_or_terminal(path, tty, token, reason):
+    callers = CallerRules(
+        uid=os.getuid(),
+        human=HUMAN,
+        entities=lambda: (),
+        operator_hash=hash_token(OPERATOR),
+        read=lambda pid: Process(pid, 0, tty),
+    )
+    async with serving(path, {"hello": hello}, callers=callers, admission=Admission(0)), connected(path) as peer:
+        assert await greet(peer, token) == reason
+
+
+async def test_clients_that_send_nothing_do_not_keep_the_operator_out(path):
+    admission = Admission(2)
+    async with serving(path, {"hello": hello}, admission=admission), AsyncExitStack() as stack:
+        for _ in range(3 * admission.undecided):
+            await stack.enter_async_context(connected(path))
+        assert await greet(await stack.enter_async_context(connected(path)), OPERATOR) is None
+
+
+@pytest.mark.parametrize(("method", "is_admitted"), [("hook", True), ("hook.wait", False)])
+async def test_full_socket_admits_a_hook_event_but_no_waiting_hook(path, method, is_admitted):
+    async with serving(path, {"hello": hello}, admission=Admission(0)), connected(path) as peer:
+        await peer.stream.send_all(hook._request(method, "claude", b"{}", "0"))
+        assert ("result" in await peer.answer()) == is_admitted
+
+
+async def test_operator_quota_is_bounded_and_refusal_is_reported_for_a_while(path, monkeypatch):
+    admission = Admission(0)
+    async with serving(path, {"hello": hello}, admission=admission), AsyncExitStack() as stack:
+        peers = (await stack.enter_async_context(connected(path)) for _ in range(admission.operator.limit + 1))
+        assert [await greet(peer, OPERATOR) async for peer in peers] == [None] * admission.operator.limit + ["busy"]
+    assert [(check.ok, check.reason) for check in admission.checks()] == [(False, "connections-refused")]
+    later = time.monotonic() + REPORT_S
+    monkeypatch.setattr(time, "monotonic", lambda: later)
+    assert admission.checks() == []
+
+
+def test_ordinary_clients_leave_the_last_descriptors_to_the_daemon(monkeypatch):
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (1_024, 4_096))
+    admission = Admission()
+    has_room = [bool(admission.ordinary(fd, is_token_only=False)) for fd in (767, 768, 1_023, 1_024)]
+    assert has_room == [True, False, False, True]
+
+
+def test_client_waits_for_room_in_the_backlog(path, monkeypatch):
+    path.parent.mkdir()
+    with ExitStack() as stack:
+        listener = stack.enter_context(socket.create_server(str(path), family=socket.AF_UNIX, backlog=0))
+        stack.enter_context(link.open_socket(path, socket.socket))
+        monkeypatch.setattr(time, "sleep", lambda _: stack.enter_context(listener.accept()[0]))
+        assert stack.enter_context(link.open_socket(path, socket.socket)).getpeername() == str(path)
 
 
 async def test_responses_stay_whole_behind_one_that_the_socket_takes_in_part(path):
