@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 __all__ = ("NESTED", "RESULTS", "LightClient", "Record", "encode")
 
 RESULTS = {
-    "hello": "host version caller gid is_person caller_problem pid is_nobody",
+    "hello": "host version caller gid is_person caller_problem pid is_nobody broker",
     "send": "trace_id messages",
     "reply": "trace_id messages",
     "wait": "done messages answers cursor questions stored finished",

@@ -260,6 +260,13 @@ class StatusMethods:
             caller_problem=caller.problem,
             pid=os.getpid(),
             is_nobody=caller.rule == "nobody",
+            broker=self._broker_status(),
+        )
+
+    def _broker_status(self) -> str:
+        gateway = self._gateway
+        return broker_status(
+            gateway.link, is_kept_off=bool(gateway.offline_reason), is_declaring=bool(gateway.undeclared_inboxes)
         )
 
     async def status(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Status:
@@ -274,9 +281,7 @@ class StatusMethods:
             started_at=self._started_at,
             home=_home(self._config.paths),
             implementation=_accel.IMPLEMENTATION,
-            broker=broker_status(
-                gateway.link, is_kept_off=bool(gateway.offline_reason), is_declaring=bool(gateway.undeclared_inboxes)
-            ),
+            broker=self._broker_status(),
             broker_detail=link.detail,
             broker_since=self._executor.link_changed_at or self._started_at,
             lane=self._executor.session.broker.io_path[0] if self._executor.session else "",
