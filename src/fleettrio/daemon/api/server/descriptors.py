@@ -2,8 +2,9 @@
 
 The soft limit is often 1,024 and the hard limit far higher. The programs that the daemon starts inherit the soft limit,
 and may rely on it to stay within the range of `select()`. It is therefore raised only for the instant in which a
-connection is moved to a descriptor above it, where Linux lets it keep working. Other systems check the limit again when
-a descriptor is polled, so there it stays raised. Nothing is raised while three quarters of the soft limit are free.
+connection is moved to a descriptor above it, where Linux lets it keep working. Only a program that another thread
+starts in that instant inherits it. Other systems may check the limit again when a descriptor is polled, so there it
+stays raised. Nothing is raised while three quarters of the soft limit are free.
 """
 
 from __future__ import annotations
