@@ -1,4 +1,4 @@
-"""The memory benchmark at its smallest size."""
+"""The memory benchmark in short runs, whose daemons have caches that fill within three rounds."""
 
 import pytest
 
@@ -7,24 +7,41 @@ from fleettrio.bench.context import Context
 
 pytestmark = pytest.mark.slow
 
-LEAK = """\
+SMALL_CACHES = """\
+from fleettrio.core.inbound import budgets, exchanges, intake, repeats
+from fleettrio.core.state import recent
+from fleettrio.daemon.store import cache
+from fleettrio.wire import signing
+
+recent.Recent.__init__.__defaults__ = (128,)
+cache.MAX_IDS = intake.MAX_RECENT_REPLIES = signing._SIGNATURE_CACHE_SIZE = 64
+exchanges.SIDES_PER_HOST = repeats.BODIES_PER_HOST = budgets.MAX_BUDGETS = 32
+"""
+LEAKS = """\
 import os
 from fleettrio.core.fleet.link import BrokerLink
+from fleettrio.core.model.actions import StoreMessage
 
-opened, leaked = BrokerLink.opened, []
+opened, add, leaked = BrokerLink.opened, cache.WriteCache.add, []
 
-def leak(self, now):
-    leaked.append((os.urandom(8 << 20), os.pipe(), os.pipe()))
+def leak_descriptors(self, now):
+    leaked.extend((os.pipe(), os.pipe()))
     opened(self, now)
 
-BrokerLink.opened = leak
+def leak_objects(self, actions):
+    actions = list(actions)
+    leaked.extend(object() for action in actions if type(action) is StoreMessage)
+    add(self, actions)
+
+BrokerLink.opened, cache.WriteCache.add = leak_descriptors, leak_objects
 """
 
 
-def test_leak_in_each_session_misses_both_goals(monkeypatch, broker):
+@pytest.mark.parametrize(("leaks", "met"), [("", True), (LEAKS, False)], ids=["real", "leaking"])
+def test_only_a_daemon_that_leaks_one_object_per_message_misses_the_goals(monkeypatch, broker, leaks, met):
     monkeypatch.setattr(Context, "broker", lambda _: broker)
-    monkeypatch.setattr(memory, "NO_BACKOFF", memory.NO_BACKOFF + LEAK)
+    monkeypatch.setattr(memory, "NO_BACKOFF", memory.NO_BACKOFF + SMALL_CACHES + leaks)
     with Context(rounds=1) as context:
-        _, growth, handles = memory.measure(context, rounds=8)
-    assert (growth.met, handles.met) == (False, False)
-    assert growth.measured > 8
+        # So few rounds cannot resolve one object per cut. A daemon receives 60 messages in each.
+        _, resident, blocks, handles = memory.measure(context, rounds=16, blocks_per_round=30)
+    assert (resident.goal, blocks.met, handles.met) == ("", met, met), blocks.notes

@@ -9,6 +9,7 @@ import psutil
 
 from fleettrio.bench.benchmarks.many_agents import rss_mib
 from fleettrio.bench.context import Context
+from fleettrio.bench.live_blocks import count_blocks, counting_patch
 from fleettrio.bench.patches import NO_BACKOFF, patched
 from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.bench.results import Row, at_most, row
@@ -18,6 +19,7 @@ from fleettrio.schema import Attach, Confirm, Pull, Reply, Send
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.proxy import Proxy
+from fleettrio.testing.settling import settle
 from fleettrio.testing.waiting import wait_until
 
 __all__ = ("measure",)
@@ -27,13 +29,16 @@ _REQUESTS = 60
 """Requests per round. With their replies, that is 120 messages for each link cut."""
 _CONFIG = "[loops]\nbudget = 100_000\n"
 """The loop guard would hold so long an exchange."""
-_PARTS = 4
+_PARTS = 8
 _WAIT_S = 50.0
 
 
-def measure(context: Context, rounds: int = 400) -> Iterator[Row]:
-    """Sample both daemons after each round, and compare the last two quarters of the run."""
-    broker, env = context.broker(), patched(context.folder, NO_BACKOFF)
+def measure(context: Context, rounds: int = 400, blocks_per_round: float = 0.5) -> Iterator[Row]:
+    """Sample both daemons after each round, and report their growth in the second half of the run.
+
+    The bounded caches must be full after three eighths of the rounds. The largest takes 137.
+    """
+    broker, env = context.broker(), patched(context.folder, NO_BACKOFF + counting_patch(context.folder))
     with (
         Proxy(broker.port) as link,
         Fleet(broker, "alpha", "beta", fleet_id="bench", more=_CONFIG, env=env, port=link.port) as fleet,
@@ -42,25 +47,30 @@ def measure(context: Context, rounds: int = 400) -> Iterator[Row]:
         tokens = [_attach(host) for host in hosts]
         wait_until("both hosts know both agents", lambda: all(a.agent(f"agent@{b.name}") for a in hosts for b in hosts))
         memory: list[list[float]] = [[] for _ in hosts]
+        blocks: list[list[float]] = [[] for _ in hosts]
         handles: list[float] = []
         for number in range(rounds):
             context.progress.step("exchanging messages", number, rounds)
             asks, answers = number % 2, 1 - number % 2
             with hosts[asks].client(tokens[asks]) as asker, hosts[answers].client(tokens[answers]) as answerer:
                 _round(asker, answerer, f"agent@{hosts[answers].name}", link, number)
-            for host, samples in zip(hosts, memory, strict=True):
-                samples.append(rss_mib(host.pid))
+            settle(hosts)
+            for host, sizes, counts in zip(hosts, memory, blocks, strict=True):
+                sizes.append(rss_mib(host.pid))
+                counts.append(count_blocks(context.folder, host.pid))
             handles.append(sum(_handles(host) for host in hosts))
     size = f"{2 * _REQUESTS * rounds:,} messages and {rounds} link cuts"
     parts = [max(both) for both in zip(*map(_by_part, memory), strict=True)]
-    notes = [f"median of each quarter: {', '.join(f'{part:.1f}' for part in parts)} MiB"]
-    yield row("memory.level", f"daemon memory after {size}", "MiB", Samples((parts[-1],)), notes=notes)
-    for name, title, unit, series, bound in (
-        ("growth", "memory", "MiB", memory, 1),
-        ("handles", "descriptors and threads", "handles", [handles], 4),
+    yield row("memory.level", f"daemon memory after {size}", "MiB", Samples((parts[-1],)))
+    for name, title, unit, series, goal in (
+        ("growth", "resident memory", "MiB", memory, None),
+        ("blocks", "live Python memory blocks", "blocks", blocks, at_most(blocks_per_round * rounds / 2)),
+        ("handles", "descriptors and threads", "handles", [handles], at_most(4)),
     ):
-        growth = Samples((max(map(_last_growth, series)),))
-        yield row(f"memory.{name}", f"growth of {title} in the last quarter", unit, growth, goal=at_most(bound))
+        worst = max(series, key=_growth)
+        notes = [f"median of each eighth: {', '.join(f'{part:g}' for part in _by_part(worst))}"]
+        growth = Samples((_growth(worst),))
+        yield row(f"memory.{name}", f"growth of {title} in the second half", unit, growth, goal=goal, notes=notes)
 
 
 def _attach(host: Host) -> str:
@@ -103,6 +113,7 @@ def _by_part(samples: list[float]) -> list[float]:
     return [statistics.median(samples[part * size : (part + 1) * size]) for part in range(_PARTS)]
 
 
-def _last_growth(samples: list[float]) -> float:
-    *_, before, last = _by_part(samples)
-    return last - before
+def _growth(samples: list[float]) -> float:
+    """Compare the last part of each half."""
+    parts = _by_part(samples)
+    return parts[-1] - parts[_PARTS // 2 - 1]
