@@ -30,7 +30,8 @@ def leak_descriptors(self, now):
 
 def leak_objects(self, actions):
     actions = list(actions)
-    leaked.extend(object() for action in actions if type(action) is StoreMessage)
+    # A daemon receives half of the messages, so it leaks for the other half here too.
+    leaked.extend(object() for action in 2 * actions if type(action) is StoreMessage)
     add(self, actions)
 
 BrokerLink.opened, cache.WriteCache.add = leak_descriptors, leak_objects
@@ -42,6 +43,6 @@ def test_only_a_daemon_that_leaks_one_object_per_message_misses_the_goals(monkey
     monkeypatch.setattr(Context, "broker", lambda _: broker)
     monkeypatch.setattr(memory, "NO_BACKOFF", memory.NO_BACKOFF + SMALL_CACHES + leaks)
     with Context(rounds=1) as context:
-        # So few rounds cannot resolve one object per cut. A daemon receives 60 messages in each.
-        _, resident, blocks, handles = memory.measure(context, rounds=16, blocks_per_round=30)
+        # So few rounds cannot resolve one object per cut. Each has 120 messages.
+        _, resident, blocks, handles = memory.measure(context, rounds=16, blocks_per_round=60)
     assert (resident.goal, blocks.met, handles.met) == ("", met, met), blocks.notes

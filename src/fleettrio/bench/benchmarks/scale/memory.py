@@ -68,7 +68,7 @@ def measure(context: Context, rounds: int = 400, blocks_per_round: float = 0.5) 
         ("handles", "descriptors and threads", "handles", [handles], at_most(4)),
     ):
         worst = max(series, key=_growth)
-        notes = [f"median of each eighth: {', '.join(f'{part:g}' for part in _by_part(worst))}"]
+        notes = [f"mean of each eighth: {', '.join(f'{part:g}' for part in _by_part(worst))}"]
         growth = Samples((_growth(worst),))
         yield row(f"memory.{name}", f"growth of {title} in the second half", unit, growth, goal=goal, notes=notes)
 
@@ -109,8 +109,9 @@ def _handles(host: Host) -> int:
 
 
 def _by_part(samples: list[float]) -> list[float]:
+    """Average each part. The counts alternate with the hosts' roles, so a median would jump between two levels."""
     size = len(samples) // _PARTS
-    return [statistics.median(samples[part * size : (part + 1) * size]) for part in range(_PARTS)]
+    return [statistics.fmean(samples[part * size : (part + 1) * size]) for part in range(_PARTS)]
 
 
 def _growth(samples: list[float]) -> float:
