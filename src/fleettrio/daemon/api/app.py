@@ -46,6 +46,7 @@ from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.messages.work import WorkMethods
 from fleettrio.daemon.api.server import token_socket
+from fleettrio.daemon.api.server.admission import Admission
 from fleettrio.daemon.api.server.host_calls import HostCalls
 from fleettrio.daemon.api.server.listener import Connection, Handler, serve, serve_all
 from fleettrio.daemon.api.server.sessions import Sessions
@@ -88,7 +89,7 @@ async def run_local_socket(
 
     See `api.server.listener.serve` for start-up and errors.
     """
-    uses = TokenUse()
+    uses, admission = TokenUse(), Admission()
     host_calls = HostCalls(executor)
     methods: dict[str, Handler] = {}
     attention = AttentionMethods(executor, ManagedHosts(executor, host_calls, methods))
@@ -103,7 +104,16 @@ async def run_local_socket(
         files,
         attach,
         StatusMethods(
-            executor, config, executor.clock.now().wall, trust, stopping.set, notifier, hooks.last_seen, relay, links
+            executor,
+            config,
+            executor.clock.now().wall,
+            trust,
+            stopping.set,
+            notifier,
+            hooks.last_seen,
+            relay,
+            links,
+            admission.checks,
         ),
         RegionMethods(executor, relay),
         HostMethods(executor),
@@ -148,6 +158,7 @@ async def run_local_socket(
         callers=_callers(config, executor.gateway, executor.store.former_gids, uses, operator_token, launches.profiles),
         batch_handlers=messages.sending.batch_handlers() | messages.waiting.batch_handlers(),
         on_close=on_disconnect,
+        admission=admission,
     )
     await serve_all(
         # The token socket comes first, because `fleettrio up` returns once the main one answers.
@@ -156,7 +167,6 @@ async def run_local_socket(
             config.paths.token_socket,
             shared,
             streams={"mcp": shared_mcp.serve},
-            limits=token_socket.LIMITS,
             is_token_only=True,
         ),
         functools.partial(socket, config.paths.socket, methods, streams={"mcp": mcp.serve}, on_call=operator.on_call),

@@ -225,11 +225,12 @@ class StatusMethods:
         hooks_seen: Mapping[str, WallMs],
         relay: RelayAdmin | None = None,
         links: SshLinks | None = None,
+        connection_checks: Callable[[], list[schema.Check]] = list,
     ) -> None:
         self._executor = executor
         self._links = links
         self._gateway = executor.gateway
-        self._diagnostics = Diagnostics(executor, config, trust, notifier, relay, links)
+        self._diagnostics = Diagnostics(executor, config, trust, notifier, relay, links, connection_checks)
         self._view = FleetView(executor, config, trust, self._diagnostics)
         self._config = config
         self._started_at = started_at
@@ -261,6 +262,13 @@ class StatusMethods:
             caller_problem=caller.problem,
             pid=os.getpid(),
             is_nobody=caller.rule == "nobody",
+            broker=self._broker_status(),
+        )
+
+    def _broker_status(self) -> str:
+        gateway = self._gateway
+        return broker_status(
+            gateway.link, is_kept_off=bool(gateway.offline_reason), is_declaring=bool(gateway.undeclared_inboxes)
         )
 
     async def status(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Status:
@@ -275,9 +283,7 @@ class StatusMethods:
             started_at=self._started_at,
             home=_home(self._config.paths),
             implementation=_accel.IMPLEMENTATION,
-            broker=broker_status(
-                gateway.link, is_kept_off=bool(gateway.offline_reason), is_declaring=bool(gateway.undeclared_inboxes)
-            ),
+            broker=self._broker_status(),
             broker_detail=link.detail,
             broker_since=self._executor.link_changed_at or self._started_at,
             lane=self._executor.session.broker.io_path[0] if self._executor.session else "",
