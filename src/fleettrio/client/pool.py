@@ -265,7 +265,7 @@ class Pool:
         Give up after `reconnect_s` or at the monotonic `deadline`: with `DaemonMissing` if no request can have reached
         the daemon, otherwise with `ConnectionLost`. Raise `NoChannel` if no connection is free by `queue_until`.
         """
-        give_up_at = math.inf
+        give_up_at, pause_s = math.inf, _RETRY_S
         lost: DaemonEnded | None = None
         while True:
             started = time.monotonic()
@@ -279,9 +279,11 @@ class Pool:
                 now = time.monotonic()
                 if give_up_at == math.inf or now - started > _STABLE_S:
                     give_up_at = now + self.reconnect_s
-                if now >= min(give_up_at, deadline):
+                if (left_s := min(give_up_at, deadline) - now) <= 0:
                     raise lost or problem from None
-            yield Sleep(_RETRY_S)
+                if isinstance(problem, CallFailed):  # many clients may be retrying
+                    pause_s = max(_RETRY_S, min(2 * pause_s, problem.retry_ms / 1000, left_s))
+            yield Sleep(pause_s)
 
     def offload(self, work: Callable[[Callable[[str, msgspec.Struct], Any]], T]) -> Operation[T]:
         """Run `work`, which may block and gets a blocking `call` function, with the repetition of `run`."""
@@ -387,10 +389,14 @@ class Pool:
                 raise NoIdentity(welcome.caller_problem, hint=hint, reason="no-identity", exit_code=FAILED)
             if self._daemon_pid not in (None, welcome.pid):
                 deadline = min(deadline, time.monotonic() + min(_BROKER_S, self.reconnect_s))
-                while (yield from channel.call("status", Empty())).broker == "connecting":
-                    if time.monotonic() >= deadline:
+                pause_s = 2 * _RETRY_S
+                # Every worker does this at once, and `status` lists them all, so ask only an older daemon for it.
+                while (welcome.broker or (yield from channel.call("status", Empty())).broker) == "connecting":
+                    if (left_s := deadline - time.monotonic()) <= 0:
                         break
-                    yield Sleep(2 * _RETRY_S)
+                    yield Sleep(min(pause_s, left_s))
+                    pause_s = min(1.5 * pause_s, 1.0)
+                    welcome = yield from channel.call("hello", Hello(self._token, __version__))
         except DaemonEnded:
             raise DaemonMissing("the fleettrio daemon has stopped", hint=STATUS_HINT) from None
         self.welcome, self._daemon_pid = welcome, welcome.pid
