@@ -299,21 +299,19 @@ async def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concu
         changed.set()
         changed = anyio.Event()
 
-    async def work(message: InboxMessage) -> None:
+    async def work(number: int, message: InboxMessage) -> None:
         with handling(message) as result:
             value = handle(message)
             result.body = reply_body(message, await value if inspect.isawaitable(value) else value)
-        await _run(worker.finish(message, result))
+        await _run(worker.finish(number, message, result))
+        await anyio.lowlevel.checkpoint()  # a handler need not have one
 
-    async def slot() -> None:
-        message = None
+    async def slot(number: int) -> None:
         try:
             while not worker.is_over:
-                await (work(message) if (message := worker.take()) else changed.wait())
-                message = None
-                await anyio.lowlevel.checkpoint()  # a handler need not have one
+                await (work(number, message) if (message := worker.take(number)) else changed.wait())
         finally:
-            worker.abandon(message) if message else worker.stop()
+            worker.leave(number)
             loop.deadline = anyio.current_time() + _CLEAN_UP_S
 
     async def exchange() -> None:
@@ -325,8 +323,9 @@ async def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concu
 
     worker.on_change = on_change
     async with anyio.create_task_group() as group:
-        for job in (exchange, *[slot] * concurrency):
-            group.start_soon(job)
+        group.start_soon(exchange)
+        for number in range(concurrency):
+            group.start_soon(slot, number)
     if errors:
         raise errors[0]
 

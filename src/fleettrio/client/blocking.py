@@ -161,21 +161,20 @@ def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concurrency
         with changed:
             changed.notify_all()
 
-    def next_message() -> InboxMessage | None:
+    def next_message(number: int) -> InboxMessage | None:
         with changed:
-            while (message := worker.take()) is None and not worker.is_over:
+            while (message := worker.take(number)) is None and not worker.is_over:
                 changed.wait()
         return message
 
-    def slot() -> None:
-        while message := next_message():
-            try:
+    def slot(number: int) -> None:
+        try:
+            while message := next_message(number):
                 with handling(message) as result:
                     result.body = reply_body(message, handle(message))
-                run(worker.finish(message, result))
-            except BaseException:
-                worker.abandon(message)
-                raise
+                run(worker.finish(number, message, result))
+        finally:
+            worker.leave(number)
 
     def in_thread(work: Callable[[], None]) -> None:
         try:
@@ -184,14 +183,13 @@ def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concurrency
             errors.append(error)
 
     worker.on_change = on_change
-    jobs = [lambda: run(worker.exchange()), *[slot] * (concurrency - 1)]
+    jobs = [lambda: run(worker.exchange()), *(functools.partial(slot, number) for number in range(1, concurrency))]
     threads = [threading.Thread(target=in_thread, args=(job,), name="fleettrio-worker", daemon=True) for job in jobs]
     for thread in threads:
         thread.start()
     try:
-        slot()
+        slot(0)
     finally:
-        worker.stop()
         for thread in threads:
             thread.join()
     if errors:

@@ -71,14 +71,15 @@ class Worker:
         self._slots, self._room = concurrency, concurrency * prefetch
         self._lock = threading.Lock()
         self._held: set[str] = set()
-        """The ids of all messages in the three collections below."""
+        """The ids of the messages that are fetched, running, or have a result."""
         self._fetched: collections.deque[tuple[InboxMessage, float]] = collections.deque()
-        self._running: dict[str, InboxMessage] = {}
+        self._running: set[int] = set()
+        """The slots that have a message."""
         self._results: list[Result] = []
         self._returned: list[str] = []
         """Like the results, these are kept until the daemon has confirmed them."""
         self._alone = ""
-        """The id of the latest message that had to run alone."""
+        """The id of the message that runs alone, until its result is stored."""
         self._finished_at: collections.deque[float] = collections.deque(maxlen=self._room)
         self._channel: Channel | None = None
         self._announced = 0
@@ -92,10 +93,10 @@ class Worker:
 
     # --- for the slots
 
-    def take(self) -> InboxMessage | None:
-        """Return the next message to handle, if one may start now. Pass it to `finish` or `abandon` afterwards."""
+    def take(self, slot: int) -> InboxMessage | None:
+        """Return the next message to handle, if one may start now. Call `finish` or `leave` afterwards."""
         with self._lock:
-            if self._is_stopping or not self._fetched or self._alone in self._held:
+            if self._is_stopping or not self._fetched or self._alone:
                 return None
             message = self._fetched[0][0]
             if message.repeat:
@@ -103,10 +104,10 @@ class Worker:
                     return None
                 self._alone = message.msg_id
             self._fetched.popleft()
-            self._running[message.msg_id] = message
+            self._running.add(slot)
             return message
 
-    def finish(self, message: InboxMessage, result: Result) -> Operation[None]:
+    def finish(self, slot: int, message: InboxMessage, result: Result) -> Operation[None]:
         """Record the result from `handling`."""
         self._pool.check_process()
         if message.kind == "ASK":
@@ -115,15 +116,15 @@ class Worker:
             except ClientError as problem:  # the handler has answered it, or the asker has stopped waiting
                 log.log(logging.INFO if result.body == _NO_REPLY else logging.WARNING, "cannot answer: %s", problem)
         with self._lock:
-            del self._running[message.msg_id]
+            self._running.remove(slot)
             self._finished_at.append(time.monotonic())
             self._results.append(result)
         self._wake()
 
-    def abandon(self, message: InboxMessage) -> None:
-        """Stop, and leave a message whose handler was interrupted to be delivered again."""
+    def leave(self, slot: int) -> None:
+        """End a slot, which stops the worker. A message whose handler was interrupted is delivered again."""
         with self._lock:
-            self._running.pop(message.msg_id, None)
+            self._running.discard(slot)
         self.stop()
 
     def stop(self) -> None:
@@ -155,11 +156,8 @@ class Worker:
                         log.warning("the worker is waiting for the daemon: %s", problem)
                     if self._is_done():
                         return
-                    if (
-                        self._is_stopping
-                        and not self._running
-                        and time.monotonic() > down_since + self._pool.reconnect_s
-                    ):
+                    is_overdue = time.monotonic() > down_since + self._pool.reconnect_s
+                    if self._is_stopping and not self._running and is_overdue:
                         raise
                     self._clear_wake()
                     yield Ready(self._woken, False, _RETRY_S)
@@ -232,6 +230,8 @@ class Worker:
     def _record(self, request: Work, messages: list[InboxMessage], now: float) -> None:
         del self._results[: len(request.results)], self._returned[: len(request.returned)]
         self._held.difference_update(result.re for result in request.results)
+        if self._alone not in self._held:
+            self._alone = ""
         if request.limit:
             self._unleased = max(0, self._unleased - len(messages)) if len(messages) == request.limit else 0
         for message in messages:
