@@ -38,6 +38,7 @@ class Work(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_on
     room: Annotated[int, Meta(ge=0, le=MAX_ROOM)]
     """How many tasks each host's pools may give the caller at once. Send 0 before stopping."""
     results: Annotated[list[Result], Meta(max_length=MAX_ROOM)] = []
+    """The results of messages that the caller has fetched, on any connection."""
     returned: Annotated[list[Line], Meta(max_length=MAX_ROOM)] = []
     """The full ids of messages that this connection fetched and has not started. They are queued again as unseen."""
     limit: Annotated[int, Meta(ge=0, le=MAX_FETCH)] = 0
