@@ -36,7 +36,7 @@ _WAIT_S = 50.0
 def measure(context: Context, rounds: int = 400, blocks_per_round: float = 0.5) -> Iterator[Row]:
     """Sample both daemons after each round, and report their growth in the second half of the run.
 
-    The bounded caches must be full after three eighths of the rounds. The largest takes 137.
+    The bounded caches must be full after the first half. They take a little over 150 rounds.
     """
     broker, env = context.broker(), patched(context.folder, NO_BACKOFF + counting_patch(context.folder))
     with (
@@ -64,7 +64,7 @@ def measure(context: Context, rounds: int = 400, blocks_per_round: float = 0.5) 
     yield row("memory.level", f"daemon memory after {size}", "MiB", Samples((parts[-1],)))
     for name, title, unit, series, goal in (
         ("growth", "resident memory", "MiB", memory, None),
-        ("blocks", "live Python memory blocks", "blocks", blocks, at_most(blocks_per_round * rounds / 2)),
+        ("blocks", "live Python memory blocks", "blocks", blocks, at_most(blocks_per_round * rounds * 3 / _PARTS)),
         ("handles", "descriptors and threads", "handles", [handles], at_most(4)),
     ):
         worst = max(series, key=_growth)
@@ -115,6 +115,6 @@ def _by_part(samples: list[float]) -> list[float]:
 
 
 def _growth(samples: list[float]) -> float:
-    """Compare the last part of each half."""
+    """Compare the first and the last part of the second half, which are three parts apart."""
     parts = _by_part(samples)
-    return parts[-1] - parts[_PARTS // 2 - 1]
+    return parts[-1] - parts[_PARTS // 2]
