@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 
@@ -10,7 +9,7 @@ import pytest
 
 from fleettrio import _pure
 from fleettrio.bench import sample_data
-from fleettrio.bench.cases import CASES, PIPELINES, cost
+from fleettrio.bench.cases import CASES, PIPELINES
 from fleettrio.bench.instructions import COUNTED
 
 
@@ -33,8 +32,10 @@ def test_case_runs_with_pure_implementation(name: str) -> None:
 
 @pytest.mark.parametrize("name", list(PIPELINES))
 def test_cost_in_fresh_process_excludes_imports(name: str) -> None:
-    warm = PIPELINES[name]()
-    command = [sys.executable, "-m", "fleettrio.bench.cases", name]
-    done = subprocess.run(command, env=os.environ, capture_output=True, text=True, check=True)
-    # Including an import would multiply the cost by about 100, far more than machine load does.
-    assert float(done.stdout) < 20 * cost(warm)
+    code = f"""
+import sys
+from fleettrio.bench import cases
+case, before = cases.build_case({name!r}), set(sys.modules)
+print(cases.cost(case) > 0, *set(sys.modules) - before)
+"""
+    assert subprocess.check_output([sys.executable, "-c", code], text=True).split() == ["True"]
