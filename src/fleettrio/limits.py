@@ -6,6 +6,7 @@ __all__ = (
     "MAX_APPROVAL_S",
     "MAX_ATTEMPTS",
     "MAX_BUDGET",
+    "MAX_FETCH",
     "MAX_POLL_S",
     "MAX_ROOM",
 )
@@ -16,6 +17,8 @@ MAX_ATTEMPTS = 10
 """The largest number of attempts that a pool task can have."""
 MAX_BUDGET = 100_000
 """The largest budget of exchanges that a trace can have."""
+MAX_FETCH = 64
+"""The most messages in a response to `watch` or `work`, so that a client accepts it even if all are large."""
 MAX_POLL_S = 50.0
 """The longest time for which the daemon lets one socket call block."""
 MAX_ROOM = 256

@@ -29,9 +29,9 @@ from fleettrio.client.batch import MAX_BYTES
 from fleettrio.client.effects import Operation, Ready
 from fleettrio.client.errors import CallFailed, ClientClosed, ClientError, ConnectionLost, DaemonMissing
 from fleettrio.client.pool import Channel, Pool, Use
-from fleettrio.limits import MAX_POLL_S, MAX_ROOM
+from fleettrio.limits import MAX_FETCH, MAX_POLL_S, MAX_ROOM
 from fleettrio.schema import InboxMessage
-from fleettrio.schema.work import MAX_FETCH, Result, Work, Worked
+from fleettrio.schema.work import Result, Work, Worked
 
 __all__ = ("AHEAD_S", "RETURN_S", "Worker", "handling", "reply_body", "stopped_by_sigterm")
 

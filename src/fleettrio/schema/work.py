@@ -7,14 +7,11 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from fleettrio.limits import MAX_ROOM
+from fleettrio.limits import MAX_FETCH, MAX_ROOM
 from fleettrio.schema.base import Done, Line, Methods, Seconds
 from fleettrio.schema.messages import InboxMessage
 
-__all__ = ("MAX_FETCH", "METHODS", "Result", "Wake", "Work", "Worked")
-
-MAX_FETCH = 64
-"""Keeps a response with messages of the largest size within what a client accepts."""
+__all__ = ("METHODS", "Result", "Wake", "Work", "Worked")
 
 
 class Result(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):

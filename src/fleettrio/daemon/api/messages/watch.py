@@ -19,13 +19,12 @@ from fleettrio.daemon.api.views.awaited import ORDINARY, Awaited, Status
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.ids import Gid
+from fleettrio.limits import MAX_FETCH
 
 __all__ = ("CHECK_S", "Watcher")
 
 CHECK_S = 0.5
 """The interval at which awaited messages are checked for a change in what they wait for."""
-_MAX_RESULTS = 64
-"""Keeps a response with replies of the largest size within what a client accepts."""
 
 
 class Watcher:
@@ -55,7 +54,7 @@ class Watcher:
                 results = await self._group.next_results()
             questions, changed = await self._collect(results), self._changes()
             if self._finished or changed or questions or not self._open or trio.current_time() >= deadline:
-                return [self._finished.popleft() for _ in range(len(self._finished))[:_MAX_RESULTS]], changed, questions
+                return [self._finished.popleft() for _ in range(len(self._finished))[:MAX_FETCH]], changed, questions
 
     def close(self) -> None:
         """Forget the open calls. The core ends them with the session."""
