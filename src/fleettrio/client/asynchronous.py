@@ -290,6 +290,17 @@ class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
         await self.aclose()
 
 
+async def _handler_result(handle: Callable[[InboxMessage], object], message: InboxMessage) -> object:
+    """Call a handler. Under asyncio, the cancellation of something that it awaits would silently end its task group."""
+    try:
+        value = handle(message)
+        return await value if inspect.isawaitable(value) else value
+    except anyio.get_cancelled_exc_class() as problem:
+        await anyio.lowlevel.checkpoint()  # if all tasks were cancelled, the group may notice only now
+        await anyio.lowlevel.checkpoint_if_cancelled()
+        raise RuntimeError("the handler awaited a task or future that was cancelled") from problem
+
+
 async def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concurrency: int) -> None:
     """Run a worker. Cancellation interrupts its handlers, and leaves it a few seconds to hand in the rest."""
     changed, errors, loop = anyio.Event(), list[ClientError](), anyio.CancelScope(shield=True)
@@ -301,8 +312,7 @@ async def _serve(worker: Worker, handle: Callable[[InboxMessage], object], concu
 
     async def work(number: int, message: InboxMessage) -> None:
         with handling(message) as result:
-            value = handle(message)
-            result.body = reply_body(message, await value if inspect.isawaitable(value) else value)
+            result.body = reply_body(message, await _handler_result(handle, message))
         await _run(worker.finish(number, message, result))
         await anyio.lowlevel.checkpoint()  # a handler need not have one
 

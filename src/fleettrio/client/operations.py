@@ -54,7 +54,7 @@ from fleettrio.client.tracker import Change, Tracker, is_earlier_daemon
 from fleettrio.client.worker import Worker
 from fleettrio.config.paths import Paths, resolve_paths, resolve_socket
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
-from fleettrio.limits import MAX_POLL_S
+from fleettrio.limits import MAX_POLL_S, MAX_ROOM
 from fleettrio.schema import AgentView, HistoryMessage, InboxMessage, MessageView
 from fleettrio.schema.asks import Answer, Ask
 from fleettrio.schema.base import DEPTH_LIMIT
@@ -154,6 +154,8 @@ class Operations(Generic[M, K]):
         self._awaited: dict[str, _Awaited] = {}
         self._returned: collections.deque[str] = collections.deque(maxlen=_MAX_RETURNED)
         """The ids of the latest replies that waits returned, which the inbox must not return again."""
+        self._answered: collections.deque[str] = collections.deque(maxlen=MAX_ROOM)
+        """The latest questions that this client has answered, which its worker must not answer again."""
         self._unclaimed: collections.deque[InboxMessage] = collections.deque()
         """Replies that the inbox passed to a wait which ended without them."""
 
@@ -215,7 +217,9 @@ class Operations(Generic[M, K]):
     def answer(self, question: M | str, body: str | bytes, *, key: str = "") -> Operation[Sent]:
         """Answer a question, given as a message or its id."""
         params = Answer(_id_of(question), _encode(body), key or _new_key())
-        return (yield from self._respond("answer", params, params.id))
+        sent = yield from self._respond("answer", params, params.id)
+        self._answered.append(params.id)
+        return sent
 
     def cancel(self, msg_id: str, *, interrupt: bool = False) -> Operation[Sent]:
         """Recall a sent message. The result's `state` is `recalled` if the recipient will never see it.
@@ -453,8 +457,13 @@ class Operations(Generic[M, K]):
         """Prepare a `serve` call."""
 
         def answer(msg_id: str, body: bytes) -> Operation[None]:
+            if msg_id in self._answered:
+                return
             try:
-                yield from self.answer(msg_id, body)
+                try:
+                    yield from self.answer(msg_id, body)
+                except CallFailed as problem:  # the daemon has refused it, so the asker would wait in vain
+                    yield from self.answer(msg_id, f"error: its answer could not be sent: {problem}")
             except ClientError:
                 yield from self.ack(msg_id)
                 raise

@@ -113,8 +113,8 @@ class Worker:
         if message.kind == "ASK":
             try:
                 yield from self._answer(message.msg_id, b"error: " * result.failed + result.body)
-            except ClientError as problem:  # the handler has answered it, or the asker has stopped waiting
-                log.log(logging.INFO if result.body == _NO_REPLY else logging.WARNING, "cannot answer: %s", problem)
+            except ClientError as problem:  # for example, the asker has stopped waiting
+                log.warning("cannot answer: %s", problem)
         with self._lock:
             self._running.remove(slot)
             self._finished_at.append(time.monotonic())
@@ -251,11 +251,20 @@ def handling(message: InboxMessage) -> Iterator[Result]:
         yield result
     except Exception as problem:
         log.exception("message %s from %s failed", message.short, message.sender)
-        text = f"{type(problem).__name__}: {problem}".removesuffix(": ")
+        text = _describe(problem)
         cause = text if len(text) <= 2 * _MAX_CAUSE else f"{text[:_MAX_CAUSE]} […] {text[-_MAX_CAUSE:]}"
         result.body, result.failed = cause.encode("utf-8", "replace"), True
     if not result.body or result.body.isspace():
         result.body, result.failed = _NO_REPLY, True
+
+
+def _describe(problem: BaseException) -> str:
+    """Return the type and text of an exception, or of each one in a group."""
+    if isinstance(problem, BaseExceptionGroup):
+        return "; ".join(map(_describe, problem.exceptions))
+    with contextlib.suppress(Exception):  # its `__str__` may fail
+        return f"{type(problem).__name__}: {problem}".removesuffix(": ")
+    return type(problem).__name__
 
 
 def reply_body(message: InboxMessage, value: object) -> bytes:

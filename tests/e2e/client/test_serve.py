@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import collections
 import contextlib
 import functools
@@ -145,6 +146,49 @@ def test_result_that_is_no_reply_fails_the_task(caller, serve):
     assert good.text == "done"
 
 
+@pytest.mark.parametrize("form", ["asyncio"])
+def test_unusual_exceptions_fail_only_their_task(host, caller, background, connect):
+    class Unprintable(Exception):
+        __str__ = None
+
+    async def handle(task):
+        if task.text == "cancelled":
+            (child := asyncio.create_task(asyncio.sleep(BOUND_S))).cancel()
+            await child
+        if task.text == "group":
+            raise ExceptionGroup("outer", [ValueError("a"), ExceptionGroup("inner", [Unprintable()])])
+        return task.text
+
+    worker = connect(host)
+    background(worker.serve, handle)
+    *failed, good = caller.map(worker.address, ["cancelled", "group", "x"], return_exceptions=True, timeout_s=BOUND_S)
+    assert ([error.reason for error in failed], good.text) == (["worker-failed"] * 2, "x")
+    assert failed[1].deliveries[0].detail == "ValueError: a; Unprintable"
+
+
+@pytest.mark.parametrize("form", ["blocking"])
+def test_question_gets_one_answer_whatever_the_handler_does(caller, serve, caplog):
+    def handle(question):
+        if question.text == "own":
+            question.reply("own")
+        return "x" * 300_000
+
+    worker, _ = serve(handle)
+    assert caller.ask(worker.address, "own", timeout_s=BOUND_S).text == "own"
+    assert caller.ask(worker.address, "large", timeout_s=BOUND_S).text.startswith("error: ")
+    assert caplog.records == []
+
+
+def test_operator_cannot_serve(host, caller):
+    sent = caller.send("human", "Please approve.", wants_reply=True)
+    with open_client(host, host.operator_token) as operator:
+        with pytest.raises(fleettrio.CallFailed) as raised:
+            operator.serve(lambda _: sys.exit("it got a message"))
+        message = operator.receive(BOUND_S)
+        message.ack()
+    assert (raised.value.reason, message.id, message.redelivered) == ("usage", sent.id, False)
+
+
 def test_questions_are_answered_and_other_messages_acknowledged(host, caller, serve):
     seen = queue.SimpleQueue()
 
@@ -273,6 +317,24 @@ def test_cancellation_keeps_finished_results(host, caller, new_token, backend):
     with open_client(host, token) as client:
         left = {message.text: message.redelivered for message in (client.receive(BOUND_S), client.receive(BOUND_S))}
     assert left == {"stop": True, "d": False}
+
+
+def test_closing_the_event_loop_does_not_fail_the_running_task(host, caller, new_token):
+    token = new_token(host)
+
+    async def serve(started):
+        async with fleettrio.connect_async(home=host.env["FLEETTRIO_HOME"], token=token) as client:
+            caller.send(client.address, "long", wants_reply=True)
+            await client.serve(lambda _: started.set() or anyio.sleep_forever())
+
+    async def main():
+        serving = asyncio.create_task(serve(started := asyncio.Event()))
+        await started.wait()
+        return serving
+
+    assert asyncio.run(main()).cancelled()
+    with open_client(host, token) as client:
+        assert client.receive(BOUND_S).redelivered
 
 
 def test_interrupt_in_the_handler_stops_the_worker(host, caller, new_token):

@@ -17,13 +17,14 @@ from fleettrio.core.model.requests import PullRequested, WorkReported, WorkResul
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.send import failure_text
 from fleettrio.daemon.api.messages.wait import WaitMethods
-from fleettrio.daemon.api.server.listener import Connection, Handler
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import abandon_on_cancel, result_within
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree
+from fleettrio.errors import USAGE
 from fleettrio.ids import Gid, MsgId
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema.work import Result, Wake, Work, Worked
@@ -56,6 +57,9 @@ class WorkMethods:
         return {"work": self.work, "wake": self.wake}
 
     async def work(self, params: Work, caller: Caller, connection: Connection) -> Worked:
+        if caller.is_operator:
+            text = "a worker needs an agent's token, or it would answer the operator's messages"
+            raise CallError(USAGE, "usage", text, 'run `eval "$(fleettrio token create --name NAME)"` first')
         executor, gid, worker = self._executor, identity_of(caller), self._workers[connection.session]
         if trio.current_time() >= worker.inspect_at:
             worker.inspect_at = trio.current_time() + _WORKTREE_S
