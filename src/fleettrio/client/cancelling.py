@@ -11,6 +11,8 @@ _CANCELLED = frozenset({"recalled", "superseded", "expired"})
 _MAY_BE_RUNNING = frozenset({"injecting", "injected", "unconfirmed"})
 _TOO_LATE = _MAY_BE_RUNNING | {"drained", "failed", "answered", "ended"}
 """States in which a recall has no effect, because the message was delivered or has failed."""
+_FETCHED = ("offered", "deliveries")
+"""The reasons of an unconfirmed message that a client fetched itself, so that there is no turn to interrupt."""
 
 
 def cancel_exit_code(shown: Shown) -> int:
@@ -29,7 +31,8 @@ def why_too_late(shown: Shown) -> tuple[str, bool]:
         "unconfirmed": f"may already have been delivered to {view.recipient}",
     }
     outcome = outcomes.get(view.state, f"was already delivered to {view.recipient}")
-    return f"too late to cancel {view.short}: it {outcome}", view.state in _MAY_BE_RUNNING
+    may_be_running = view.state in _MAY_BE_RUNNING and view.reason not in _FETCHED
+    return f"too late to cancel {view.short}: it {outcome}", may_be_running
 
 
 def _remaining(shown: Shown) -> list[MessageView]:

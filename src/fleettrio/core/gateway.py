@@ -289,6 +289,10 @@ class Gateway:
         """Return those of `unreported_messages` that were delivered for certain."""
         return self.components.task_tracker.unbound(gid)
 
+    def tasks_of_workers(self, gid: Gid) -> list[InboxRow]:
+        """Return the messages that the agent's workers have fetched and not finished."""
+        return [*self.components.inbox.pull_delivery.held_by_workers(gid)]
+
     def background_work(self, gid: Gid) -> list[str]:
         """Return the ids of the agent's subagents and background commands whose end has not been reported."""
         return self.components.task_tracker.background_of(gid)

@@ -551,7 +551,7 @@ class Components:
             deliver_locally=self.responder.arrive,
         )
         self.workers = Workers(
-            self.roster, self.presence, self.inbox, reply=self.reply, fail=self.worker_failures.report
+            self.roster, self.presence, self.inbox, self.timers, reply=self.reply, fail=self.worker_failures.report
         )
         self.long_polls = LongPolls(
             self.calls,

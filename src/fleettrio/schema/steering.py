@@ -71,7 +71,7 @@ class Peeked(msgspec.Struct, kw_only=True):
     Null if there is none, as in a turn that its operator started.
     """
     waiting: list[TaskView] = []
-    """The first 20 of the other tasks that wait for pending work."""
+    """The first 20 of the other tasks that wait for pending work, or that its workers have fetched."""
     queued: int = 0
     """The number of messages that are queued for the agent, from any host."""
     queue: list[TaskView] = []

@@ -225,6 +225,24 @@ def test_handler_can_reply_fail_acknowledge_and_send_requests(host, caller, serv
     assert caller.receive(0) is None
 
 
+@pytest.mark.parametrize("form", ["blocking"])
+def test_running_tasks_can_be_seen_but_not_interrupted(host, caller, serve):
+    release = threading.Event()
+    worker, _ = serve(lambda _: str(release.wait(BOUND_S)), concurrency=2)
+    ids = [caller.send(worker.address, body, wants_reply=True).id for body in "ab"]
+    with open_client(host, host.operator_token) as operator:
+        wait_until("it works", lambda: (seen := operator.peek(worker.address)).waiting and seen.status == "working")
+        peeked = operator.peek(worker.address)
+        assert [task.text for task in (peeked.task, *peeked.waiting)] == ["a", "b"]
+        for interrupt in (lambda: operator.interrupt(worker.address), lambda: caller.cancel(ids[0], interrupt=True)):
+            with pytest.raises(fleettrio.CallFailed) as raised:
+                interrupt()
+            assert raised.value.reason == "not-interruptible"
+        release.set()
+        assert [caller.wait(msg_id).text for msg_id in ids] == ["True"] * 2
+        wait_until("it is idle", lambda: operator.peek(worker.address).status == "idle")
+
+
 def test_running_task_outlasts_a_daemon_crash(host, caller, serve):
     started, release = queue.SimpleQueue(), threading.Event()
 

@@ -156,7 +156,7 @@ def cancel(message_id: str, interrupt: bool, as_json: bool) -> int:
     affects a later turn.
 
     Exits with 0 if the message will not be delivered or its turn was interrupted, 3 if it is too late, and 6 if the
-    recipient's host has not responded yet (check later with `fleettrio show ID`).
+    recipient's host has not decided yet (check later with `fleettrio show ID`).
     """
     with connect() as client:
         shown: Shown = client.call("cancel", Cancel(message_id, interrupt))
@@ -170,4 +170,7 @@ def cancel(message_id: str, interrupt: bool, as_json: bool) -> int:
         text, can_interrupt = why_too_late(shown)
         hint = f"to stop the work on it: fleettrio cancel {short} --interrupt" * (can_interrupt and not interrupt)
         print_error(text, hint)
+    elif code and not as_json:
+        why = "its recipient has already fetched it, or that host has not responded"
+        note(f"not cancelled yet: {why}; check later with `fleettrio show {shown.messages[0].short}`")
     return code

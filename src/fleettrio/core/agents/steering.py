@@ -58,7 +58,7 @@ from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("MAX_JOBS", "NOT_STARTED", "TURN_OVER", "Steering")
 
-NOT_STARTED, TURN_OVER = "not-started", "turn-over"
+NOT_INTERRUPTIBLE, NOT_STARTED, TURN_OVER = "not-interruptible", "not-started", "turn-over"
 READ_S, ACT_S = 5.0, 15.0
 """How long to wait for the response to a request that only reads, and to one that acts on the agent."""
 BRIDGE_S = 5.0
@@ -302,6 +302,8 @@ class Steering:
             raise Refused(TURN_OVER, "that turn is not running")
         if not is_granted and (text := self._why_not_own(request, turn, is_operator=is_operator)):
             raise self._not_own(request, text, is_operator=is_operator)
+        if turn is None and self._roster.entities[body.agent].serving:
+            raise Refused(NOT_INTERRUPTIBLE, "it fetches its messages itself")
         if turn is None:
             raise Refused("no-turn", "it is not running a turn")
         if self._turns.is_receiving(self._roster.entities[body.agent]):
@@ -324,6 +326,8 @@ class Steering:
 
     def _not_in_turn(self, gid: Gid, task: MsgId) -> Refused:
         row = self._inbox.rows.get((task, gid))
+        if row is not None and row.state.is_open and row.may_be_seen and self._roster.delivery_mode(gid) == "pull":
+            return Refused(NOT_INTERRUPTIBLE, "it fetched the message itself")
         if (row is not None and row.state.is_open) or self._tasks.awaits_turn(gid, task):
             return Refused(NOT_STARTED, "no turn has received the message yet")
         return Refused(TURN_OVER, "the turn that received the message is over")

@@ -42,11 +42,13 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("LEASE_S", "PullDelivery", "is_unacknowledged")
+__all__ = ("LEASE_S", "SERVING_S", "SERVING_TIMER", "PullDelivery", "is_unacknowledged")
 
 LEASE_S = 120.0
 FETCHING_S = 0.25
 """A client that fetched or acknowledged this recently is expected to fetch again immediately."""
+SERVING_TIMER, SERVING_S = "serving", 1.0
+"""The timer of `core.tasks.workers`, which a worker's lease starts."""
 _ROLLED_BACK = ""
 """The session of a lease that a failed write has restored. Its client is no longer known."""
 
@@ -90,6 +92,12 @@ class PullDelivery:
         self._timers = timers
         self._selector = selector
         self._on_delivered = on_delivered
+
+    def held_by_workers(self, gid: Gid) -> Iterator[InboxRow]:
+        """Iterate over the messages that the workers of `gid` have on lease."""
+        for session in [session for session, (owner, _) in self.workers.items() if owner == gid]:
+            for cursor in self._cursors_by_session.get(session, ()):
+                yield from (self._ledger.rows[key] for key in self._offers[cursor].keys if self._is_leased(key, cursor))
 
     def is_fetching(self, gid: Gid, now: Now) -> bool:
         """Return whether the client of `gid` is likely to fetch its queued messages very soon."""
@@ -326,6 +334,8 @@ class PullDelivery:
         self, session: str, call: int, rows: list[InboxRow], now: Now, awaited: Mapping[Key, SentRow] | None = None
     ) -> tuple[int, list[Action]]:
         self._lease(session, call, tuple(row.key for row in rows), now)
+        if worker := self.workers.get(session):
+            self._timers.set_if_unset((SERVING_TIMER, worker[0]), Seconds(now.mono + SERVING_S))
         self._on_delivered(*rows, awaited=awaited)
         self._fetched_at |= {row.gid: now.mono for row in rows}
         offered = InboxState.OFFERED

@@ -577,6 +577,8 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it has closed its last connection with a message unacknowledged, and has not fetched since."""
     room: int = 0
     """How many tasks its running workers can hold (`core.tasks.workers`); 0 if it has none."""
+    serving: bool = False
+    """Whether those workers are busy with messages."""
 
     @property
     def renewal(self) -> Renewal:
@@ -594,7 +596,7 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
         """The status that people and other hosts see. An agent with pending work is idle only for delivery."""
         if self.unavailable and self.status in ("idle", "working"):
             return "blocked"
-        return "working" if self.waits and self.status == "idle" else self.status
+        return "working" if (self.waits or self.serving) and self.status == "idle" else self.status
 
     @property
     def is_model(self) -> bool:

@@ -238,7 +238,7 @@ class Members:
         if entity.waits:
             return entity.waits is Waits.REQUESTS and (isinstance(entity, PeerEntity) or entity.status == "idle")
         may_lag = isinstance(entity, PeerEntity) and now.mono < record.finished_at + STATUS_LAG_S
-        return entity.status == "idle" or (entity.status == "working" and may_lag)
+        return entity.status == "idle" or (entity.status == "working" and (may_lag or entity.room > 0))
 
     def _room(self, gid: Gid) -> int:
         entity = self._roster.find(gid)

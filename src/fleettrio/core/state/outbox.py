@@ -598,7 +598,8 @@ class Outbox:
             return False
         recipient = self._roster.remote_entities.get(row.gid)
         is_idle = recipient is None or recipient.status == "idle" or recipient.waits is Waits.REQUESTS
-        return is_idle and not self._roster.is_offline(row.to_host, now.wall)
+        has_workers = recipient is not None and recipient.room > 0  # they may be working all night
+        return (is_idle or has_workers) and not self._roster.is_offline(row.to_host, now.wall)
 
     # --- internals
 

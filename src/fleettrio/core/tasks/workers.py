@@ -5,6 +5,8 @@ Invariants:
    confirmed it, so the worker need not wait for that.
 2. Every result ends its task. One that cannot be sent as a reply fails the task with the cause.
 3. `Entity.room` is the sum over the entity's connected workers, so it is 0 after a restart until they reconnect.
+4. `Entity.serving` is sampled every `SERVING_S`, so that short tasks do not each cause two announcements. It makes the
+   agent appear as `working`, but only its room limits the tasks that it gets.
 """
 
 from __future__ import annotations
@@ -16,12 +18,14 @@ import msgspec
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
+from fleettrio.core.inbound.pull import SERVING_S, SERVING_TIMER
 from fleettrio.core.model.actions import Action, Fail, Resolve
 from fleettrio.core.model.calls import NO_CALL
-from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import CallEnded, FailureReported, ReplyRequested, WorkReported, WorkResult
+from fleettrio.core.model.timers import Timers
 from fleettrio.errors import USAGE
-from fleettrio.ids import Gid, Now, short_id
+from fleettrio.ids import Gid, Now, Seconds, short_id
 from fleettrio.limits import MAX_ROOM
 
 __all__ = ("Workers",)
@@ -35,6 +39,7 @@ class Workers:
         roster: Roster,
         presence: HeartbeatSender,
         inbox: Inbox,
+        timers: Timers,
         *,
         reply: Callable[[ReplyRequested, Now], list[Action]],
         fail: Callable[[FailureReported, Now], list[Action]],
@@ -42,13 +47,15 @@ class Workers:
         self._roster = roster
         self._presence = presence
         self._inbox = inbox
+        self._timers = timers
         self._sessions = inbox.pull_delivery.workers
         self._reply = reply
         self._fail = fail
         self.handlers: Handlers = {WorkReported: self._on_reported}
+        self.timer_handlers: TimerHandlers = {SERVING_TIMER: self._on_sample_due}
 
     def start(self, now: Now) -> None:
-        for gid in [entity.gid for entity in self._roster.entities.values() if entity.room]:
+        for gid in [entity.gid for entity in self._roster.entities.values() if entity.room or entity.serving]:
             self._announce(gid, now)
 
     def call_ended(self, event: CallEnded, now: Now) -> list[Action]:
@@ -88,8 +95,15 @@ class Workers:
         actions = self._fail(FailureReported(NO_CALL, task, failure), now)
         return [action for action in actions if not (isinstance(action, Resolve | Fail) and action.call == NO_CALL)]
 
+    def _on_sample_due(self, name: tuple[str, ...], now: Now) -> list[Action]:
+        self._announce(Gid(name[0]), now)
+        return []
+
     def _announce(self, gid: Gid, now: Now) -> None:
         room = min(MAX_ROOM, sum(room for owner, room in self._sessions.values() if owner == gid))
-        if (entity := self._roster.entities.get(gid)) and entity.room != room:
-            self._roster.put(msgspec.structs.replace(entity, room=room))
+        if serving := any(self._inbox.pull_delivery.held_by_workers(gid)):
+            self._timers.set_if_unset((SERVING_TIMER, gid), Seconds(now.mono + SERVING_S))
+        if (entity := self._roster.entities.get(gid)) and (entity.room, entity.serving) != (room, serving):
+            since = entity.since if entity.serving == serving else now.wall
+            self._roster.put(msgspec.structs.replace(entity, room=room, serving=serving, since=since))
             self._presence.changed(gid, now)

@@ -263,6 +263,7 @@ _V9: Migration = (
     "ALTER TABLE entity ADD COLUMN disconnected INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE entity ADD COLUMN hung_up INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE peer_entity ADD COLUMN disconnected INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE entity ADD COLUMN serving INTEGER NOT NULL DEFAULT 0",
     *(f"ALTER TABLE {table} ADD COLUMN room INTEGER NOT NULL DEFAULT 0" for table in ("entity", "peer_entity")),
     "ALTER TABLE spawn ADD COLUMN spawner TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE spawn ADD COLUMN name TEXT NOT NULL DEFAULT ''",

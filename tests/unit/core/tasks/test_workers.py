@@ -109,6 +109,31 @@ def test_members_get_equal_shares_up_to_their_room(host, count, shares):
     assert pool.shares(pool.send(count)) == shares
 
 
+@on_either_host
+@pytest.mark.parametrize("end", ["finish", "hang up"])
+def test_busy_worker_is_listed_as_working_and_still_gets_tasks(host, end):
+    pool, worker, tasks = holding(2, host)
+    other = pool.beta if host == "alpha" else pool.alpha
+
+    def statuses():
+        pool.wait(3)
+        return {worker.host.gateway.roster.find(worker.gid).listed_status, other.gateway.roster.find(worker.gid).status}
+
+    assert statuses() == {"working"}
+    later = pool.send(7)
+    assert worker.fetch() == later[:6]
+    worker.work(done=tasks + later[:6]) if end == "finish" else worker.hang_up()
+    assert statuses() == {"idle"}
+
+
+def test_short_task_is_not_announced():
+    pool, worker, tasks = holding(2)
+    revision = pool.beta.gateway.roster.rev
+    worker.work(done=tasks)
+    pool.wait(3)
+    assert pool.beta.gateway.roster.rev == revision
+
+
 def test_each_result_frees_one_place():
     pool, worker, tasks = holding(8)
     later = pool.send(5)

@@ -323,6 +323,8 @@ def _held(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bo
     if gateway.outbox.progress_note(row.key) in ("waiting", *HELD):  # the recipient has changed to push delivery
         return _waiting(row, recipient, gateway, now, tools)
     why = _reason(HELD, row, recipient) if row.reason else _undecided_sent_claim(row, gateway, now)
+    if not why and (text := _with_workers(row, recipient, gateway, now)):
+        return text
     return f"{state_word(row.state, row.reason)} at {row.to_host}: {why or f'{recipient} has not acknowledged it yet'}"
 
 
@@ -347,8 +349,18 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
     queued = f"queued at {row.to_host} for {recipient}" if note else f"queued for {recipient}"
     if why := _undecided_sent_claim(row, gateway, now):
         return f"{queued}: {why}"
+    if text := _with_workers(row, recipient, gateway, now):
+        return text
     busy = _busy(row.gid, recipient, gateway, now, tools)
     return queued + (f": {busy}" if busy else f" ({state_word(note)} there)" if note not in ("", "waiting") else "")
+
+
+def _with_workers(row: SentRow, name: str, gateway: Gateway, now: WallMs) -> str:
+    """Describe a message to busy workers on another host, which reports only the end of a task."""
+    other = gateway.roster.remote_entities.get(row.gid)
+    if other is None or not other.room or other.status != "working" or why_unreachable(row.to_host, gateway, now):
+        return ""
+    return f"queued or running: {name} is working, {ago(other.since, now)}"
 
 
 def _busy(gid: Gid, name: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
@@ -398,7 +410,7 @@ def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *
         case InboxState.INJECTING:
             return f"delivering to {name}"
         case InboxState.OFFERED:
-            return f"delivering to {name}, which has not acknowledged it yet"
+            return _offered(row, name, gateway, now)
         case InboxState.INJECTED if row.answer:
             outcomes = {
                 Answer.REPLIED: "answered",
@@ -453,6 +465,12 @@ def _received_ask(row: InboxRow, name: str, tools: bool) -> str:
         case InboxState.WAITING if row.when == CALL:
             return f"answer queued for the call in which {name} asked"
     return ""
+
+
+def _offered(row: InboxRow, name: str, gateway: Gateway, now: WallMs) -> str:
+    if (agent := gateway.roster.entities.get(row.gid)) and agent.serving:
+        return f"{name} is working on it ({ago(row.at, now)})"
+    return f"delivering to {name}, which has not acknowledged it yet"
 
 
 def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, tools: bool) -> str:

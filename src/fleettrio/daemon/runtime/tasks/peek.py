@@ -113,11 +113,12 @@ async def _read_places(gids: Sequence[Gid], executor: Executor, paths: Paths) ->
 
 
 def _tasks(gid: Gid, executor: Executor) -> tuple[InboxRow | None, list[InboxRow]]:
-    """Return the agent's current task, and the others that wait for pending work."""
+    """Return the agent's current task, and the others that wait for pending work or that its workers hold."""
     gateway = executor.gateway
     turn = gateway.turns.current(gid, executor.clock.now())
     task = next(iter(turn.messages.values() if turn and turn.messages else gateway.tasks_without_turn(gid)), None)
     waiting = [row for row in map(gateway.tasks.row, gateway.tasks.of(gid)) if row.waits_for]
+    waiting += gateway.tasks_of_workers(gid)
     if task is None and turn is None and waiting:
         task = waiting.pop(0)
     return task and (gateway.ledger.get(task.key) or task), waiting
