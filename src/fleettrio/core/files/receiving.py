@@ -123,8 +123,11 @@ class FileReceiver:
         return self._me.host in self._sources and any(msg_id in msg_ids for msg_id, _ in self._incomplete)
 
     def check_reply(self, call: int, original: InboxRow) -> Fail | None:
-        """Return an error for a reply to a message without its files. Its sender would stop sending them."""
-        if original.key not in self._incomplete:
+        """Return an error for a reply to a message without its files. Its sender would stop sending them.
+
+        One that a client has fetched had them all, even if `start` is checking them again.
+        """
+        if original.key not in self._incomplete or original.may_be_seen:
             return None
         text = f"cannot reply to {short_id(original.msg_id)} while its files are still arriving"
         return Fail(call, FAILED, "files-pending", text, "wait until it is delivered, or send a new message")

@@ -7,6 +7,7 @@ import pytest
 
 from fleettrio.config.settings import FilesSection
 from fleettrio.core.model import actions as do
+from fleettrio.core.model.requests import CallEnded
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.files import CHUNK_BYTES
 from tests.support.core.files import FileWorld, content_of, is_chunk, some_bytes
@@ -38,6 +39,18 @@ def test_a_message_cannot_be_answered_before_its_files_have_arrived(world):
     world.settle()
     beta.reply(msg_id, "lead")
     assert [action.reason for action in beta.last] == ["files-pending"]
+
+
+def test_a_fetched_message_can_be_answered_while_its_files_are_checked_again(world):
+    alpha, beta, _ = world.hosts
+    msg_id = alpha.send("lead@beta", files=alpha.attach(DATA))
+    world.settle()
+    beta.pull("lead")
+    beta.run(CallEnded(None, "s", gone=True))
+    beta.gateway.components.files.receiver.start(world.clock.now)  # as after a restart, before the disk has answered
+    reply = beta.reply(msg_id, "lead")
+    world.settle()
+    assert alpha.sent(msg_id).answered_by == reply
 
 
 def test_a_reply_whose_files_fail_ends_the_wait_for_it(world):
