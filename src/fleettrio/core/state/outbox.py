@@ -553,6 +553,9 @@ class Outbox:
             return None, []
         if row.is_head:  # the members have been queried, and no publish result can arrive any more
             return None, self._change(row, now, state=SentState.DONE, said_by=Source.OWN)
+        if row.state in AWAITING_CONFIRM:  # its publish has no stored result yet, as during a store failure
+            self._arm(row, now, not_before=Seconds(now.mono + SCAN_INTERVAL_S))
+            return None, []
         self._timers.set(("bound", *key), at_wall(WallMs(row.expires_at + FORGET_MS), now))
         if not self._awaits_receipt(row):
             return None, []

@@ -397,6 +397,21 @@ def test_call_that_could_not_be_stored_changes_nothing_and_can_be_repeated(host)
     assert (worker.fetch(), worker.host.row(tasks[2], "first").repeat) == (tasks[2:], False)
 
 
+def test_lost_task_ends_although_its_deadline_passed_while_the_store_was_failing():
+    pool = Pool(first=8)
+    alpha = pool.alpha
+    task = alpha.send("role:pool", any=True)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.store_broken = True
+    alpha.run(ev.SessionClosed(alpha.epoch, "store"))
+    pool.world.clock.advance((alpha.sent(task).expires_at - alpha.sent(task).ts) / 1000 + 60)
+    alpha.expire()
+    pool.recover(alpha)
+    pool.wait(120, step=5)
+    assert pool.outcomes([task]) == ["expired"]
+
+
 def test_lease_is_still_renewed_after_another_change_to_its_task_was_rolled_back():
     pool, worker, tasks = holding(1)
     row = pool.beta.row(tasks[0], "first")
