@@ -212,6 +212,8 @@ class History:
         self.exempt: dict[tuple[int, Gid], str] = {}
         """The messages for which no guarantee holds, and why."""
         self.statuses: list[Status] = []
+        self.hand_outs: dict[tuple[MsgId, Gid], set[bytes]] = {}
+        """The leaves with which each pool task was sent to each member."""
         self.arrivals: dict[tuple[MsgId, Gid], Arrival] = {}
         self.copies: list[Arrival] = []
         """All arrivals, including those of a pool task that has since returned to the same member."""
@@ -346,6 +348,8 @@ class History:
         if row.kind == "REPLY" and row.state in ("accepted", "queued"):
             self._record_resend(row)
         self.statuses.append(status)
+        if row.pool and not row.is_unassigned:
+            self.hand_outs.setdefault(row.key, set()).add(row.leaf)
         if (task := self.tasks.get(row.msg_id)) and task.to.gid != row.gid:
             self.move_task(task, row.gid)
         if row.msg_id in self.scheduled:

@@ -68,9 +68,8 @@ class Wiretap:
 
     def _check_conflict(self, name, body):
         """Allow only the refusal of a delayed copy of a pool task, which has since returned to the same member."""
-        history = self._world.history
-        replaced = (one.row for one in history.copies if history.arrivals[one.row.key].row.leaf != one.row.leaf)
-        if not any(row.msg_id in history.tasks and row.msg_id.encode() in body for row in replaced):
+        replaced = (msg_id for (msg_id, _), leaves in self._world.history.hand_outs.items() if len(leaves) > 1)
+        if not any(msg_id.encode() in body for msg_id in replaced):
             self.violations.append(f"E4 {name} refuses a genuine message as a conflict")
 
     def _check_sealed(self, name, outer, header, body):
