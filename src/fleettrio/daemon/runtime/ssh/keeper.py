@@ -77,6 +77,7 @@ class SshLinks:
             and link
             and keeper.view.state == "up"
             and link.ssh == keeper.link.ssh
+            and link.token_file == keeper.link.token_file  # or its home has moved
             and not (reopen or link.is_off)
         ):
             keeper.link = link
