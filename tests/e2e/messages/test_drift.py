@@ -38,7 +38,7 @@ def worker(fleet: Fleet, room: TmuxRoom, theirs: Repo) -> StandIn:
     wait_until("the worker is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))
     attach = ("attach", "--name", "w9", "--pane", agent.target, "--harness", "script")
     fleet["beta"].ok(*attach, cwd=theirs.folder)
-    wait_until("alpha sees the worker", lambda: fleet["alpha"].agent("w9@beta"))
+    wait_until("alpha knows the worker's HEAD", lambda: (seen := fleet["alpha"].agent("w9@beta")) and seen.head)
     return agent
 
 
