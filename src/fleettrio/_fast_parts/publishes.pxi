@@ -2,9 +2,15 @@
 
 cdef enum:
     MAX_TABLE_ENTRIES = 32
+    MAX_ESTIMATE = 1048576  # bytes
     SHORT = 255
 
+cdef extern from "Python.h":
+    PyObject *_new_bytes "PyBytes_FromStringAndSize"(const char *data, Py_ssize_t size) except NULL
+    int _PyBytes_Resize(PyObject **owned, Py_ssize_t size) except -1  # a failure frees it and leaves NULL
+
 cdef struct Out:
+    PyObject *frames  # the only reference to the result, which is written in place
     uint8_t *data
     Py_ssize_t size
     Py_ssize_t capacity
@@ -42,13 +48,14 @@ def encode_publishes(channel, frame_max, max_table, messages):
     if not 0 <= channel < 65536:
         raise ValueError(f"invalid AMQP channel number: {channel}")
     cdef uint64_t number = channel
-    out.data, out.size, out.capacity = NULL, 0, 0
+    out.frames, out.data, out.size, out.capacity = _new_bytes(NULL, 0), NULL, 0, 0
     try:
         for at in range(count):
             _put_publish(&out, number, frame_limit, table_limit, batch, at, skipped)
-        return PyBytes_FromStringAndSize(<const char *> out.data, out.size), skipped
+        _PyBytes_Resize(&out.frames, out.size)
+        return <bytes> out.frames, skipped
     finally:
-        PyMem_Free(out.data)
+        Py_XDECREF(out.frames)
 
 
 cdef int _put_publish(
@@ -73,6 +80,8 @@ cdef int _put_publish(
         header_size = _content_size(&publish)
         if frame_max == 0 or header_size + OVERHEAD <= frame_max:
             total_size = _publish_size(&publish, header_size, frame_max)
+            if at == 0:  # a batch's messages tend to be alike, and growing the buffer copies it
+                _reserve(out, min((total_size + total_size // 8) * len(batch), <Py_ssize_t> MAX_ESTIMATE))
             _reserve(out, total_size)
             _write_publish(out.data + out.size, &publish, channel, header_size, frame_max)
             out.size += total_size
@@ -254,14 +263,11 @@ cdef inline uint8_t *_put_decimal(uint8_t *out, uint64_t number) noexcept nogil:
 
 cdef int _reserve(Out *out, Py_ssize_t size) except -1:
     cdef Py_ssize_t capacity
-    cdef uint8_t *data
     if size <= out.capacity - out.size:
         return 0
     capacity = max(2 * out.capacity, out.size + size, <Py_ssize_t> 4096)
-    data = <uint8_t *> PyMem_Realloc(out.data, capacity)
-    if data == NULL:
-        raise MemoryError
-    out.data, out.capacity = data, capacity
+    _PyBytes_Resize(&out.frames, capacity)
+    out.data, out.capacity = <uint8_t *> PyBytes_AS_STRING(<bytes> out.frames), capacity
     return 0
 
 
