@@ -28,6 +28,7 @@ from fleettrio.testing.hosts import Outcome, clean_environment
 from fleettrio.testing.waiting import HostTrouble
 from tests.e2e.tutorial import TIMEOUT_S, Machine
 from tests.support.mirror import MIRROR
+from tests.support.processes import signal_each
 
 __all__ = ("IS_ROOT", "UID", "USER", "Network", "Node", "login_variables", "network", "two_machines")
 
@@ -102,9 +103,7 @@ class Node(Machine):
         return found
 
     def signal_all(self, how: signal.Signals) -> None:
-        for process in self.processes():
-            with contextlib.suppress(psutil.NoSuchProcess):
-                process.send_signal(how)
+        signal_each(self.processes(), how)
 
     @contextlib.contextmanager
     def asleep(self) -> Iterator[None]:

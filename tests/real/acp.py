@@ -66,10 +66,10 @@ class AcpClient(Client):
         """Return the adapter, the program and their descendants, which all have this client's home."""
         return [
             process
-            for process in psutil.process_iter(["environ"])
+            for process in psutil.process_iter(["environ", "cmdline"])
             if (process.info["environ"] or {}).get("HOME") == str(self.home)
         ]
 
     def adapter(self):
-        (found,) = (process for process in self.processes() if "fleettrio.acp" in process.cmdline())
+        (found,) = (process for process in self.processes() if "fleettrio.acp" in (process.info["cmdline"] or ()))
         return found

@@ -2,7 +2,6 @@
 
 import contextlib
 
-import psutil
 import pytest
 
 from fleettrio.acp.session import LOG_IN
@@ -10,6 +9,7 @@ from fleettrio.testing.waiting import wait_until
 from tests.real.acp import PROGRAMS, AcpClient
 from tests.real.clients import fleet, word
 from tests.real.model import Model
+from tests.support.processes import signal_each
 
 
 @contextlib.contextmanager
@@ -42,12 +42,6 @@ def asked(client):
     assert command in client.peek()["dialog"]["text"]
     assert not path.exists()
     return path, task
-
-
-def kill(processes):
-    for process in processes:
-        with contextlib.suppress(psutil.NoSuchProcess):
-            process.kill()
 
 
 @pytest.fixture(scope="class", params=PROGRAMS)
@@ -125,7 +119,7 @@ class TestEachProgram:
 
     def test_crash_fails_only_the_running_task(self, client):
         _, task = held(client, "SAY late")
-        kill(client.adapter().children(recursive=True))
+        signal_each(client.adapter().children(recursive=True))
         assert task.result() == (3, [])
         client.assert_answers()
 
@@ -135,7 +129,7 @@ class TestEachProgram:
         client.host.ok("pause", "real")
         task = client.send(f"SAY {later}")
         client.host.kill()
-        kill(client.processes())
+        signal_each(client.processes())
         client.host.up()
         client.host.ok("resume", "real")
         client.assert_answer(task, later)

@@ -12,6 +12,7 @@ from tests.real.clients import Client, fleet
 from tests.real.model import Model, call, refusal, tool_names
 from tests.support.e2e import night
 from tests.support.e2e.night import ROLE, Cast, Member
+from tests.support.processes import signal_each
 
 pytestmark = pytest.mark.clients("claude", "codex", "opencode", "claude-acp")
 
@@ -59,18 +60,12 @@ def start(program, host, name, model):
         if program.endswith("-acp"):
             with AcpClient(program, host, provider, name).expecting_outages().detached_afterwards() as client:
                 assert client.start("--role", ROLE) == 0
-                yield Member(name, host, model, lambda: kill(client.adapter().children(recursive=True)), True)
+                yield Member(name, host, model, lambda: signal_each(client.adapter().children(recursive=True)), True)
         else:
             client = Client(program, host, provider, name, home=name).expecting_outages()
             with client.running("launch", role=ROLE):
                 shell = psutil.Process(int(client.tmux("display-message", "-p", "#{pane_pid}")))
-                yield Member(name, host, model, lambda: kill(shell.children(recursive=True)))
-
-
-def kill(processes):
-    for process in processes:
-        with contextlib.suppress(psutil.NoSuchProcess):
-            process.kill()
+                yield Member(name, host, model, lambda: signal_each(shell.children(recursive=True)))
 
 
 @contextlib.contextmanager

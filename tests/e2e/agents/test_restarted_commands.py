@@ -1,6 +1,5 @@
 """ACP, stream and command agents under a daemon that restarts with other variables."""
 
-import contextlib
 import json
 import os
 import shlex
@@ -17,6 +16,7 @@ from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.acp import PROGRAM
 from tests.support.e2e.calls import call, failing_checks, inbox, send, view, wait_state, wait_status_text
+from tests.support.processes import signal_each
 
 URL, KEY = "ANTHROPIC_BASE_URL", "ANTHROPIC_API_KEY"
 PRIVATE = {URL: "http://127.0.0.1:1", KEY: "hunter2"}
@@ -45,8 +45,7 @@ def stop(host, folder):
     host.stop()
     for process in psutil.process_iter(["cwd"]) if folder else ():
         if process.info["cwd"] == str(folder) and process.pid != os.getpid():
-            with contextlib.suppress(psutil.NoSuchProcess):  # it may have ended with its parent
-                process.kill()
+            signal_each([process])
             wait_until("it has exited", lambda pid=process.pid: not is_running(pid))
 
 

@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import signal
 import sys
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from tests.e2e.tutorial import Machine, install_fake_harness, run_page
 from tests.support.e2e.attention import manage
 from tests.support.e2e.calls import attach, send, take, wait_state
 from tests.support.e2e.hooked_agent import HookedAgent
+from tests.support.processes import signal_each
 from tests.support.ssh.network import allow_login, start_sshd
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -132,8 +134,7 @@ def test_the_dashboard_starts_in_each_way_that_the_guide_shows(net, desk):
     def check(machine, printed):
         assert tutorial.output_matches(local.prints, re.search(r"http://\S+", printed)[0])
         assert machine.sh(shlex.join([sys.executable, "-c", fetch])).text.strip() == "200"
-        for process in desk.processes(" dashboard"):
-            process.terminate()
+        signal_each(desk.processes(" dashboard"), signal.SIGTERM)
         wait_until("the dashboard has ended", lambda: not desk.processes(" dashboard"))
 
     for machine, block in ((desk, local), (laptop, remote)):

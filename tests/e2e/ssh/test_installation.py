@@ -7,7 +7,6 @@ import glob
 import io
 import os
 import shlex
-import signal
 import sys
 import tarfile
 from pathlib import Path
@@ -18,6 +17,7 @@ from fleettrio.bench import releases
 from fleettrio.testing.waiting import wait_until
 from tests.e2e.network import IS_ROOT, UID, USER
 from tests.support.mirror import mirror_variables
+from tests.support.processes import signal_each
 from tests.support.ssh.agents import attach_worker, daemon_pid, sees
 from tests.support.ssh.network import COMPILER, STATE, add_machine, allow_login, network
 
@@ -163,9 +163,7 @@ def test_upgrade_keeps_the_agents_and_an_older_release_does_not_undo_it(laptop, 
 def test_member_whose_copy_was_deleted_is_repaired(net, laptop, box):
     key = (box.home / STATE / "keys/host.json").read_text()
     box.sh(f"rm -r {DATA}")
-    for process in box.processes():
-        if "tunnel" in process.cmdline():
-            process.send_signal(signal.SIGKILL)
+    signal_each(box.processes("remote tunnel"))
     laptop.wait_link("box", "broken")
 
     laptop.ok("connect", "box")

@@ -6,6 +6,7 @@ import time
 import pytest
 
 from tests.e2e.network import USER
+from tests.support.processes import signal_each
 from tests.support.ssh.network import add_machine, allow_login, network, new_host_key, sshd_log
 
 SECRET = "open sesame"
@@ -38,8 +39,7 @@ def prompts(laptop):
 
 
 def drop_logins(machine):
-    for process in machine.processes(f"sshd: {USER}@"):
-        process.kill()
+    signal_each(machine.processes(f"sshd: {USER}@"))
 
 
 def connections(machine):

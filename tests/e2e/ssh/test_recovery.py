@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from fleettrio.testing.waiting import wait_until
+from tests.support.processes import signal_each
 from tests.support.ssh.agents import attach_worker, daemon_pid, handled, sees
 from tests.support.ssh.network import STATE, add_machine, allow_login, network, sshd_log
 
@@ -149,8 +150,7 @@ def test_a_broken_far_end_closes_only_its_own_link(pair):
 
     for script in faults.values():
         program.write_text(script)
-        for process in far_ends(other):
-            process.kill()
+        signal_each(far_ends(other))
         laptop.wait_link("other", "broken")
         assert laptop.link("other")["detail"]
         laptop.ok("ping", "box")

@@ -9,6 +9,7 @@ import psutil
 from fleettrio.cli.common.wait import worst_exit
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import call, send
+from tests.support.processes import signal_each
 
 PROGRAM = [sys.executable, "-P", str(Path(__file__).with_name("acp_program.py"))]
 
@@ -67,6 +68,5 @@ class AcpAgent:
         return [one for one in psutil.process_iter(["cwd"]) if one.info["cwd"] == str(self.folder)]
 
     def kill(self):
-        for process in self.processes():
-            process.kill()
+        signal_each(self.processes())
         wait_until("its processes end", lambda: not self.processes())
