@@ -39,6 +39,14 @@ def test_agent_reads_consecutive_messages(path: str, host: Host, room: TmuxRoom,
 
 
 @pytest.mark.slow
+def test_acp_delivery_is_timed_only_after_the_previous_turn(host, tmp_path):
+    with run_agent(host, PATHS["acp"], tmp_path) as agent, host.client() as client:
+        time_delivery(client, agent)
+        agent.wait_idle()
+        assert host.agent(agent.address).status == "idle"
+
+
+@pytest.mark.slow
 def test_acp_adapter_is_measured_against_its_goals(host, tmp_path):
     delay, memory = measure_adapter(host, tmp_path, reads=2)
     assert delay.status in ("met", "missed")

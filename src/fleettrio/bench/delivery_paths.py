@@ -195,7 +195,7 @@ PATHS = {
         DeliveryPath("pull", _pull),
         DeliveryPath("mcp", _mcp),
         DeliveryPath("stream", _stream),
-        DeliveryPath("acp", functools.partial(_stream, mode="acp", harness=ACP)),
+        DeliveryPath("acp", functools.partial(_stream, mode="acp", harness=ACP), reports_idle=True),
         DeliveryPath("process", _process),
         DeliveryPath("tmux", _tmux, goal_ms=80.0),
         DeliveryPath("hook", _hook, reports_idle=True),
