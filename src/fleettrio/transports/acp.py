@@ -39,7 +39,7 @@ from fleettrio.transports.base import AgentState, NotReady, Reserved, Turn
 from fleettrio.transports.child_process import MAX_NOTE
 from fleettrio.transports.steering import SteeringError, check_complete
 from fleettrio.transports.stream import POLL_S, StreamTransport
-from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.text.sanitise import error_line, one_line
 from fleettrio.transports.text.stream_dialects import (
     LINES,
     MAX_PROBLEM,
@@ -174,7 +174,7 @@ class AcpTransport(StreamTransport):
                 with contextlib.suppress(OSError):  # the start of a turn saves it too
                     self._child.save_note(one_line(about, MAX_NOTE) or "unnamed")
             case {"type": "failed", "problem": str(problem)}:
-                self._has_failed, self.problem = True, one_line(problem, MAX_PROBLEM)
+                self._has_failed, self.problem = True, error_line(problem, MAX_PROBLEM)
                 if self._child.in_turn:
                     self._end_turn(Turn(None, "error", self.problem))
                 self.outage = outage_in(event)

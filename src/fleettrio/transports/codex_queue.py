@@ -22,7 +22,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.process import find_program
-from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.text.sanitise import error_line
 
 __all__ = ("CodexQueue",)
 
@@ -72,7 +72,7 @@ class CodexQueue:
         confirmed = self._confirmations.expect(text.nonce) if self._confirmations else None
         result = await self._run("queue", "--thread", self._thread, "--message", text.tagged_notice)
         if result is None or result.returncode != 0:
-            problem = one_line(result.stderr, 200) if result else f"timed out after {COMMAND_LIMIT_S:g} s"
+            problem = error_line(result.stderr, 200) if result else f"timed out after {COMMAND_LIMIT_S:g} s"
             was_refused = result is not None and result.returncode == _EXIT_USAGE
             outcome = DeliveryOutcome.NOTHING_WRITTEN if was_refused else DeliveryOutcome.UNCONFIRMED
             return Delivery(outcome, f"codex queue failed: {problem}")

@@ -39,7 +39,7 @@ from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.transports.durable_files import reserve_space, save_record
 from fleettrio.transports.steering import SteeringError
-from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.text.sanitise import error_line
 
 __all__ = ("ProcessTransport", "find_program", "limit_output", "open_output")
 
@@ -212,7 +212,7 @@ class ProcessTransport:
     def _last_errors(self) -> str:
         """Return the end of the latest run's standard error, as the last part of a cause."""
         tail = read_tail(self._errors, _QUOTED_BYTES + 1) if self._errors else b""
-        text = one_line(tail[-_QUOTED_BYTES:], 2 * _QUOTED_BYTES)
+        text = error_line(tail[-_QUOTED_BYTES:], 2 * _QUOTED_BYTES)
         return text and f": {'…' * (len(tail) > _QUOTED_BYTES)}{text}"
 
     async def interrupt(self, is_running: Callable[[], bool]) -> None:

@@ -199,9 +199,9 @@ async def test_each_run_is_a_turn_that_says_how_the_command_ended(tmp_path, endi
 
 
 async def test_a_failure_quotes_the_end_of_its_own_standard_error_and_no_output(tmp_path):
-    script = "cat >/dev/null; echo private; test -e ran || { touch ran; seq 1000 >&2; }; exit 4"
+    script = "cat >/dev/null; echo private; test -e ran || { touch ran; seq -f '\x1b[31m%g' 1000 >&2; }; exit 4"
     transport, details = ProcessTransport(["sh", "-c", script], cwd=str(tmp_path), output=tmp_path / "out.log"), []
-    for shown in ("1000", "private"):
+    for shown in ("\x1b[31m1000", "private"):
         await transport.deliver(await reserve(transport), framed())
         await wait_until_idle(transport)
         await transport.state()

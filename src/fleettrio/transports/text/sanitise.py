@@ -31,6 +31,7 @@ __all__ = (
     "clean_strings",
     "clean_unframed",
     "clean_with_changes",
+    "error_line",
     "escape",
     "one_line",
 )
@@ -190,6 +191,12 @@ def one_line(data: bytes | str, limit: int) -> str:
     if len(line) > limit or len(head) < len(data):
         line = line[: max(0, limit - 1)].rstrip() + "…"
     return line
+
+
+def error_line(data: bytes | str, limit: int) -> str:
+    """Apply `one_line` to a program's error text, removing its colour codes whole."""
+    text = data.decode("utf-8", "replace") if isinstance(data, bytes) else data
+    return one_line(re.sub(r"\x1b\[[0-9;:]{0,40}[mK]", "", text), limit)
 
 
 def clean_unframed(data: bytes | str) -> str:

@@ -28,7 +28,7 @@ import msgspec
 from fleettrio._util.answers import shorten
 from fleettrio.core.model.outage import REASONS, Outage
 from fleettrio.transports.base import Text, Turn
-from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.text.sanitise import error_line
 
 __all__ = (
     "LINES",
@@ -191,7 +191,7 @@ def outage_in(event: Mapping[str, Any]) -> Outage | None:
 
 
 def _problem(text: object) -> str:
-    return one_line(text, MAX_PROBLEM) if isinstance(text, str) else ""
+    return error_line(text, MAX_PROBLEM) if isinstance(text, str) else ""
 
 
 def _turn(output: object, *, failed: object) -> Turn:

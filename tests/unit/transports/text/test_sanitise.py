@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from fleettrio.transports.text.sanitise import changes, clean, escape, one_line
+from fleettrio.transports.text.sanitise import changes, clean, error_line, escape, one_line
 
 if TYPE_CHECKING:
     from tests.support.transport_fixtures import Hostile
@@ -130,6 +130,20 @@ def test_unusual_but_safe_text_is_unchanged(text: str) -> None:
 def test_neutralised_tag_stays_readable() -> None:
     assert clean("<system-reminder>x</system-reminder>") == "<·system-reminder>x<·/system-reminder>"
     assert clean("＜system＞ &lt;system&gt;") == "＜·system＞ &lt;·system&gt;"
+
+
+@pytest.mark.parametrize(
+    ("coloured", "plain"),
+    [
+        ("\x1b[31mfailed\x1b[0m: a[0m]", "failed: a[0m]"),
+        ("\x1b[01;31m\x1b[Kerror:\x1b[m\x1b[K x", "error: x"),  # as gcc and grep write it
+        ("\x1b[38:2::1:2:3m日本", "日本"),
+        ("<system-\x1b[0mreminder>", "<system-reminder>"),
+        ("\x1b\x1b[0m[2J", "[2J"),
+    ],
+)
+def test_error_line_removes_colours_before_it_sanitises(coloured, plain):
+    assert error_line(coloured, 80) == error_line(coloured.encode(), 80) == one_line(plain, 80)
 
 
 def test_one_line_joins_lines_and_marks_truncation() -> None:

@@ -40,7 +40,7 @@ from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE, FleetTrioError
 from fleettrio.ids import Gid, TraceId, WallMs, short_id
-from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.text.sanitise import error_line
 from fleettrio.wire.envelope import decode_envelope, encode_envelope
 from fleettrio.wire.kinds import Kind, format_duration_ms, longest_lifetime_ms
 from fleettrio.wire.selectors import parse_selector
@@ -84,7 +84,7 @@ def delay_ms(seconds: float, option: str) -> int:
 
 def failure_text(cause: bytes) -> str:
     """Return the cause of a worker's failure as one sanitised line."""
-    return one_line(cause, len(cause) + 1) or "no cause was given"
+    return error_line(cause, len(cause) + 1) or "no cause was given"
 
 
 def _validate_duration(seconds: float, subject: str, max_ms: int, example: tuple[str, str]) -> int:

@@ -9,7 +9,7 @@ from fleettrio.core.model.outage import MAX_TEXT, Outage
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.ids import Gid
 from fleettrio.transports.text.credentials import mask_credentials
-from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.text.sanitise import error_line, one_line
 
 __all__ = ("end_turn", "outage_seen", "turn_ended")
 
@@ -56,4 +56,4 @@ def _sanitised(outage: Outage) -> Outage:
 
 def _line(text: str) -> str:
     """Mask before the final cut, which could leave the start of a key that no longer looks like one."""
-    return one_line(mask_credentials(one_line(text, 2 * MAX_TEXT)), MAX_TEXT)
+    return one_line(mask_credentials(error_line(text, 2 * MAX_TEXT)), MAX_TEXT)
