@@ -156,7 +156,7 @@ def test_unusual_exceptions_fail_only_their_task(host, caller, background, conne
             (child := asyncio.create_task(asyncio.sleep(BOUND_S))).cancel()
             await child
         if task.text == "group":
-            raise ExceptionGroup("outer", [ValueError("a"), ExceptionGroup("inner", [Unprintable()])])
+            raise ExceptionGroup("outer", [ValueError("\x1b[31ma"), ExceptionGroup("inner", [Unprintable()])])
         return task.text
 
     worker = connect(host)
@@ -177,6 +177,13 @@ def test_question_gets_one_answer_whatever_the_handler_does(caller, serve, caplo
     assert caller.ask(worker.address, "own", timeout_s=BOUND_S).text == "own"
     assert caller.ask(worker.address, "large", timeout_s=BOUND_S).text.startswith("error: ")
     assert caplog.records == []
+
+
+def test_idle_worker_ends_when_its_agent_is_removed(host, serve):
+    worker, served = serve(str)
+    host.ok("stop", worker.address)
+    with pytest.raises(fleettrio.NoIdentity):
+        served.result(BOUND_S)
 
 
 def test_operator_cannot_serve(host, caller):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import threading
+
 import pytest
 
 import fleettrio
@@ -38,6 +40,20 @@ def test_request_ask_and_claim_cross_hosts(pair, background):
     with caller.claim(f"beta:{group}"), pytest.raises(fleettrio.ClaimHeld):
         worker.claim(group)
     assert worker.claim(group).key == f"beta:{group}"
+
+
+@pytest.mark.parametrize("form", ["blocking"])
+def test_running_task_is_not_reported_as_cancelled(fleet, pair, background):
+    (caller, worker, _), alpha, release = pair, fleet["alpha"], threading.Event()
+    background(worker.serve, lambda _: str(release.wait(BOUND_S)))
+    task = caller.send(worker.address, "job", wants_reply=True)
+    try:
+        wait_until("alpha sees it working", lambda: alpha.agent(worker.address).status == "working")
+        cancelled = alpha.cli("cancel", task.id)
+    finally:
+        release.set()
+    assert (cancelled.code, "fleettrio show" in cancelled.err) == (6, True)
+    assert caller.wait(task.id).text == "True"
 
 
 @pytest.mark.parametrize("form", ["blocking"])

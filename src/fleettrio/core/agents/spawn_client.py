@@ -15,6 +15,7 @@ from fleettrio.core.agents.spawn import unknown_profile_error
 from fleettrio.core.control.client import ControlClient, ControlRequest
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.actions import Action, DropJob, Fail, RecordJob, RecordSent
+from fleettrio.core.model.calls import not_attached
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of, message, renewed, sent_row
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import SpawnRequested, StopRequested
@@ -236,7 +237,7 @@ def requester(call: int, roster: Roster, gid: Gid, kind: Kind) -> Entity | Fail:
     """Return the local entity `gid` if it may send a SPAWN or STOP."""
     sender = roster.entities.get(gid)
     if sender is None:
-        return Fail(call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")
+        return not_attached(call)
     if sender.role == WORKER:
         text = f"{sender.name} is a worker, and workers cannot {'start' if kind == Kind.SPAWN else 'stop'} agents"
         return Fail(call, FAILED, "not-allowed", text, "ask the lead or the operator")

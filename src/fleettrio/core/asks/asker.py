@@ -32,7 +32,7 @@ from fleettrio.core.fleet.roster import Roster, UnknownRecipient
 from fleettrio.core.inbound.gate import Decision, End
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordKey, RecordSent, Resolve, StoreMessage
-from fleettrio.core.model.calls import Accepted, CallRegistry, WaitCall
+from fleettrio.core.model.calls import Accepted, CallRegistry, WaitCall, not_attached
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.envelopes import GatewayIdentity, check_body, message, sent_row
 from fleettrio.core.model.events import AgentSeen
@@ -357,7 +357,7 @@ class Asker:
             return replayed
         sender = self._roster.entities.get(event.sender)
         if sender is None:
-            return [Fail(event.call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")]
+            return [not_attached(event.call)]
         target = self._roster.resolve(event.to)
         if isinstance(target, UnknownRecipient):
             return [Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint, target.tool_hint)]

@@ -264,8 +264,7 @@ class Inbox:
         actions += self.pull_delivery.finish_offered([row for row in self.rows.values() if row.gid == gid], now)
         self.ledger.drop_queue(gid)
         self.push_delivery.forget(gid)
-        self.pull_delivery.forget_client(gid)
-        return [*actions, *self._receipts.flush(now)]
+        return [*actions, *self.pull_delivery.close(gid), *self._receipts.flush(now)]
 
     def revoke(self, host: HostId, now: Now, *, is_coordinator: bool = False, reason: str = "revoked") -> list[Action]:
         """Finish all queued and offered messages from a host whose key is no longer trusted.

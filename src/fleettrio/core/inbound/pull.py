@@ -34,7 +34,7 @@ from fleettrio.core.inbound.gate import Gate, Hold, is_withheld
 from fleettrio.core.inbound.push import HOLD_REPORT_S, HOLD_TIMER
 from fleettrio.core.inbound.selection import Selection, Selector
 from fleettrio.core.model.actions import Action, RecordInbox, Resolve
-from fleettrio.core.model.calls import CallRegistry, Offered, PullCall, WaitCall, WaitResult
+from fleettrio.core.model.calls import CallRegistry, Offered, PullCall, WaitCall, WaitResult, not_attached
 from fleettrio.core.model.kinds import ANSWER_KINDS
 from fleettrio.core.model.rows import CALL, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
@@ -96,8 +96,11 @@ class PullDelivery:
     def held_by_workers(self, gid: Gid) -> Iterator[InboxRow]:
         """Iterate over the messages that the workers of `gid` have on lease."""
         for session in [session for session, (owner, _) in self.workers.items() if owner == gid]:
-            for cursor in self._cursors_by_session.get(session, ()):
-                yield from (self._ledger.rows[key] for key in self._offers[cursor].keys if self._is_leased(key, cursor))
+            yield from (self._ledger.rows[key] for key in self._leased_to(session))
+
+    def _leased_to(self, session: str) -> Iterator[Key]:
+        for cursor in self._cursors_by_session.get(session, ()):
+            yield from (key for key in self._offers[cursor].keys if self._is_leased(key, cursor))
 
     def is_fetching(self, gid: Gid, now: Now) -> bool:
         """Return whether the client of `gid` is likely to fetch its queued messages very soon."""
@@ -280,9 +283,13 @@ class PullDelivery:
         if offer and all(self._cursor_by_key.get(other) != cursor for other in reversed(offer.keys)):
             self._close(cursor)
 
-    def forget_client(self, gid: Gid) -> None:
-        """Discard the state of a permanently removed entity."""
+    def close(self, gid: Gid) -> list[Action]:
+        """Fail the pending fetches of a permanently removed entity, so that its clients learn of that at once."""
         self._fetched_at.pop(gid, None)
+        pulls = self._calls.pulls_of(gid)
+        for pull in pulls:
+            self._calls.end(pull.call)
+        return [not_attached(pull.call) for pull in pulls]
 
     def session_recipients(self, session: str) -> set[Gid]:
         """Return the recipients of the messages currently offered to `session`."""
@@ -302,8 +309,7 @@ class PullDelivery:
         """Drop the calls of a disconnected client and requeue the messages offered to it."""
         self._calls.end_session(session)
         cursors = [*self._cursors_by_session.get(session, ())]
-        leased = (key for cursor in cursors for key in self._offers[cursor].keys if self._is_leased(key, cursor))
-        suspect = next(leased, None) if hung_up else None
+        suspect = next(self._leased_to(session), None) if hung_up else None
         return [action for cursor in cursors for action in self.end_lease(cursor, now, suspect=suspect)]
 
     def _is_leased(self, key: Key, cursor: int) -> bool:

@@ -16,9 +16,10 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
-from fleettrio.core.model.actions import Action, Resolve
+from fleettrio.core.model.actions import Action, Fail, Resolve
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow, SentState
+from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId, MsgId
 
 __all__ = (
@@ -37,11 +38,17 @@ __all__ = (
     "WaitCall",
     "WaitResult",
     "is_awaited",
+    "not_attached",
 )
 
 NO_CALL = 0
 """The call id of sends that the gateway initiates itself, for which no client is waiting."""
 AWAITING_CONFIRM = frozenset({SentState.ACCEPTED, SentState.WRITTEN})
+
+
+def not_attached(call: int) -> Fail:
+    """Return the error for a caller that is no longer attached."""
+    return Fail(call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")
 
 
 def is_awaited(row: SentRow, until: str) -> bool:

@@ -27,7 +27,7 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordSent, with_body
-from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry, SendCall
+from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry, SendCall, not_attached
 from fleettrio.core.model.envelopes import GatewayIdentity, body_preview, message
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.requests import BroadcastRequested, BroadcastRetryRequested
@@ -154,7 +154,7 @@ class Broadcasts:
 
     def _validate(self, event: BroadcastRequested, sender: Entity | None) -> Fail | None:
         if sender is None:
-            return Fail(event.call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")
+            return not_attached(event.call)
         if event.group != ALL_GROUP and not is_name(event.group):
             text = f"invalid group name {event.group!r}: use at most 32 characters from a-z, 0-9 and -"
             hint = "run `fleettrio list` to see the groups"

@@ -22,7 +22,7 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.model import envelopes
 from fleettrio.core.model.actions import Action, Fail, Publish, RecordKey, Resolve
-from fleettrio.core.model.calls import AWAITING_CONFIRM, Accepted, CallRegistry, SendCall
+from fleettrio.core.model.calls import AWAITING_CONFIRM, Accepted, CallRegistry, SendCall, not_attached
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
@@ -53,11 +53,6 @@ __all__ = ("TAKES_FRESH", "Recipients", "Sender", "not_resent")
 TAKES_FRESH = "FRESH"
 """The word by which a host announces that it knows fresh tasks."""
 _IN_PROGRESS = AWAITING_CONFIRM | UNSENT_STATES | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
-
-
-def _not_attached(call: int) -> Fail:
-    """Return the error for a caller that is no longer attached."""
-    return Fail(call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")
 
 
 def _recipient_gone(call: int, text: str) -> Fail:
@@ -171,7 +166,7 @@ class Recipients:
 
     def _check_sender_and_body(self, event: SendRequested) -> Fail | None:
         if event.sender not in self._roster.entities:
-            return _not_attached(event.call)
+            return not_attached(event.call)
         return self.check_body(event.call, event.body, may_attach=True)
 
     def _check_arbiter(self, event: SendRequested) -> Fail | None:
@@ -313,7 +308,7 @@ class Sender:
             return replayed
         sender = self._roster.entities.get(event.sender)
         if sender is None:
-            return [_not_attached(event.call)]
+            return [not_attached(event.call)]
         target = Target(original.sender, original.from_host, "", "pull")
         if original.from_host == self._me.host and original.sender not in self._roster.entities:
             text = "the sender of the original message is no longer on this host"

@@ -419,3 +419,12 @@ def test_lease_is_still_renewed_after_another_change_to_its_task_was_rolled_back
     pool.recover(pool.beta)
     pool.beta.wait(LEASE_S + 1)
     assert worker.states(tasks) == ["offered"]
+
+
+def test_removal_ends_only_the_removed_agents_pending_fetch():
+    pool = Pool(gone=1, kept=1)
+    host, calls = pool.beta, [pool.beta.call() for _ in pool.workers]
+    for call, worker in zip(calls, pool.workers, strict=True):
+        host.run(ask.PullRequested(call, worker.session, worker.gid, 1, True))
+    host.run(ask.DetachRequested(host.call(), host.gid("gone"), forget=True))
+    assert (host.results[calls[0]].reason, calls[1] in host.results) == ("no-identity", False)
