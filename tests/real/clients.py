@@ -45,6 +45,7 @@ class Request:
     """A running `fleettrio send --wait`, created once the daemon has accepted the message."""
 
     def __init__(self, host, *arguments):
+        self._host = host
         self._process = host.popen("send", *arguments, "--wait", "--timeout", "60s", "--json")
         self.id = self._process.stderr.readline().split()[0].decode()
 
@@ -54,6 +55,10 @@ class Request:
         print(err.decode(), out.decode()[:1000])
         self.output = json.loads(out)
         return self._process.returncode, [(one["text"], one["auto"]) for one in self.output["answers"]]
+
+    def via(self):
+        """Return the transport that delivered it. A quick reply can overtake the receipt that names it."""
+        return wait_until("its receipt", lambda: self._host.ok("show", self.id, "--json").json()["messages"][0]["via"])
 
 
 class Client:

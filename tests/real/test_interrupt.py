@@ -94,7 +94,7 @@ def test_interrupt_before_the_first_token_leaves_the_next_task_unharmed(remote):
     assert running.result() == (3, [])
     assert queued.result() == (0, [(text, True)])
     assert len(remote.model.saw(f"SAY {text}")) == 1
-    assert (queued.output["messages"][0]["via"] == "http") == (remote.kind == "opencode-http")
+    assert (queued.via() == "http") == (remote.kind == "opencode-http")
     wait_until("peek shows the answer", lambda: text in remote.peek()["output"])
 
 

@@ -163,7 +163,7 @@ def test_default_memory_agent_and_suggested_prompt_delay_no_message():
             client.host.ok("send", client.name, f"SAY {text}", "--when", "now", "--no-reply")
             model.gates[gate].set()
             assert request.result() == (0, [(text, True)])
-            assert request.output["messages"][0]["via"] == "input-file"
+            assert request.via() == "input-file"
 
 
 def test_spawned_agent_has_hooks_and_tools():

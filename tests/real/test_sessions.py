@@ -42,7 +42,7 @@ def test_opencode_with_a_server_is_reached_by_http(desk, free_tcp_port):
         client.assert_answers()
         request = client.send("SAY served")
         assert request.result() == (0, [("served", True)])
-        assert request.output["messages"][0]["via"] == "http"
+        assert request.via() == "http"
 
 
 @pytest.mark.needs("headless")
