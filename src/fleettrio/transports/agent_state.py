@@ -250,7 +250,7 @@ class AgentStateTracker:
         agent = self._agent(gid)
         agent.interrupted = (turn, time.monotonic())
         if agent.hook is not None and seen is AgentState.IDLE and (agent.file is None or agent.file.state not in _BUSY):
-            agent.hook = Report(AgentState.IDLE, now)
+            agent.hook, agent.end_due = Report(AgentState.IDLE, now), 0.0
 
     def take_interrupt(self, gid: Gid) -> tuple[str, float] | None:
         """Return, once, the turn that fleettrio has interrupted and the monotonic time at which it had ended."""

@@ -85,6 +85,12 @@ def test_idle_hook_that_precedes_the_end_of_the_turn_releases_no_message(agent: 
     assert (agent.judge(IDLE, 1300), agent.tracker.not_ready(GID, "idle")) == (IDLE, None)
 
 
+def test_interrupt_ends_the_wait_for_a_report_on_the_turn(agent: Agent) -> None:
+    agent.tracker.record_early_idle(GID, at(1000))
+    agent.tracker.record_interrupt(GID, "turn", IDLE, at(1100))
+    assert (agent.judge(IDLE, 1100), agent.tracker.not_ready(GID, "idle")) == (IDLE, None)
+
+
 def test_agent_that_waits_to_retry_is_working_whatever_its_screen_shows(agent: Agent) -> None:
     agent.hook(WORKING, 1000)
     agent.tracker.record_retry(GID, at(600_000))
