@@ -22,6 +22,7 @@ from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.client_program import client_environment
 from tests.support.macos import BOOTED_US, KinfoProc, each_system, macos  # noqa: F401 - fixtures
+from tests.support.processes import signal_each
 
 on_each_system = pytest.mark.usefixtures("each_system")
 
@@ -42,8 +43,7 @@ def running(*lines, **options):
         finally:
             leader.kill()
             if extra:
-                with contextlib.suppress(psutil.NoSuchProcess):
-                    extra.kill()
+                signal_each([extra])
 
 
 @contextlib.contextmanager
