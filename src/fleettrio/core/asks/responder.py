@@ -129,7 +129,9 @@ class Responder:
                 return [commit, *self._no_waiter(row, PAUSED, now)]
         self._ledger.enqueue(row, now)
         offered = self._offer(row, now)
-        current = self._ledger.rows.get((row.msg_id, gid), row)
+        current = self._ledger.rows.get(row.key)
+        if current is None:  # the gate has ended it, and queued its receipt
+            return [commit, *offered]
         self._arm(current, now)
         actions = [commit, *offered, *self._receipts.enqueue(current, now)]
         return [*actions, *self._attend(current, now)] if current.state is InboxState.WAITING else actions

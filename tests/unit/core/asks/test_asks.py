@@ -11,6 +11,7 @@ from fleettrio.core.model.calls import Accepted, WaitResult
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.ids import MsgId
+from fleettrio.wire.bodies import Outcome
 from fleettrio.wire.envelope import Kind
 from tests.support.core.asks import (
     advance_with_heartbeats,
@@ -296,6 +297,21 @@ def test_question_expires_independently_on_both_hosts() -> None:
     assert (beta.sent_state(question), alpha.state(question, "lead")) == ("expired", "expired")
     assert isinstance(beta.results[call], WaitResult)
     assert not [publish for publish in beta.out if publish.envelope.kind == Kind.ABANDONED]
+
+
+@pytest.mark.parametrize("has_backlog", [False, True])
+def test_question_that_expires_on_its_way_to_a_listener_ends_once(has_backlog: bool) -> None:
+    _world, alpha, beta = pair()
+    start_listening(alpha)
+    if has_backlog:  # this message ends the listener's call when the question is offered to it
+        beta.send("lead@alpha", sender="worker")
+    question = send_question(beta, expires_in_ms=3_000)
+    messages = [beta.signed(publish) for publish in beta.pop_publishes()]
+    alpha.wait(4)
+    alpha.run(*map(alpha.arrival, messages))
+    (receipt,) = alpha.out
+    assert alpha.state(question, "lead") == "expired"
+    assert (question, "expired") in [(one.msg_id, one.state) for one in Outcome.from_bytes(receipt.body).fates]
 
 
 def test_question_that_expires_during_a_store_failure_ends_when_the_store_recovers() -> None:
