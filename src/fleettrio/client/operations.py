@@ -29,6 +29,7 @@ import msgspec
 
 from fleettrio import schema
 from fleettrio._util.locations import SOCKET_VARIABLE
+from fleettrio._util.versions import predates
 from fleettrio.client import earlier_wait
 from fleettrio.client.batch import numbered_key, status_request
 from fleettrio.client.earlier_runs import key_checks, require_known
@@ -50,7 +51,7 @@ from fleettrio.client.lifetimes import outlast
 from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error, wait_error
-from fleettrio.client.tracker import Change, Tracker, is_earlier_daemon
+from fleettrio.client.tracker import Change, Tracker
 from fleettrio.client.worker import Worker
 from fleettrio.config.paths import Paths, resolve_paths, resolve_socket
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
@@ -207,7 +208,7 @@ class Operations(Generic[M, K]):
         try:
             result: schema.SendResult = yield from self.pool.call("reply", params)
         except CallFailed as problem:
-            if problem.reason == "bad-request" and is_earlier_daemon(self.pool.welcome.version):
+            if problem.reason == "bad-request" and predates(self.pool.welcome.version, "0.4"):
                 problem.hint = "the daemon is too old to report a failure; run `fleettrio restart`"
             raise
         self.pool.settle(params.re)
@@ -415,7 +416,7 @@ class Operations(Generic[M, K]):
                 raise wait_error(tracker, awaited.key)
             limit_s = _poll_s(awaited.deadline)
             params = schema.Wait(tracker.ids, limit_s=limit_s, questions=bool(on_question), max_answers=1)
-            params.changes = not is_earlier_daemon(self.pool.welcome.version)
+            params.changes = not predates(self.pool.welcome.version, "0.4")
             waited: schema.Waited = yield from channel.call("wait", params)
             if waited.finished is None:
                 yield from earlier_wait.complete(waited, tracker.until, channel.call)

@@ -28,7 +28,6 @@ __all__ = (
     "Tracker",
     "ViewKey",
     "contest_of",
-    "is_earlier_daemon",
     "is_queued",
     "losers",
     "view_key",
@@ -89,11 +88,6 @@ class Change:
     @property
     def is_hold(self) -> bool:
         return self.has_new_reason and self.view.state == "held" and bool(self.view.reason)
-
-
-def is_earlier_daemon(version: str) -> bool:
-    """Return whether a daemon of this version can neither report changes nor await a scheduled message."""
-    return version.startswith(("0.1.", "0.2.", "0.3."))
 
 
 class Tracker:

@@ -19,11 +19,11 @@ from fleettrio import __version__
 from fleettrio._util.build_id import build_id
 from fleettrio._util.own_copy import DATA, PACKAGES
 from fleettrio._util.sizes import format_progress, format_size
+from fleettrio._util.versions import predates
 from fleettrio.deploy.downloads import conda
 from fleettrio.deploy.downloads.child import DownloadError, Reporter
 from fleettrio.ssh.archive import LAST, Archive, pack
 from fleettrio.ssh.bundle import make_bundle
-from fleettrio.ssh.plan import is_newer
 from fleettrio.ssh.platforms import PYTHONS
 from fleettrio.ssh.probe import Machine, probe
 from fleettrio.ssh.shell import ConnectError, Login, ScriptFailed
@@ -59,7 +59,7 @@ def install(login: Login, machine: Machine, reporter: Reporter) -> Machine:
 
 def _check(where: str, machine: Machine, missing: list[str]) -> None:
     platform = machine.platform
-    if is_newer(machine.copy_version, __version__):
+    if predates(__version__, machine.copy_version):
         message = f"fleettrio {machine.copy_version} on {where} needs repair, but this host has only {__version__}"
         raise ConnectError("newer", message, f"upgrade fleettrio here, {_AGAIN}")
     if platform.problem:

@@ -15,7 +15,7 @@ from fleettrio.ssh.platforms import has_stable_name
 from fleettrio.ssh.shell import ConnectError
 from fleettrio.wire.fleet import OWN_GRANTS, STEERING_GRANTS
 
-__all__ = ("GrantChange", "Plan", "Request", "can_steer", "grant_changes", "is_newer", "make_plan")
+__all__ = ("GrantChange", "Plan", "Request", "can_steer", "grant_changes", "make_plan")
 
 _REVOKED = "host {} was revoked, and its id cannot be used again"
 
@@ -129,11 +129,6 @@ def _default_id(destination: str, node: str) -> str:
     except ValueError:
         return default_host_id(node if name == "localhost" else name)
     return default_host_id(node)
-
-
-def is_newer(version: str, other: str) -> bool:
-    mine, theirs = ([int(part) for part in re.findall(r"\d+", each)[:3]] for each in (version, other))
-    return mine > theirs
 
 
 def grant_changes(own: bool | None, plan: Plan, me: Description, peer: Description) -> list[GrantChange]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 
 import psutil
 
+from fleettrio._util.versions import predates
 from fleettrio.client.connection import CallFailed, ConnectionLost, DaemonMissing
 from fleettrio.schema import Empty, HostView, Inbox, Ping, Status
 from fleettrio.testing.hosts import Host
@@ -128,7 +129,7 @@ def _mutual_views(one: Status, other: Status) -> list[HostView]:
 def _metrics(host: Host) -> dict[str, float]:
     with host.client() as client:
         client.call("inbox", Inbox(limit=1))  # a read commits the deferred writes at once
-        if client.welcome.version.startswith("0.1."):  # it has no metrics
+        if predates(client.welcome.version, "0.2"):  # it has no metrics
             return {}
         return {name: float(value) for name, value in _SAMPLE.findall(client.call("metrics", Empty()).text)}
 

@@ -34,7 +34,9 @@ def test_message_outlasts_the_wait(fields, wait_s, in_batch, expected):
 
 @pytest.mark.parametrize("fields", [{"attempts": 2}, {"fresh": True}, {"rerun_failed": True}])
 def test_earlier_daemon_is_named_as_the_cause(fields):
-    adapt(request := Send(to=["a"], body=b"x", **fields), __version__)
+    request = Send(to=["a"], body=b"x", **fields)
+    for version in ("0.4.0", __version__, "0.10.0"):
+        adapt(request, version)
     with pytest.raises(CallFailed) as refused:
         adapt(request, "0.3.0")
     assert refused.value.reason == "daemon-outdated"

@@ -3,7 +3,7 @@ import pytest
 
 from fleettrio.ssh.description import Description, Member
 from fleettrio.ssh.links import Link
-from fleettrio.ssh.plan import Request, grant_changes, is_newer, make_plan
+from fleettrio.ssh.plan import Request, grant_changes, make_plan
 from fleettrio.ssh.shell import ConnectError
 from fleettrio.wire.fleet import DEFAULT_GRANTS, OWN_GRANTS
 
@@ -94,8 +94,3 @@ def test_one_way_from_a_member_leaves_the_owners_grants():
     ]
     added = grant_changes(None, plan(BOX, owner, "desk"), BOX, owner)
     assert [(each.host, each.grants) for each in added] == [("box", {"manage:desk"}), ("desk", {"manage:box"})]
-
-
-def test_versions_compare_by_number():
-    pairs = [("0.10.0", "0.9.1"), ("0.4.0", "0.4.0"), ("", "0.4.0"), ("1.0.0", "0.4.0")]
-    assert [is_newer(*pair) for pair in pairs] == [True, False, False, True]

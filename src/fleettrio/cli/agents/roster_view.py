@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from fleettrio._util.versions import predates
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.fleet_view import (
     format_host_status,
@@ -13,7 +14,6 @@ from fleettrio.cli.common.fleet_view import (
 )
 from fleettrio.cli.common.output import echo, format_time, note, print_json, print_table
 from fleettrio.client.light import as_dict
-from fleettrio.client.tracker import is_earlier_daemon
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ def show_roster(connect: Callable[..., Link], *, as_json: bool = False) -> int:
     """Print the fleet's agents, where they work, and its hosts."""
     with connect() as client:
         fleet: Fleet = client.call("list", {})
-        may_peek = client.welcome.is_person and not is_earlier_daemon(client.welcome.version)
+        may_peek = client.welcome.is_person and not predates(client.welcome.version, "0.4")
         found: Places | None = client.call("places", {}) if may_peek else None
     places = {place.gid: place for place in found.places} if found else {}
     if as_json:

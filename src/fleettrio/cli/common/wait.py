@@ -13,6 +13,7 @@ from __future__ import annotations
 import sys
 import time
 
+from fleettrio._util.versions import predates
 from fleettrio.cli.common.body import (
     file_lines,
     flush,
@@ -25,7 +26,7 @@ from fleettrio.cli.common.body import (
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import ProgressLine, echo, for_reader, format_time, note, print_error, print_json, warn
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
-from fleettrio.client.tracker import Tracker, is_earlier_daemon, is_queued, view_key
+from fleettrio.client.tracker import Tracker, is_queued, view_key
 from fleettrio.errors import worst_code
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.states import state_label, state_word
@@ -194,7 +195,7 @@ class Waiter:
     def _call(self, limit_s: float) -> Waited:
         until, is_framed = self._tracker.until, not self._as_json
         request = {"ids": self._tracker.ids, "until": until, "limit_s": limit_s, "framed": is_framed}
-        if not is_earlier_daemon(self._client.welcome.version):
+        if not predates(self._client.welcome.version, "0.4"):
             request["changes"] = True
         waited: Waited = self._client.call("wait", request, limit_s + 25.0)
         if waited.finished is None:

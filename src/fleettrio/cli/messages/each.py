@@ -18,6 +18,7 @@ from typing import Any, BinaryIO
 import click
 import msgspec
 
+from fleettrio._util.versions import predates
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.output import note
 from fleettrio.cli.common.paths import reportable_directory
@@ -27,7 +28,6 @@ from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, 
 from fleettrio.cli.messages.reruns import checked_rerun
 from fleettrio.client.earlier_send import adapt
 from fleettrio.client.line_keys import MAX_PREFIX, LineKeys
-from fleettrio.client.tracker import is_earlier_daemon
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import USAGE
 from fleettrio.schema import Send
@@ -73,7 +73,7 @@ def send_each(
         with connect() as client:
             welcome = client.welcome
             adapt(template, welcome.version)
-            if not is_earlier_daemon(welcome.version):
+            if not predates(welcome.version, "0.4"):
                 template.directory = reportable_directory(required=False)
             saved = _note_path(welcome.gid, template.to, path) if path != "-" and is_file(stream) else None
             if not key:
@@ -81,7 +81,7 @@ def send_each(
                 arguments = [*arguments, "--key", key]
             if template.rerun_failed:
                 stream = files.enter_context(checked_rerun(client, stream, read_batches, _parser(template, key, limit)))
-            earlier = [] if is_earlier_daemon(welcome.version) else client.call("open_keys", OpenKeys(key)).tasks
+            earlier = [] if predates(welcome.version, "0.4") else client.call("open_keys", OpenKeys(key)).tasks
         repeat = Repeat(arguments, " < FILE" * (path == "-"))
         source = Input(stream, _parser(template, key, limit), until, repeat, is_text=True, earlier=earlier)
         runner = Runner(timeout_s, welcome, source, as_json=as_json or not sys.stdout.isatty())

@@ -14,6 +14,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from fleettrio._util.versions import predates
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect, try_connect
 from fleettrio.cli.common.group import SectionedCommand
@@ -41,7 +42,6 @@ from fleettrio.cli.messages.sending import (
     submit,
 )
 from fleettrio.client.connection import CallFailed, Client
-from fleettrio.client.tracker import is_earlier_daemon
 from fleettrio.errors import FAILED
 from fleettrio.limits import MAX_ATTEMPTS, MAX_BUDGET
 from fleettrio.schema import Coord, Retry, SendResult
@@ -347,7 +347,7 @@ def _retry_with_kept_body(client: Client, message_id: str) -> SendResult:
 
 def _check_can_wait(client: Client, wait: str | None, after_s: float) -> None:
     """Refuse to schedule a message that the daemon would then report as missing."""
-    if wait and after_s and is_earlier_daemon(client.welcome.version):
+    if wait and after_s and predates(client.welcome.version, "0.4"):
         text = "the running daemon is older than this command, and cannot wait for a scheduled message"
         raise CallFailed(text, hint="run `fleettrio restart`", reason="daemon-outdated", exit_code=FAILED)
 

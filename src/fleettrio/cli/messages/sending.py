@@ -6,12 +6,12 @@ import os
 import time
 
 from fleettrio._util.locations import home_folders, socket_path
+from fleettrio._util.versions import predates
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, is_unattended
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, warn_unencrypted, worst_exit
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing
-from fleettrio.client.tracker import is_earlier_daemon
 from fleettrio.errors import UNKNOWN, worst_code
 
 TYPE_CHECKING = False
@@ -86,7 +86,7 @@ def send_message(
     }
     if same_project is not None:
         request["same_project"] = same_project
-    if no_causal and not is_earlier_daemon(client.welcome.version):
+    if no_causal and not predates(client.welcome.version, "0.4"):
         request["directory"] = reportable_directory(required=False)
     try:
         return _submit_call(client, request) if is_call else submit(client, "send", request)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from fleettrio._util.versions import predates
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.output import ProgressLine, echo, note, warn
@@ -23,7 +24,7 @@ from fleettrio.schema import Empty, Ping, Status
 from fleettrio.ssh.description import Description
 from fleettrio.ssh.install import install
 from fleettrio.ssh.links import Link, read_links
-from fleettrio.ssh.plan import Plan, Request, can_steer, grant_changes, is_newer, make_plan
+from fleettrio.ssh.plan import Plan, Request, can_steer, grant_changes, make_plan
 from fleettrio.ssh.probe import probe
 from fleettrio.ssh.shell import MARKER_LIMIT_S, ConnectError, Login
 from fleettrio.transports.text.sanitise import one_line
@@ -62,7 +63,7 @@ class _Steps:
             warn(f"a start-up file of your shell on {where} hangs or exits, so its variables there may be missing")
         if peer.build or not machine.has_state:  # a host whose program is damaged cannot say who it is until the repair
             self._plan(me, peer)
-        installs = not machine.is_users_own and peer.build != me.build and not is_newer(peer.version, me.version)
+        installs = not machine.is_users_own and peer.build != me.build and not predates(me.version, peer.version)
         if installs:
             with reporting() as reporter:
                 self._there = There(self._login, install(self._login, machine, reporter))
@@ -70,7 +71,7 @@ class _Steps:
                 message = f"fleettrio does not run on {self._request.destination}"
                 raise ConnectError("step-failed", message, "run the command again")
         plan = self._plan(me, peer)
-        if is_newer(peer.version, me.version):
+        if predates(me.version, peer.version):
             note(f"{plan.peer} has fleettrio {one_line(peer.version, 40)}, which is newer than this host's and is kept")
         if plan.founds:
             self._here.run("up", "--with-broker", "--host", plan.host, "--port", _free_port(), shows_progress=True)

@@ -25,6 +25,7 @@ from typing import Generic, TypeVar
 import msgspec
 
 from fleettrio._util.answers import MIN_BODY_BYTES
+from fleettrio._util.versions import predates
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
 from fleettrio.core.model.rows import Entity, Peer, PeerEntity, SentRow
 from fleettrio.core.model.topology import inbox_of
@@ -271,7 +272,7 @@ class Roster:
     def unsupported_budget_error(self, host: HostId) -> str:
         """Return error text if `host` runs a release that would ignore a budget, otherwise an empty string."""
         peer = self.peers.get(host)
-        if peer is None or not peer.version.startswith(("0.1.", "0.2.")):
+        if peer is None or not predates(peer.version, "0.3"):
             return ""
         return f"{host} runs fleettrio {peer.version}, which does not support budgets"
 

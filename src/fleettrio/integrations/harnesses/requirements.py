@@ -17,6 +17,7 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util.versions import predates
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.edits.conflicts import lookup
 from fleettrio.integrations.edits.json_edit import EditError, read_json
@@ -57,7 +58,7 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
         """Return warnings, or raise `ConfigError`. Without `cwd`, the client sees other files, so none is read."""
         name = Path(program).name
         found = self._installed(program, env) if cwd and self.version else ""
-        if _numbers(found) and _numbers(found) < _numbers(self.version):
+        if predates(found, self.version):
             raise ConfigError(
                 [f"{name} {found} is too old: fleettrio needs {self.version} or later"],
                 hint=f"run `npm install -g {self.package}@latest`, which may need a newer Node.js",
@@ -88,10 +89,6 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
                     if value is setting.off:
                         yield f"{setting.key} = {json.dumps(value)} in {file.absolute()}"
                     break
-
-
-def _numbers(version: str) -> list[int]:
-    return [int(number) for number in re.findall(r"\d+", version)[:3]]
 
 
 def _expand(name: str, env: Mapping[str, str]) -> str:

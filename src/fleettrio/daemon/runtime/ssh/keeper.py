@@ -15,6 +15,7 @@ from fleettrio import __version__
 from fleettrio._util.build_id import build_id
 from fleettrio._util.environment import without_secrets
 from fleettrio._util.observe import get_logger
+from fleettrio._util.versions import predates
 from fleettrio.config.settings import Config
 from fleettrio.daemon.clock import StallDetector
 from fleettrio.daemon.runtime.ssh.attempt import Attempt, Failure
@@ -22,7 +23,6 @@ from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.errors import ConfigError
 from fleettrio.schema.links import LinkView
 from fleettrio.ssh.links import Link, read_links
-from fleettrio.ssh.plan import is_newer
 from fleettrio.ssh.shell import Login
 
 if TYPE_CHECKING:
@@ -165,7 +165,7 @@ class _Keeper:
     def _on_up(self, greeting: Greeting) -> None:
         self._delay_s = _FIRST_RETRY_S
         self._report("up", "")
-        is_outdated = greeting.build != build_id() and not is_newer(greeting.version, __version__)
+        is_outdated = greeting.build != build_id() and not predates(__version__, greeting.version)
         self.view = msgspec.structs.replace(self.view, is_outdated=is_outdated and not self.link.is_users_own)
 
     def _report(self, state: str, detail: str) -> None:
