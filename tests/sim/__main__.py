@@ -1,11 +1,14 @@
 """Run many seeds of each preset and of mixed features in parallel (`make sim SEEDS=…`), or repeat one of them."""
 
 import argparse
+import datetime
+import gc
 import multiprocessing
 import sys
 import time
 import traceback
 
+from tests.sim.erasing import run_erasures
 from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
@@ -22,6 +25,9 @@ from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
 from tests.sim.workers import run_worker_seed
 
 PROGRESS_EVERY = 100
+SEEDS_PER_DAY = 1_000_000
+GC_THRESHOLD = 50_000
+"""A run allocates many short-lived objects, so frequent collections are wasted."""
 SCENARIOS = {
     "main": (run_seed, 1),
     "mixed": (simulate, 15),
@@ -35,6 +41,7 @@ SCENARIOS = {
     "tasks": (run_tasks, 20),
     "outages": (run_outages, 20),
     "attempts": (run_attempts, 20),
+    "erasing": (run_erasures, 20),
     "missing-key": (run_missing_key, 20),
     "peer-records": (run_peer_records, 20),
 }
@@ -45,12 +52,19 @@ def main(arguments):
     parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
     parser.add_argument("seeds", type=int, nargs="?", default=1, help="how many seeds of the main or only scenario")
     parser.add_argument("--only", choices=SCENARIOS, help="run just this scenario")
-    parser.add_argument("--seed", type=int, default=0, help="the first seed")
+    parser.add_argument(
+        "--seed",
+        type=int,
+        default=first_seed(datetime.date.today()),
+        help="the first seed; the default differs each day",
+    )
     parser.add_argument("--processes", type=int, help="the default is one per core")
     options = parser.parse_args(arguments)
-    started, jobs = time.monotonic(), _jobs(options)
+    print(f"first seed: {options.seed}", flush=True)
+    started = time.monotonic()
+    jobs = _jobs(options)
     runs = {name: [] for name in SCENARIOS}
-    with multiprocessing.Pool(options.processes) as pool:
+    with multiprocessing.Pool(options.processes, gc.set_threshold, (GC_THRESHOLD,)) as pool:
         for done, (name, run) in enumerate(pool.imap_unordered(_run, jobs), 1):
             runs[name].append(run)
             if run.violations:
@@ -59,6 +73,11 @@ def main(arguments):
             if done % PROGRESS_EVERY == 0:
                 print(f"{done} of {len(jobs)} runs, {time.monotonic() - started:.0f} s", flush=True)
     return _report(runs, is_whole=not options.only)
+
+
+def first_seed(day):
+    """Return the start of a range of seeds that no other day shares."""
+    return int(f"{day:%y%m%d}") * SEEDS_PER_DAY
 
 
 def _jobs(options):

@@ -1,5 +1,6 @@
 """The guarantees hold when a seed combines features (`tests.sim.mix`). `make sim` runs more seeds."""
 
+import datetime
 import functools
 import itertools
 import types
@@ -13,7 +14,7 @@ from fleettrio.core.control.pause import Pauses
 from fleettrio.core.fleet.peer_records import PeerRecords
 from fleettrio.core.model.rows import InboxState
 from fleettrio.schema.rotation import Rotate
-from tests.sim.__main__ import main
+from tests.sim.__main__ import first_seed, main
 from tests.sim.checker import find_violations
 from tests.sim.feature import Feature, revision
 from tests.sim.history import Message, Party
@@ -157,10 +158,14 @@ def test_an_exempt_message_must_still_not_reach_anyone_else():
     assert [violation.split()[0] for violation in find_violations(world.history)] == ["P4"]
 
 
-@pytest.mark.slow
+def test_each_day_has_its_own_seeds():
+    assert first_seed(datetime.date(2027, 1, 1)) == 270_101_000_000
+    assert first_seed(datetime.date(2027, 1, 2)) == 270_102_000_000
+
+
 def test_a_failure_is_printed_with_arguments_that_repeat_it(monkeypatch, capsys):
     monkeypatch.setattr(PeerRecords, "flush", lambda *_: [])
-    assert main(["6", "--only", "peer-records", "--processes", "1"]) == 1
+    assert main(["6", "--only", "peer-records", "--seed", "0", "--processes", "1"]) == 1
     arguments = capsys.readouterr().out.partition(" -m tests.sim ")[2].splitlines()[0].split()
     assert main(arguments) == 1
     monkeypatch.undo()
