@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
-import trio
-
 from fleettrio.core.model.topology import CONTROL, MSG, OPS, ROSTER
 from fleettrio.testing.broker_model.broker import ModelBroker, ModelConnection
 from fleettrio.testing.broker_model.message import Message
@@ -27,8 +25,12 @@ DUPLICATE_DELAYS_S = (0.01, 1.0, 8.0, 30.0)
 class _LazyMemoryBroker(MemoryBroker):
     """Runs the model's timers only after a gap of over a second. Queues still expire messages when accessed."""
 
+    def __init__(self, model: ModelBroker, world: World) -> None:
+        super().__init__(model)
+        self._world = world
+
     def pass_time(self) -> None:
-        now = int(trio.current_time() * 1000)
+        now = int((1_000.0 + self._world.now) * 1000)
         if now - self.model.now > TICK_MS:
             self.model.advance(now)
         self.model.now = now
@@ -40,7 +42,7 @@ class Broker(ModelBroker):
     def __init__(self, world: World, vhost: str = "world") -> None:
         super().__init__(vhost=vhost)
         self._world = world
-        self.memory = _LazyMemoryBroker(self)
+        self.memory = _LazyMemoryBroker(self, world)
         self.heartbeats: deque[tuple[float, Message]] = deque(maxlen=64)
         """Recent heartbeats and their times, kept for replay."""
         self.forger: Forger | None = None

@@ -5,6 +5,8 @@ The disk is an in-memory SQLite connection that outlives the processes, so a cra
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import math
 import sqlite3
 from collections.abc import Callable, Sequence
@@ -18,7 +20,7 @@ from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.daemon.store.handoff import Job, Ticket
 from fleettrio.daemon.store.health import IncidentKind, StoreHealth
 from fleettrio.daemon.store.reader import Reader
-from fleettrio.daemon.store.schema import MIGRATIONS, migrate
+from fleettrio.daemon.store.schema import CREATED_SETTING, MIGRATIONS, migrate
 from fleettrio.daemon.store.statements import Transaction
 from fleettrio.daemon.store.store import Store
 from fleettrio.daemon.store.writer import Writer
@@ -35,10 +37,16 @@ DUMMY_PATH = Path("in-memory")
 def new_disk(created_at: WallMs) -> sqlite3.Connection:
     """Create an empty store database."""
     disk = sqlite3.connect(":memory:", isolation_level=None)
-    disk.execute("PRAGMA synchronous = OFF")
-    disk.execute("PRAGMA journal_mode = MEMORY")
-    migrate(disk, DUMMY_PATH, MIGRATIONS, created_at)
+    disk.deserialize(_empty_store())
+    disk.execute("UPDATE setting SET value = ? WHERE key = ?", (str(created_at), CREATED_SETTING))
     return disk
+
+
+@functools.cache
+def _empty_store() -> bytes:
+    with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as disk:
+        migrate(disk, DUMMY_PATH, MIGRATIONS, WallMs(0))
+        return disk.serialize()
 
 
 def is_store_failure(result: object) -> bool:

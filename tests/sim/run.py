@@ -9,7 +9,6 @@ import logging
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
-from unittest import mock
 
 import structlog
 import trio
@@ -27,6 +26,7 @@ from tests.sim.host import Host, combine
 from tests.sim.meetings import find_meetings
 from tests.sim.messages import Forgery, Leads, Messages
 from tests.sim.sender import REPLY_LIFETIME_S, Sender
+from tests.sim.shortcuts import shortcuts
 from tests.sim.silent_waits import find_silent_waits, show_a_turn
 from tests.sim.world import VirtualClock, World
 
@@ -93,7 +93,7 @@ def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | No
     with (
         _suppress_logs(),
         scaled_down(),
-        mock.patch("os.fsync"),
+        shortcuts(),
         tempfile.TemporaryDirectory() as folder,
     ):
         world.folder = Path(folder)

@@ -279,9 +279,8 @@ class Sessions:
         deliveries: trio.MemoryReceiveChannel[list[RawDelivery]],
         owner_of: Callable[[str], QueueOwner | None],
     ) -> None:
-        consumer = Consumer(self.realm, owner_of, self._verifier, BODY_LIMIT)
         while batch := _drain(deliveries, MAX_CONSUME_BATCH):
-            await consumer.handle_batch(batch)
+            await Consumer(self.realm, owner_of, self._verifier, BODY_LIMIT).handle_batch(batch)
 
     def _to_inboxes(self, session: _Session, request: InboxRequest) -> None:
         session.inboxes_at = max(session.inboxes_at, self.world.now + self.world.short_delay())

@@ -53,10 +53,12 @@ class Wiretap:
         header = message.headers.get("fleet", b"\xa0")
         outer = cbor2.loads(header)
         name = f"a {outer.get('kind')} from {outer.get('host')}"
-        visible = b"\0".join((header, message.body, repr(message.headers).encode()))
+        visible = b"\0".join(
+            (message.body, *map(str.encode, message.headers), *map(_as_bytes, message.headers.values()))
+        )
         if FILE_TEXT in visible or any(digest in visible for digest in self.digests):
             self.violations.append(f"E6 {name} shows an attached file")
-        elif found := TEXT.search(visible):
+        elif (b" of " in visible or b" by " in visible) and (found := TEXT.search(visible)):
             self.violations.append(f"E1 {name} shows {found[0].decode()}")
         elif "sealed" in outer:
             self._check_sealed(name, outer, header, message.body)
@@ -96,6 +98,10 @@ class Wiretap:
         if entry not in self._content_keys:
             self._content_keys[entry] = sealed.unwrap(entry, self._seeds[entry[:8]])
         return self._content_keys[entry]
+
+
+def _as_bytes(value):
+    return value if isinstance(value, bytes) else repr(value).encode()
 
 
 @functools.cache

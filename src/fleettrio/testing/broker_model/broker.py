@@ -560,6 +560,8 @@ class ModelBroker:
         self.queues: dict[str, ModelQueue] = {}
         self.bindings: dict[tuple[str, str, str], None] = {}
         """An ordered set of (queue, exchange, routing key), oldest first."""
+        self._routes: dict[tuple[str, tuple[str, ...]], list[ModelQueue]] = {}
+        """The matching queues by exchange and routing keys, cached until a binding changes."""
         self.connections: list[ModelConnection] = []
         self.consumer_timeout_ms, self.tick_ms = _CONSUMER_TIMEOUT_MS, _TICK_MS
         self.alarm = ""
@@ -687,12 +689,14 @@ class ModelBroker:
         if exchange not in self.exchanges:
             raise self._no_exchange(exchange)
         self.bindings[queue, exchange, routing_key] = None
+        self._routes.clear()
 
     def unbind(self, queue: str, exchange: str, routing_key: str, client: ModelConnection) -> None:
         """Remove a binding. A missing binding is not an error, even on another connection's exclusive queue."""
         if (queue, exchange, routing_key) in self.bindings:
             self.queue_for(queue, client)
             del self.bindings[queue, exchange, routing_key]
+            self._routes.clear()
 
     def delete_queue(self, name: str, client: ModelConnection, *, if_empty: bool, if_unused: bool) -> int:
         if name not in self.queues:
@@ -708,6 +712,7 @@ class ModelBroker:
     def _drop_queue(self, queue: ModelQueue) -> None:
         del self.queues[queue.name]
         self.bindings = {key: None for key in self.bindings if key[0] != queue.name}
+        self._routes.clear()
         for consumer in list(queue.consumers):
             queue.remove_consumer(consumer)
             consumer.channel.notify_cancelled(consumer)
@@ -776,18 +781,20 @@ class ModelBroker:
         return routed
 
     def _queues_for(self, message: Message) -> list[ModelQueue]:
+        keys = message.keys
         if not message.exchange:
-            names = dict.fromkeys(key for key in message.keys if key in self.queues)
-        else:
-            found = self.exchanges.get(message.exchange)
-            if found is None:
-                raise self._no_exchange(message.exchange)
+            return [self.queues[key] for key in dict.fromkeys(keys) if key in self.queues]
+        found = self.exchanges.get(message.exchange)
+        if found is None:
+            raise self._no_exchange(message.exchange)
+        if (message.exchange, keys) not in self._routes:
             names = dict.fromkeys(
                 queue
                 for queue, exchange, pattern in self.bindings
-                if exchange == message.exchange and any(_matches(found.type, pattern, key) for key in message.keys)
+                if exchange == message.exchange and any(_matches(found.type, pattern, key) for key in keys)
             )
-        return [self.queues[name] for name in names]
+            self._routes[message.exchange, keys] = [self.queues[name] for name in names]
+        return self._routes[message.exchange, keys]
 
     def _dead_letter(self, queue: ModelQueue, message: Message, reason: str) -> None:
         """Dead-letter a message as RabbitMQ does: without a confirm, and dropping it if the exchange is missing."""
@@ -828,7 +835,7 @@ def _format_argument(value: object) -> str:
 def _matches(type_: str, pattern: str, key: str) -> bool:
     if type_ == "fanout":
         return True
-    if type_ == "direct":
+    if type_ == "direct" or not ("*" in pattern or "#" in pattern):
         return pattern == key
     return _matches_words(pattern.split("."), key.split("."))
 

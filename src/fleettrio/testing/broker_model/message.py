@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import struct
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
@@ -130,9 +131,12 @@ def _count(death: Mapping[str, Value]) -> int:
 
 def encode_table(table: Mapping[str, Value]) -> bytes:
     """Encode an AMQP field table, including its four-byte length prefix."""
-    return _length_prefixed(
-        b"".join(_length_prefixed(key.encode(), ">B") + _encode(value) for key, value in table.items())
-    )
+    return _length_prefixed(b"".join([_encode_key(key) + _encode(value) for key, value in table.items()]))
+
+
+@functools.lru_cache
+def _encode_key(key: str) -> bytes:
+    return _length_prefixed(key.encode(), ">B")
 
 
 def _encode(value: Value) -> bytes:
