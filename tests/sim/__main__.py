@@ -1,7 +1,7 @@
 """Run many seeds of each preset and of mixed features in parallel (`make sim SEEDS=…`), or repeat one of them."""
 
 import argparse
-import datetime
+import datetime as dt
 import gc
 import multiprocessing
 import sys
@@ -55,7 +55,7 @@ def main(arguments):
     parser.add_argument(
         "--seed",
         type=int,
-        default=first_seed(datetime.date.today()),
+        default=first_seed(dt.datetime.now(dt.UTC)),
         help="the first seed; the default differs each day",
     )
     parser.add_argument("--processes", type=int, help="the default is one per core")

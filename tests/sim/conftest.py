@@ -1,4 +1,4 @@
-"""Add to the pytest summary how many seeds injected each fault, and which seed caught each mutant."""
+"""Add to the pytest summary how many seeds injected each fault."""
 
 from __future__ import annotations
 
@@ -12,11 +12,8 @@ from tests.sim.faults import KINDS
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     fault_counts: Counter[str] = Counter()
     runs = 0
-    mutants = []
     for report in (r for reports in terminalreporter.stats.values() for r in reports):
         properties = dict(getattr(report, "user_properties", ()))
-        if "mutant" in properties and report.when == "call":
-            mutants.append(properties["mutant"])
         if "fault_counts" in properties and report.when == "call":
             fault_counts.update(properties["fault_counts"])
             runs += properties["runs"]
@@ -24,7 +21,3 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.section(f"simulated faults in {runs} seeds")
         for kind in KINDS:
             terminalreporter.line(f"{fault_counts[kind]:6}  {kind}")
-    if mutants:
-        terminalreporter.section("mutants, with the seed and guarantee that caught each")
-        for line in mutants:
-            terminalreporter.line(line)

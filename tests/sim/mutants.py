@@ -10,6 +10,7 @@ import contextlib
 import dataclasses
 import functools
 import multiprocessing
+import re
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -19,6 +20,7 @@ import msgspec
 
 from fleettrio.core import coordinator
 from fleettrio.core.agents.steering import Steering
+from fleettrio.core.agents.stop import Stops
 from fleettrio.core.control.cancels import Cancels
 from fleettrio.core.control.claims import Claims
 from fleettrio.core.control.pause import Pauses
@@ -30,6 +32,7 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.peer_records import PeerRecords
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.fleet.ssh import LinkOutage, SshRoutes
 from fleettrio.core.inbound import intake
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.hook_delivery import HookDelivery
@@ -64,19 +67,30 @@ from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
 from fleettrio.core.tasks.worker_failures import WorkerFailures
 from fleettrio.daemon.api.messages import work
+from fleettrio.daemon.routing import routes
+from fleettrio.daemon.routing.fleet_sync import FleetFileSync
+from fleettrio.daemon.routing.links import Links as RelayLinks
+from fleettrio.daemon.routing.receiver import Receiver
+from fleettrio.daemon.routing.sender import Sender as RelaySender
 from fleettrio.daemon.runtime import distribution
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.consume import Consumer
+from fleettrio.daemon.store import erasing
 from fleettrio.daemon.store.files import blobs
 from fleettrio.wire import fleetfile, sealing
 from fleettrio.wire.fleet import Fleet
+from fleettrio.wire.relay import Hop
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
+from tests.sim.erasing import run_erasures
 from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
+from tests.sim.mix import simulate
 from tests.sim.peer_records import run_peer_records
 from tests.sim.pools import run_pool_seed
+from tests.sim.regions.run import run_regions
 from tests.sim.run import Run, run_seed
+from tests.sim.ssh_links import run_ssh_links
 from tests.sim.steering.run import run_steering
 from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
 from tests.sim.workers import run_worker_seed
@@ -95,6 +109,8 @@ class Mutant:
     simulate: Callable[[int], Run] = run_seed
     seed: int = 0
     """A seed that once exposed the bug. Trying it first only saves time, so it may be out of date."""
+    check: str = ""
+    """A regular expression for the start of the violation, if a particular check must detect the bug."""
 
     @contextlib.contextmanager
     def applied(self) -> Iterator[None]:
@@ -115,8 +131,9 @@ def first_failing_run(mutant: Mutant) -> Run | None:
         # A mutant may also disorder its writes, but only a violated guarantee counts.
         with mutant.applied(), mock.patch("tests.sim.disk.check_write_order", return_value=None):
             run = mutant.simulate(seed)
-        if run.violations and not mutant.simulate(seed).violations:
-            return run
+        violations = [violation for violation in run.violations if re.match(mutant.check, violation)]
+        if violations and not mutant.simulate(seed).violations:
+            return dataclasses.replace(run, violations=violations)
     return None
 
 
@@ -143,6 +160,11 @@ def _attempts_with(*faults: str) -> Callable[[int], Run]:
 def _workers_with(*faults: str) -> Callable[[int], Run]:
     """Return the simulation of workers with only these faults."""
     return functools.partial(run_worker_seed, faults=faults)
+
+
+def _only(feature: str) -> Callable[[int], Run]:
+    """Return the simulation of plain messages and this feature."""
+    return functools.partial(simulate, features=[feature])
 
 
 # --- patches
@@ -505,6 +527,36 @@ def _count_one_more(requeue: Any) -> Any:
     return lambda self, row, now: requeue(self, msgspec.structs.replace(row, disconnects=row.disconnects + 1), now)
 
 
+def _ack_when_sent(send_batch: Any) -> Any:
+    def broken(self, stream, seq, path):
+        send_batch(self, stream, seq, path)
+        self._context.emit(*(do.Ack(message.delivery.tag) for message in stream.in_flight.pop(seq)))
+        stream.in_flight_bytes = 0
+
+    return broken
+
+
+def _publish_on_arrival(_: Any) -> Any:
+    return lambda self, batch, path: self._publish(self._stream_of(batch, batch.base), batch, path)
+
+
+def _send_back_without_a_trail(forward: Any) -> Any:
+    def broken(self, signed, hop):
+        if hop.ttl < 8:
+            self.send(hop.path[-1], signed, Hop(path=(self._context.region,), ttl=16, via=(self._context.region,)))
+        return forward(self, signed, hop)
+
+    return broken
+
+
+def _stop_without_ending(_: Any) -> Any:
+    return lambda self, _message, row, now: self._control_server.finish(row, now, InboxState.DONE)
+
+
+def _always_down(_: Any) -> Any:
+    return lambda self, host, _wall: self.links.get(host) and LinkOutage("the link is down", "")
+
+
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit"), seed=60),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=22),
@@ -689,6 +741,21 @@ MUTANTS = (
     Mutant("workers: failure dropped", ((WorkerFailures, "report", _returning([])),), _workers_with()),
     Mutant("workers: returned task stays", ((Members, "share", _returning(0)),), _workers_with(), seed=2),
     Mutant("workers: place never freed", ((Members, "on_task_changed", _never_free_a_place),), _workers_with(), seed=2),
+    Mutant("relays: acknowledged when sent", ((RelaySender, "_send_batch", _ack_when_sent),), run_regions, check="P1"),
+    Mutant("relays: published on arrival", ((Receiver, "on_batch", _publish_on_arrival),), run_regions, check="P7"),
+    Mutant("relays: sent back", ((RelayLinks, "forward", _send_back_without_a_trail),), run_regions, check="loop"),
+    Mutant("relays: fleet file ignored", ((FleetFileSync, "on_file", _returning(None)),), run_regions, check="P1"),
+    Mutant("relays: better route ignored", ((routes, "MARGIN", lambda _: 0.9),), run_regions, check="route"),
+    Mutant("spawns: stop has no effect", ((Stops, "_on_request", _stop_without_ending),), _only("spawns"), check="L2"),
+    Mutant("pauses: nothing held", ((Pauses, "for_message", _returning(None)),), _only("pauses"), check="pause"),
+    Mutant(
+        "ssh: send does not wait",
+        ((SshRoutes, "with_defaults", lambda _: lambda _self, event, _hosts: event),),
+        run_ssh_links,
+        check="link",
+    ),
+    Mutant("ssh: outage never ends", ((SshRoutes, "outage", _always_down),), run_ssh_links, check="link"),
+    Mutant("erasing: text kept", ((erasing, "redact", lambda _: lambda *_, **__: None),), run_erasures, check="erase"),
 )
 
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 
 from tests.sim.faults import KINDS
-from tests.sim.run import Run
+from tests.sim.run import Run, run_seed
 
-__all__ = ("MIN_EVENTS", "MIN_SHARE", "Tally")
+__all__ = ("MIN_EVENTS", "MIN_SHARE", "Tally", "check_main_seeds")
 
 MIN_SHARE = 0.05
 """The minimum fraction of seeds in which each kind of fault must occur."""
@@ -40,3 +41,15 @@ class Tally:
         """Return one line per kind of fault, followed by one per violation."""
         lines = [f"{kind:28} occurred in {self.fault_counts[kind]:6} of {self.runs} seeds" for kind in KINDS]
         return [*lines, *(f"seed {run.seed}: {violation}" for run in self.failed for violation in run.violations)]
+
+
+def check_main_seeds(seeds: range, record_property: Callable[[str, object], None]) -> None:
+    """Fail unless these seeds of the main preset keep the guarantees and cover every kind of fault."""
+    tally = Tally()
+    for seed in seeds:
+        tally.add(run_seed(seed))
+    record_property("fault_counts", dict(tally.fault_counts))
+    record_property("runs", tally.runs)
+    assert tally.failed == [], "\n".join(tally.report())
+    assert tally.rare == [], "\n".join(tally.report())
+    assert tally.fewest_events >= MIN_EVENTS, tally.fewest_events

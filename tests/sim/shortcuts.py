@@ -27,7 +27,7 @@ def shortcuts():
         mock.patch.object(Hop, "to_bytes", functools.cache(Hop.to_bytes)),
         mock.patch.object(fleetfile, "verify_many", signatures.verify_many),
         mock.patch.object(trio.lowlevel, "cancel_shielded_checkpoint", _continue),
-        mock.patch("os.fsync", lambda _: None),
+        mock.patch("os.fsync"),
     ):
         yield
 

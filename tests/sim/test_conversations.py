@@ -18,13 +18,11 @@ MUTANTS = {
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
-@pytest.mark.parametrize("seeds", [2, pytest.param(40, marks=pytest.mark.slow)])
-def test_only_loops_are_held(scenario, seeds):
-    for seed in range(seeds):
+def test_only_loops_are_held(scenario):
+    for seed in range(40):
         assert scenario(Conversation(seed)) == [], f"seed {seed}"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANTS)
 def test_simulation_detects_a_broken_rule(mutant, monkeypatch):
     monkeypatch.setattr(*MUTANTS[mutant])

@@ -4,8 +4,6 @@ import pytest
 
 from tests.sim.missing_key import run_missing_key
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("seed", range(6))
 def test_undecryptable_messages_are_reported_and_their_retries_arrive_once(seed):

@@ -16,7 +16,6 @@ SENT = (
 )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("run", [run_seed, run_pool_seed])
 def test_every_sent_message_has_its_text(run, monkeypatch):
     disks = []

@@ -1,6 +1,6 @@
-"""The guarantees hold when a seed combines features (`tests.sim.mix`). `make sim` runs more seeds."""
+"""Chosen combinations of features, and how the simulation selects and reports them (`tests.sim.mix`)."""
 
-import datetime
+import datetime as dt
 import functools
 import itertools
 import types
@@ -8,11 +8,8 @@ import types
 import msgspec
 import pytest
 
-from fleettrio.core.agents.stop import Stops
 from fleettrio.core.control.claims import Claims
-from fleettrio.core.control.pause import Pauses
 from fleettrio.core.fleet.peer_records import PeerRecords
-from fleettrio.core.model.rows import InboxState
 from fleettrio.schema.rotation import Rotate
 from tests.sim.__main__ import first_seed, main
 from tests.sim.checker import find_violations
@@ -29,15 +26,8 @@ FIVE = frozenset({"pools", "steering", "key changes", "files", "relays"})
 SENDER, FIRST, SECOND = (Party(name, name, "alpha", is_push=True) for name in ("human", "w1", "w2"))
 
 
-@pytest.mark.slow
-def test_pools_steering_key_changes_files_and_relays_all_meet_in_one_seed():
-    """A change to the product alters every schedule, so the test searches on from the last seed that met."""
-    for seed in range(34, 134):
-        run = simulate(seed, FIVE)
-        assert run.violations == [], seed
-        if all(count for pair, count in count_meetings([run]).items() if FIVE.issuperset(pair)):
-            return
-    pytest.fail("in no seed did each of the five features meet each other")
+def test_guarantees_hold_for_pools_steering_key_changes_files_and_relays_under_faults():
+    assert simulate(34, FIVE).violations == []
 
 
 class TasksAfterARotation(Feature):
@@ -51,7 +41,6 @@ class TasksAfterARotation(Feature):
             self.world.after(seconds, send)
 
 
-@pytest.mark.slow
 def test_one_task_with_files_crosses_a_relay_under_a_new_key_and_is_steered():
     for seed in range(20):
         world = World(seed, has_files=True)
@@ -61,18 +50,6 @@ def test_one_task_with_files_crosses_a_relay_under_a_new_key_and_is_steered():
         if FIVE in run.meetings:
             return
     pytest.fail("the five features never acted on one message")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
-def test_guarantees_hold_for_the_features_that_a_seed_selects(seed):
-    assert simulate(seed).violations == []
-
-
-@pytest.mark.slow
-def test_a_run_with_most_features_is_deterministic():
-    features = FEATURES.keys() - {"leads", "forgery", "ssh links"}
-    assert simulate(1, features) == simulate(1, features)
 
 
 def test_seeds_select_every_pair_that_can_be_combined_and_no_other():
@@ -93,7 +70,6 @@ class ClaimsAcrossARevocation(Feature):
         self.world.history.record_revocations({"gamma"})
 
 
-@pytest.mark.slow
 def test_a_claim_whose_cancellation_a_revocation_cut_off_lapses(monkeypatch):
     def violations():
         world = World(0)
@@ -104,23 +80,6 @@ def test_a_claim_whose_cancellation_a_revocation_cut_off_lapses(monkeypatch):
     assert violations() == []
     monkeypatch.setattr(Claims, "is_lapsed", lambda *_: False)
     assert violations()
-
-
-def stop_without_ending(self, message, row, now):
-    return self._control_server.finish(row, now, InboxState.DONE)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("feature", "patch", "code"),
-    [
-        ("spawns", (Stops, "_on_request", stop_without_ending), "L2"),
-        ("pauses", (Pauses, "for_message", lambda *_: None), "pause"),
-    ],
-)
-def test_a_feature_detects_a_deliberate_bug(feature, patch, code, monkeypatch):
-    monkeypatch.setattr(*patch)
-    assert any(one.startswith(code) for seed in range(20) for one in simulate(seed, [feature]).violations)
 
 
 def deliver(world, number, to, sent_at, at):
@@ -159,8 +118,8 @@ def test_an_exempt_message_must_still_not_reach_anyone_else():
 
 
 def test_each_day_has_its_own_seeds():
-    assert first_seed(datetime.date(2027, 1, 1)) == 270_101_000_000
-    assert first_seed(datetime.date(2027, 1, 2)) == 270_102_000_000
+    assert first_seed(dt.date(2027, 1, 1)) == 270_101_000_000
+    assert first_seed(dt.date(2027, 1, 2)) == 270_102_000_000
 
 
 def test_a_failure_is_printed_with_arguments_that_repeat_it(monkeypatch, capsys):

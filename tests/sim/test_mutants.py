@@ -1,8 +1,7 @@
-"""The simulation detects every deliberate bug in `tests.sim.mutants`."""
+"""The deliberate bugs in `tests.sim.mutants` still apply. `make mutants` checks that the simulation detects them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from types import SimpleNamespace
 
 import pytest
@@ -11,15 +10,7 @@ from tests.sim.mutants import MAX_SEEDS, MUTANTS, Mutant, first_failing_run
 from tests.sim.run import Run
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-def test_mutant_violates_a_guarantee(mutant: Mutant, record_property: Callable[[str, object], None]) -> None:
-    run = first_failing_run(mutant)
-    assert run is not None
-    record_property("mutant", f"{mutant.name}: seed {run.seed}, {run.violations[0]}")
-
-
-def test_mutant_patches_are_reverted() -> None:
+def test_each_mutant_applies_and_is_reverted() -> None:
     for mutant in MUTANTS:
         before = [getattr(owner, name) for owner, name, _ in mutant.patches]
         with mutant.applied():

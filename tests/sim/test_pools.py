@@ -8,7 +8,7 @@ from tests.sim.pools import run_pool_seed
 from tests.sim.workers import run_worker_seed
 
 
-@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 40), marks=pytest.mark.slow)], ids=["few", "more"])
+@pytest.mark.parametrize("seeds", [range(3), range(3, 40)], ids=["few", "more"])
 def test_no_task_runs_twice_and_no_queued_message_is_lost(seeds: range) -> None:
     runs = list(map(run_pool_seed, seeds))
     assert [run for run in runs if run.violations] == []
@@ -16,7 +16,6 @@ def test_no_task_runs_twice_and_no_queued_message_is_lost(seeds: range) -> None:
         assert any(run.fault_counts[case] for run in runs), case
 
 
-@pytest.mark.slow
 def test_workers_that_hold_several_tasks_give_each_one_result() -> None:
     runs = list(map(run_worker_seed, range(20)))
     assert [run for run in runs if run.violations] == []

@@ -1,7 +1,5 @@
 """The guarantees hold when the broker is rebuilt without its messages, and senders learn which were lost."""
 
-import pytest
-
 from tests.sim.fault_plan import schedule_host_faults
 from tests.sim.host import Host
 from tests.sim.run import BUSY_S, DISCOVERY_S, heal, run_world, skip_past_expiry, start_workload, wait_for_recovery
@@ -56,7 +54,6 @@ async def simulate(world):
     await skip_past_expiry(world, hosts)
 
 
-@pytest.mark.slow
 def test_a_message_that_is_reported_as_lost_is_never_delivered():
     runs = [run_world(World(seed, has_files=False), simulate) for seed in range(20)]
     assert [run for run in runs if run.violations] == []

@@ -23,10 +23,9 @@ MUTANTS = {
 }
 
 
-@pytest.mark.parametrize("seeds", [40, pytest.param(600, marks=pytest.mark.slow)])
-def test_replies_match_their_turns(seeds):
+def test_replies_match_their_turns():
     fault_counts = Counter()
-    for seed in range(seeds):
+    for seed in range(600):
         simulation = Simulation(seed)
         assert simulation.run() == [], f"seed {seed}"
         fault_counts += simulation.fault_counts

@@ -2,8 +2,6 @@
 
 from collections import Counter
 
-import pytest
-
 from tests.sim.faults import FILE_FAULTS
 from tests.sim.files.run import run_files
 
@@ -12,14 +10,9 @@ FAILURES = ("files-quota", "file-missing", "file-corrupt")
 CASES = (*FILE_FAULTS, *FILES, *FAILURES, "failed-write", "store-failure", "awaited-reply", "trickle", "no-faults")
 
 
-@pytest.mark.slow
 def test_guarantees_hold_for_attachments_under_every_kind_of_fault():
     runs = [run_files(seed) for seed in range(40)]
     assert [run for run in runs if run.violations] == []
     counts = sum((Counter(run.fault_counts) for run in runs), Counter())
     assert [case for case in CASES if not counts[case]] == []
-
-
-def test_a_run_is_deterministic_and_keeps_the_guarantees():
-    run = run_files(1)
-    assert (run.violations, run) == ([], run_files(1))
+    assert run_files(1) == runs[1]

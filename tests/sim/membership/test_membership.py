@@ -2,8 +2,6 @@
 
 from collections import Counter
 
-import pytest
-
 from tests.sim.membership.run import CASES, run_membership
 
 
@@ -13,7 +11,6 @@ def test_a_revocation_holds_across_a_restore():
     assert all(run.fault_counts[case] for case in ("revocation", "rotation", "replacement", "restore", "conflict"))
 
 
-@pytest.mark.slow
 def test_revocations_hold_under_random_faults():
     counts = Counter()
     for run in map(run_membership, range(4, 24)):
@@ -22,6 +19,5 @@ def test_revocations_hold_under_random_faults():
     assert [case for case in CASES if not counts[case]] == []
 
 
-@pytest.mark.slow
 def test_runs_are_deterministic():
     assert run_membership(3) == run_membership(3)

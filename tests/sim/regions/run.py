@@ -31,6 +31,16 @@ def run_regions(seed):
     return run_features(World(seed), (_FiveRegions,))
 
 
+def check_region_seeds(seeds):
+    """Return the runs, and fail unless they keep the guarantees and a quarter of them has each kind of link fault."""
+    runs = [run_regions(seed) for seed in seeds]
+    for run in runs:
+        assert not run.violations, (run.seed, run.violations)
+    for fault in LINK_FAULTS:
+        assert sum(bool(run.fault_counts.get(fault)) for run in runs) >= len(runs) / 4, fault
+    return runs
+
+
 class Relays(Feature):
     """The first two hosts are relays, and each other host is in the region of either."""
 

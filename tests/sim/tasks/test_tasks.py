@@ -1,7 +1,5 @@
 """Each task ends with its answer or its true reason (`tests.sim.tasks.run`). `make sim` runs more seeds."""
 
-import pytest
-
 from tests.sim.tasks import attempts, fresh, outages
 from tests.sim.tasks.run import CASES, run_attempts, run_outages, run_tasks
 
@@ -20,17 +18,14 @@ def check_seeds(simulate, cases, min_seeds):
     assert missing == set()
 
 
-@pytest.mark.slow
 def test_guarantees_hold_for_tasks_under_every_kind_of_fault():
     check_seeds(run_tasks, CASES, 30)
 
 
-@pytest.mark.slow
 def test_guarantees_hold_through_every_kind_of_outage():
     check_seeds(run_outages, outages.CASES, 15)
 
 
-@pytest.mark.slow
 def test_a_task_is_repeated_only_after_a_failure_and_has_one_result():
     check_seeds(run_attempts, (*attempts.CASES, *fresh.CASES), 15)
 
