@@ -16,9 +16,8 @@ import pytest
 import structlog
 
 from fleettrio.testing.broker_node import BrokerNode
-from tests.support.sampling import examples
 
-pytest_plugins = ["tests.support.plugins.forks", "tests.support.plugins.tiers"]
+pytest_plugins = ["tests.support.plugins.forks"]
 
 # Times are printed with a date unless they fall on today. Use a zone where it is noon, so no run is near midnight.
 os.environ["TZ"] = f"TEST{time.gmtime().tm_hour - 12:+d}"
@@ -27,7 +26,7 @@ time.tzset()
 # No deadlines, because CI machines are busy. Fixed seeds, so that runs are repeatable.
 hypothesis.settings.register_profile(
     "fleettrio",
-    max_examples=examples(100),
+    max_examples=100,
     deadline=None,
     derandomize=True,
     suppress_health_check=[hypothesis.HealthCheck.too_slow],

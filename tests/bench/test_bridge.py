@@ -5,7 +5,6 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.processes import MeasurementFailed
 
 
-@pytest.mark.slow
 def test_bridge_benchmark_needs_no_broker_and_the_courier_stays_within_its_memory(monkeypatch):
     monkeypatch.setattr(bridge, "_COUNT", 30)
     monkeypatch.setattr(bridge, "_BACKLOGS", (5, 30))
@@ -17,7 +16,6 @@ def test_bridge_benchmark_needs_no_broker_and_the_courier_stays_within_its_memor
     assert [row.met for row in memory] == [True, True], memory
 
 
-@pytest.mark.slow
 def test_lost_message_fails_the_measurement():
     with Context() as context, bridge._hosts(context) as (near, far):
         near.spool([10, 10])

@@ -1,10 +1,7 @@
-import pytest
-
 from fleettrio.bench.benchmarks import files
 from fleettrio.bench.context import Context
 
 
-@pytest.mark.slow
 def test_files_benchmark_saves_every_file_and_memory_stays_bounded(monkeypatch, broker):
     monkeypatch.setattr(Context, "broker", lambda _: broker)
     with Context(rounds=1) as context:

@@ -125,7 +125,6 @@ def test_invalid_options_are_a_usage_error(arguments):
     assert ended.value.code == 2
 
 
-@pytest.mark.slow
 def test_message_counts_repeat_and_show_planted_rows(folder):
     first, second = (count_messages(folder, WORKLOADS, {}, under_valgrind=False) for _ in range(2))
     for name in WORKLOADS:
@@ -145,7 +144,6 @@ def test_message_counts_repeat_and_show_planted_rows(folder):
 KEY_PER_MESSAGE = "from fleettrio.wire import sealing; sealing.KEY_LIFETIME_S = 0"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "name", "code"),
     [
@@ -159,7 +157,6 @@ def test_stored_heartbeats_extra_sealing_and_unbatched_tasks_exceed_their_bounds
     assert f"{table}: {name}" in [bound.name for bound in compare(read_gates(BOUNDS), counts) if not bound.is_met]
 
 
-@pytest.mark.slow
 def test_a_planted_regression_of_list_exceeds_its_bound(folder):
     if shutil.which("valgrind") is None:  # only Debian's set-up installs it
         with pytest.raises(CountingFailed, match="valgrind"):

@@ -12,8 +12,6 @@ import pytest
 from fleettrio.bench.results import Row, read_results
 from fleettrio.testing.hosts import clean_environment
 
-pytestmark = pytest.mark.slow
-
 ROOT = pathlib.Path(__file__).parents[2]
 HIDE_PEERS = "import sys; sys.modules['pika'] = sys.modules['celery'] = None"
 

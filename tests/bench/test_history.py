@@ -7,8 +7,6 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.patches import SWITCHED_SENT_TEXT
 from fleettrio.bench.processes import MeasurementFailed
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def context(monkeypatch, broker):

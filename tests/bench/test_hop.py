@@ -128,7 +128,6 @@ def test_process_is_killed_when_block_raises() -> None:
         os.kill(found[0].pid, 0)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("peers_here")
 def test_baseline_stores_and_receipts_every_message(context: Context) -> None:
     peers = Peers(context)

@@ -38,7 +38,6 @@ def test_agent_reads_consecutive_messages(path: str, host: Host, room: TmuxRoom,
     assert all(0 < one < 30 for one in seconds)
 
 
-@pytest.mark.slow
 def test_acp_delivery_is_timed_only_after_the_previous_turn(host, tmp_path):
     with run_agent(host, PATHS["acp"], tmp_path) as agent, host.client() as client:
         time_delivery(client, agent)
@@ -46,14 +45,12 @@ def test_acp_delivery_is_timed_only_after_the_previous_turn(host, tmp_path):
         assert host.agent(agent.address).status == "idle"
 
 
-@pytest.mark.slow
 def test_acp_adapter_is_measured_against_its_goals(host, tmp_path):
     delay, memory = measure_adapter(host, tmp_path, reads=2)
     assert delay.status in ("met", "missed")
     assert memory.status == "met"
 
 
-@pytest.mark.slow
 def test_agent_requests_are_compared_with_the_operators(monkeypatch, broker):
     monkeypatch.setattr(Context, "broker", lambda _: broker)
     with Context(rounds=2) as context, HostPair(context, agents=0) as pair:

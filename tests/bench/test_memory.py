@@ -5,8 +5,6 @@ import pytest
 from fleettrio.bench.benchmarks.scale import memory
 from fleettrio.bench.context import Context
 
-pytestmark = pytest.mark.slow
-
 SMALL_CACHES = """\
 from fleettrio.core.inbound import budgets, exchanges, intake, repeats
 from fleettrio.core.state import recent

@@ -19,7 +19,6 @@ def context(monkeypatch, broker):
         yield context
 
 
-@pytest.mark.slow
 def test_large_host_is_scraped_and_viewed(context):
     rows = {row.id: row for row in measure_large_host(context, agents=12, messages=240)}
     assert rows["monitoring.scrape"].notes[0].split()[0] == "72", "30 % of the messages stay queued"
@@ -27,33 +26,28 @@ def test_large_host_is_scraped_and_viewed(context):
     assert [row for row in rows.values() if not row.measured] == []
 
 
-@pytest.mark.slow
 def test_cost_of_metrics_is_a_ratio_with_a_margin(context):
     cost, margin = metrics_cost.measure_metrics_cost(context, rounds=2, pairs=1)
     assert cost.ratio > 0, cost
     assert margin.measured > 0
 
 
-@pytest.mark.slow
 def test_peek_is_compared_with_ping(context):
     row = peek_time.measure_peek(context)
     assert (row.ratio > 0, row.met is None) == (True, False), row
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("peek_ms", "met"), [(290, True), (310, False)])
 def test_peek_may_take_three_times_as_long_as_ping(context, monkeypatch, peek_ms, met):
     monkeypatch.setattr(peek_time, "beside", lambda *_, **__: (Cost(100, 0), Cost(peek_ms, 0)))
     assert peek_time.measure_peek(context).met is met
 
 
-@pytest.mark.slow
 def test_overview_with_a_silent_host_is_compared_with_one_that_answers(context):
     row = overview_time.measure_overview(context)
     assert (row.ratio > 0, row.met is None) == (True, False), row
 
 
-@pytest.mark.slow
 def test_switch_without_effect_produces_no_result(context, monkeypatch):
     broken = f"{SWITCHED_METRICS}signal.signal(signal.SIGUSR2, signal.SIG_IGN)\n"
     monkeypatch.setattr(metrics_cost, "SWITCHED_METRICS", broken)

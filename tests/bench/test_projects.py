@@ -1,10 +1,7 @@
-import pytest
-
 from fleettrio.bench.benchmarks import projects
 from fleettrio.bench.context import Context
 
 
-@pytest.mark.slow
 def test_a_second_spawn_sends_a_small_share_of_the_repository(monkeypatch, broker):
     monkeypatch.setattr(Context, "broker", lambda _: broker)
     with Context(rounds=1) as context:

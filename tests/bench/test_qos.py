@@ -1,11 +1,8 @@
-import pytest
-
 from fleettrio.bench.benchmarks import qos
 from fleettrio.bench.context import Context
 from fleettrio.testing.flood import FloodCase
 
 
-@pytest.mark.slow
 def test_qos_benchmark_measures_pings_and_a_ratio_for_each_variant(monkeypatch, broker):
     monkeypatch.setattr(qos, "FLOODS", {"short": FloodCase("2 Mbit/s uplink", 2, up=2e6)})
     monkeypatch.setattr(qos, "_WARMUP", 10)
@@ -17,7 +14,6 @@ def test_qos_benchmark_measures_pings_and_a_ratio_for_each_variant(monkeypatch, 
     assert {cost.id: bool(cost.ratio) for cost in costs} == {"qos.hop": True, "qos.encryption": True}, costs
 
 
-@pytest.mark.slow
 def test_variant_that_still_encrypts_has_no_result(monkeypatch, broker):
     monkeypatch.setattr(qos, "FLOODS", {})
     monkeypatch.setattr(qos, "_WARMUP", 10)

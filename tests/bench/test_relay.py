@@ -1,10 +1,7 @@
-import pytest
-
 from fleettrio.bench.benchmarks import relay
 from fleettrio.bench.context import Context
 
 
-@pytest.mark.slow
 def test_relay_benchmark_delivers_every_message_and_the_relays_stay_within_their_memory(monkeypatch, broker):
     monkeypatch.setattr(relay, "_WARMUP", 10)
     monkeypatch.setattr(relay, "_COUNT", 500)

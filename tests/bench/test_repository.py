@@ -12,7 +12,6 @@ def _small(monkeypatch):
     monkeypatch.setattr(repository, "SENDS", 2)
 
 
-@pytest.mark.slow
 def test_every_row_has_a_ratio_and_only_the_first_send_has_no_goal():
     with Context(rounds=1) as context:
         rows = list(repository.measure(context))

@@ -12,8 +12,6 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.host_pair import HostPair
 from tests.support.mirror import mirror_variables
 
-pytestmark = pytest.mark.slow
-
 COMPARED = ("tasks.rate", "tasks.call", "tasks.rate.default")
 
 

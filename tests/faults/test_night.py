@@ -17,8 +17,6 @@ from tests.support.e2e import night
 from tests.support.e2e.hooked_agent import HookedAgent
 from tests.support.e2e.night import ROLE, TASKS, Batch, Cast, Member
 
-pytestmark = pytest.mark.slow
-
 RESET_S = 8
 EVERY_CLIENT = Cast("claude", "codex", "acp", "claude")
 

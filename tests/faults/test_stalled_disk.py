@@ -47,7 +47,6 @@ def send(host, body):
         return client.call("send", Send(to=["reader@beta"], body=body)).messages[0].msg_id
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("stalled", ["alpha", "beta"])
 def test_heartbeats_and_local_calls_continue_while_a_commit_hangs(broker, tmp_path, stalled):
     with (

@@ -8,8 +8,6 @@ import pytest
 
 from tests.architecture.sources import ROOT
 
-pytestmark = pytest.mark.slow
-
 MODULES = {
     "test_a.py": "def test_passes(): ran('passes')\ndef test_fails(): ran('fails'); assert not 'the details'",
     "test_b.py": "def test_first(): ran('first')\ndef test_ends(): ran('ends'); end()\ndef test_last(): ran('last')",

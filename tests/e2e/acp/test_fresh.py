@@ -5,8 +5,6 @@ import pytest
 from fleettrio._util.observe import FAILPOINT_EXIT
 from fleettrio.errors import FAILED, USAGE
 
-pytestmark = pytest.mark.slow
-
 
 def test_the_setting_outlasts_a_crash_after_clearing_and_a_new_start(make, host):
     agent = make("resume").started("--fresh")

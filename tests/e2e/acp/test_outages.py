@@ -10,8 +10,6 @@ from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import view
 
-pytestmark = pytest.mark.slow
-
 
 def test_a_task_outlives_a_limit_and_a_daemon_restart(make, host):
     agent, reset = make("resume").started(), int(time.time()) + 3_600

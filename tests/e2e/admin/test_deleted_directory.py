@@ -13,8 +13,6 @@ import pytest
 
 from fleettrio.testing.hosts import Host
 
-pytestmark = pytest.mark.slow
-
 WORKS = [
     *("", "--help", "list", "status", "doctor", "ping alpha", "notify", "prune", "init", "host list", "up", "mcp"),
     *("config show", "config check", "config path", "broker plan", "broker permissions beta", "regions", "dlq list"),

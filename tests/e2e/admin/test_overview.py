@@ -136,7 +136,6 @@ def test_scheduled_send_is_listed_once_and_filtered(operator, worker):
         assert [view.msg_id for view in operator.call("overview", filters).scheduled] == [first.msg_id] * expected
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("recipients", [4, 300])
 def test_thousands_of_requests_do_not_crowd_out_an_older_conversation(operator, worker, recipients):
     real = send(operator, "worker", b"job: review")

@@ -13,8 +13,6 @@ from tests.support.e2e.diagnoses import problems
 from tests.support.e2e.machines import free_port, invite, kill_services, machine
 from tests.support.e2e.rotation import progress, wait_progress
 
-pytestmark = pytest.mark.slow
-
 
 def assert_exchange(one, other):
     for sender, recipient in ((one, other), (other, one)):

@@ -12,7 +12,6 @@ def rights_of(user):
     return permissions_of(host, is_reporter=host == "alpha")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", RULES)
 def test_hosts_connect_and_administration_commands_work(broker, version):
     with strict_proxy(broker, version, rights_of) as proxy, Fleet(broker, "alpha", "beta", port=proxy.port) as fleet:

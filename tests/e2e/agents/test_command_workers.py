@@ -14,7 +14,6 @@ from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import call, outcome, send, wait_state
 
-pytestmark = pytest.mark.slow
 ROOT = pathlib.Path(__file__).parents[3]
 
 

@@ -11,8 +11,6 @@ from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.user_terminal import Workstation
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def station(room):

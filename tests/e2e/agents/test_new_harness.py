@@ -93,7 +93,6 @@ def test_registered_harness_can_be_launched_hooked_set_up_and_diagnosed(station)
     assert listed == subprocess.run(through_click, env=host.env, capture_output=True, check=True).stdout
 
 
-@pytest.mark.slow
 def test_record_supplies_the_parser_of_its_transcript_and_a_fallback_transport(station, tmp_path):
     host, pane, (site,) = station.host, station.terminal(), tmp_path.glob("patch-*")
     (site / "whisper.py").write_text(PLUGIN)

@@ -13,8 +13,6 @@ from tests.support.e2e.calls import attach, call, send, take
 from tests.support.e2e.mcp_clients import sdk_client, tool_data, tool_error
 from tests.support.e2e.stuck import STUCK, attach_builder, wait_stuck
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def host():

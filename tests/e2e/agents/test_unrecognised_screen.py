@@ -2,8 +2,6 @@
 
 import os
 
-import pytest
-
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, send
@@ -52,7 +50,6 @@ cat > "$0.typed"
 """
 
 
-@pytest.mark.slow
 def test_unknown_dialog_that_keeps_a_task_waiting_blocks_the_agent_until_it_is_interrupted(room, tmp_path):
     program, notified = tmp_path / "codex", tmp_path / "notified"
     program.write_text(DIALOG)

@@ -14,8 +14,6 @@ from tests.support.e2e.calls import attach, send, take_ids, view, wait_injected
 from tests.support.e2e.following import waited
 from tests.support.e2e.mcp_clients import sdk_client
 
-pytestmark = pytest.mark.slow
-
 WORKER = """
 import os, fleettrio
 with fleettrio.connect() as client:

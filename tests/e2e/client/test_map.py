@@ -53,7 +53,6 @@ def test_pool_shares_the_items(host, connect, form):
     assert ([reply.text for reply in replies], len(first) + len(second)) == ([*map(str, range(20))], 21)
 
 
-@pytest.mark.slow
 def test_endless_input_uses_one_connection_and_a_bounded_window(host, new_token):
     (name, worker), token, numbers = new_agent(host), new_token(host), itertools.count()
     with responding(host, worker), fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=token) as client:
@@ -77,7 +76,6 @@ def test_timeout_and_repeating_with_the_same_key(host, connect):
     assert list(received) == [error.id for error in errors]
 
 
-@pytest.mark.slow
 def test_restart_between_results(host, new_token, connect):
     (name, worker), token = new_agent(host), new_token(host)
     with responding(host, worker) as received:

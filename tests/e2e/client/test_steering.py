@@ -5,8 +5,6 @@ import pytest
 import fleettrio
 from tests.support.e2e.stuck import STUCK, attach_builder, wait_stuck
 
-pytestmark = pytest.mark.slow
-
 
 def refusal(function, *args, **options):
     with pytest.raises(fleettrio.CallFailed) as refused:

@@ -17,8 +17,6 @@ from tests.support.e2e.calls import attach, call, send, wait_state
 from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.metrics import Exposition
 
-pytestmark = pytest.mark.slow
-
 WORDS, KEY = "<b>No luck</b>", "sk-ant-api03-Secret"
 CLIENT = """
 import json, pathlib, sys

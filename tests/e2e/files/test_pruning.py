@@ -10,8 +10,6 @@ from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.calls import attach, call, take, wait_state
 from tests.support.e2e.files import MIB, digest_of, send_file, take_digests
 
-pytestmark = pytest.mark.slow
-
 QUOTA = f"[files]\nstore_bytes = {4 * MIB}\n"
 
 

@@ -20,8 +20,6 @@ from tests.support.e2e.joining import addresses, join
 from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.e2e.workers import Worker, coder_config
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def fleet(broker, room):

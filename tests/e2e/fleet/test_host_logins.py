@@ -23,8 +23,6 @@ from tests.support.e2e.calls import call
 from tests.support.e2e.fleet_files import revision
 from tests.support.e2e.machines import free_port, invite, machine
 
-pytestmark = pytest.mark.slow
-
 
 class Client(RawClient):
     """A second connection with the login of `host`."""

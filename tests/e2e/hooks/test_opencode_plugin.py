@@ -151,7 +151,6 @@ def test_prompt_is_unchanged_without_a_daemon(host: Host, start: Callable[..., O
     assert part["text"] == "hello"
 
 
-@pytest.mark.slow
 def test_retry_is_an_outage_that_an_interrupt_does_not_end(host: Host, start: Callable[..., OpenCode]) -> None:
     agent, next_ms = start("oc-limit"), 1_000 * (int(time.time()) + 3_600)
     agent.feed(session="ses_9", prompt="begin")

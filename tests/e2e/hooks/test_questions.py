@@ -10,7 +10,6 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, inbox, send, take, view, wait_injected, wait_state
 from tests.support.e2e.hooked_agent import HookedAgent
 
-pytestmark = pytest.mark.slow
 QUESTION = {"tool_name": "AskUserQuestion", "tool_input": {"questions": [{"question": "Which port?", "options": []}]}}
 
 

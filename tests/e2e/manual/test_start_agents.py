@@ -4,13 +4,10 @@ import json
 import re
 from pathlib import Path
 
-import pytest
-
 from fleettrio.testing.agents.room import SOURCE
 from tests.e2e.network import Node, login_variables, network
 from tests.e2e.tutorial import install_fake_harness, run_page
 
-pytestmark = pytest.mark.slow
 E2E = Path(__file__).resolve().parents[1]
 PAGE = (E2E.parents[1] / "docs/how-to/start-agents.md").read_text("utf-8")
 REBOOT = """

@@ -25,7 +25,6 @@ from tests.integration.launch.conftest import git
 from tests.support.e2e.calls import attach, call, inbox, send, take
 from tests.support.e2e.mcp_clients import RawMcpClient, raw_mcp_client, sdk_client, tool_data
 
-pytestmark = pytest.mark.slow
 NUMBERS = itertools.count()
 
 

@@ -106,7 +106,6 @@ def test_pages_fit_the_client_and_add_up_to_the_message(host, send, harness, lim
         assert client.call("fleet_read", id=send("human"))["structuredContent"]["reason"] == "not-yours"
 
 
-@pytest.mark.slow
 def test_tools_survive_a_restart_after_a_refused_initialize(host, send):
     token, short = attach(host, "restarted", harness="claude"), send("restarted")
     with raw_mcp_client(host, token) as client:

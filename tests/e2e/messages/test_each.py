@@ -20,8 +20,6 @@ from tests.support.e2e.calls import call, inbox, take
 from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.e2e.responders import new_agent, responding
 
-pytestmark = pytest.mark.slow
-
 
 class Job:
     """A sender on alpha, a pool of one on beta, and a file of tasks."""

@@ -14,8 +14,6 @@ from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.wire.files import PUSH_BYTES
 from tests.support.e2e.calls import attach, call, inbox
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def hosts(broker):

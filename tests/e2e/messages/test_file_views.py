@@ -9,7 +9,6 @@ from tests.support.e2e.hooked_agent import HookedAgent
 from tests.support.e2e.workers import attach_fake_agent
 from tests.support.metrics import Exposition
 
-pytestmark = pytest.mark.slow
 SIZE = 10 * 1024
 
 

@@ -14,8 +14,6 @@ from tests.support.e2e.following import acknowledged_task, answer, waited
 from tests.support.e2e.machines import free_port, invite, machine
 from tests.support.e2e.rotation import rotate
 
-pytestmark = pytest.mark.slow
-
 ANSWERED = 0, "", ["the result"]
 BEAT = "[timers]\nbeat_s = 0.5\n"
 

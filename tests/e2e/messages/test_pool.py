@@ -118,7 +118,6 @@ def test_command_that_outlasts_its_daemon_keeps_its_task_and_its_reply(tmp_path)
         solo.ok("wait", first.short, second.short, token=lead)
 
 
-@pytest.mark.slow
 def test_failed_task_goes_to_another_member_and_show_lists_its_attempts(fleet, tmp_path):
     alpha, beta = fleet["alpha"], fleet["beta"]
     beta.ok("attach", "--name", "broken", "--role", "worker", "--command", "sh -c 'cat >/dev/null; exit 7'")
@@ -140,7 +139,6 @@ def test_failed_task_goes_to_another_member_and_show_lists_its_attempts(fleet, t
     assert [line["who"] for line in steps] == ["broken@beta", "busy@beta"]
 
 
-@pytest.mark.slow
 def test_rest_of_another_hosts_member_ends_without_a_grant(fleet, tmp_path):
     alpha, beta = fleet["alpha"], fleet["beta"]
     start_worker(fleet, "alpha", "good", tmp_path)

@@ -12,8 +12,6 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach
 from tests.support.e2e.mcp_clients import raw_mcp_client
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def host():

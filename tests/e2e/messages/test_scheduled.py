@@ -14,8 +14,6 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import inbox, outcome, take, wait_injected, wait_status_text
 from tests.support.repositories import Repo
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def fleet(broker):

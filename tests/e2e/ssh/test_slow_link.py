@@ -3,15 +3,12 @@
 import contextlib
 import os
 
-import pytest
-
 from fleettrio.testing.waiting import wait_until
 from tests.support.ssh.network import add_machine, allow_login, network
 
 SIZE = 1_500_000
 
 
-@pytest.mark.slow
 def test_pings_pass_attachments_in_both_directions_and_no_session_is_lost():
     with contextlib.ExitStack() as stack, network("laptop", "box") as net:
         laptop, box = add_machine(net, "laptop"), add_machine(net, "box")

@@ -11,8 +11,6 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.mcp_clients import RawMcpClient
 from tests.support.ssh.network import STATE, add_machine, allow_login, network
 
-pytestmark = pytest.mark.slow
-
 NOTIFY = '\n[notify]\non = ["host"]\ncommand = ["sh", "-c", "cat >> ~/notified"]\n'
 PROGRAM = f"""
 import pathlib, sys, fleettrio

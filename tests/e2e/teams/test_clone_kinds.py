@@ -9,8 +9,6 @@ from fleettrio.errors import FAILED, USAGE
 from tests.support.e2e.teams import spawn_here, worktree_of
 from tests.support.repositories import Repo
 
-pytestmark = pytest.mark.slow
-
 LINES = "".join(f"line {number}\n" for number in range(200))
 KINDS = ["--sparse", "--filter=blob:none", "--sparse --filter=blob:none", "--filter=tree:0", "--depth=1"]
 

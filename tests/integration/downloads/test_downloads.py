@@ -26,8 +26,6 @@ from fleettrio.deploy.downloads.pip import install_wheels
 from fleettrio.testing.ports import held_port
 from tests.support.mirror import MIRROR, mirror_variables
 
-pytestmark = pytest.mark.slow
-
 TARGET = conda.target_of("Linux", "aarch64", "2.31")
 PACKAGE = "linux-aarch64/tool-1-0.tar.bz2"
 PLACEHOLDER = "/opt/placeholder"

@@ -47,7 +47,6 @@ async def assert_everything_works(repo, tmp_path, uid=None):
     assert not worktree.path.exists()
 
 
-@pytest.mark.slow
 @pytest.mark.needs_root
 @pytest.mark.parametrize("how", ["path", "any", "tilde", "include", "variable"])
 async def test_another_users_repository_that_the_user_trusts(repo, tmp_path, monkeypatch, how):

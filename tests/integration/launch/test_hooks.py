@@ -6,7 +6,6 @@ from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.testing.agents.room import until
 
-pytestmark = pytest.mark.slow
 PROGRAM = """#!/bin/sh
 printf '%s\\n' "$OWN" "$FLEETTRIO_PI" "$@" > new && mv new seen
 read line

@@ -68,7 +68,6 @@ def test_each_shells_interactive_variables_are_read(read, tmp_path, shell, hando
     assert (env.get("KEY"), env.get(LOGIN_PROBLEM)) == ("1", None)
 
 
-@pytest.mark.slow
 def test_a_slow_start_up_file_is_awaited(read):
     assert read("sleep 7; export KEY=1")["KEY"] == "1"
 
@@ -80,7 +79,6 @@ def test_a_start_up_file_that_ends_the_shell_is_reported(read, line, key):
     assert shutil.which("tmux", path=env["PATH"])
 
 
-@pytest.mark.slow
 def test_a_hanging_start_up_file_is_reported_and_leaves_no_process(read, tmp_path, monkeypatch):
     monkeypatch.setattr(login_shell, "_INTERACTIVE_LIMIT_S", 3.0)
     env = read("export KEY=1\n" + INTERACTIVE.format("sh -c 'echo $$ >~/pid; exec sleep 600'"))

@@ -5,8 +5,6 @@ import os
 import subprocess
 import sys
 
-import pytest
-
 SCRIPT = """
 import json, os, socket, ssl, psutil
 from fleettrio.cli.admin.managed_broker import set_up_broker, start_broker, stop_broker
@@ -38,7 +36,6 @@ CALLER_VARIABLES = {
 
 if sys.platform == "linux":
 
-    @pytest.mark.slow
     def test_only_the_tls_port_is_reachable_whatever_the_system_configures(home, tmp_path):
         system = tmp_path / "etc"
         (system / "conf.d").mkdir(parents=True)

@@ -22,7 +22,6 @@ from fleettrio.transports.steering import SteeringError, UnreadableOutput
 from fleettrio.transports.tmux import TmuxTransport
 
 WORKING = ("--mode", "working", "--hold")
-slow = pytest.mark.slow
 
 
 def running():
@@ -64,7 +63,6 @@ def opencode():
         yield server
 
 
-@slow
 @pytest.mark.parametrize("mode", ["working", "dialog"])
 async def test_one_key_ends_the_turn_and_keeps_the_draft(room, mode):
     agent = await room.start("--mode", mode, "--draft", "half typed")
@@ -75,7 +73,6 @@ async def test_one_key_ends_the_turn_and_keeps_the_draft(room, mode):
     assert "half typed" in await transport.output(40)
 
 
-@slow
 async def test_key_does_not_reach_a_synchronised_pane(room):
     agent, other = await room.start(*WORKING), await room.start(*WORKING)
     room.tmux("join-pane", "-s", other.pane, "-t", agent.pane)
@@ -84,7 +81,6 @@ async def test_key_does_not_reach_a_synchronised_pane(room):
     assert (agent.raw(), other.raw()) == (b"\x1b", b"")
 
 
-@slow
 async def test_no_key_is_sent_unless_it_would_end_that_turn(room, impatient):
     idle, agent = await room.start(), await room.start(*WORKING)
     assert await refusal(tmux(room, idle)) == "turn-over"
@@ -100,14 +96,12 @@ async def test_no_key_is_sent_unless_it_would_end_that_turn(room, impatient):
     assert idle.raw() == agent.raw() == b""
 
 
-@slow
 async def test_key_without_effect_is_pressed_a_limited_number_of_times(room, impatient):
     agent = await room.start(*WORKING)
     assert await refusal(tmux(room, agent, interrupt_key="C-g")) == "not-interrupted"
     await until("the keys are read", lambda: agent.raw() == b"\x07" * keys.ATTEMPTS)
 
 
-@slow
 async def test_queued_turn_gets_no_second_key(room):
     agent = await room.start(*WORKING)
     room.tmux("send-keys", "-t", agent.pane, "next", "Enter")
@@ -117,7 +111,6 @@ async def test_queued_turn_gets_no_second_key(room):
     assert (agent.turns(), await transport.state()) == (["next"], AgentState.WORKING)
 
 
-@slow
 async def test_restored_prompt_does_not_join_the_next_message(room, tmp_path):
     agent = await room.start_harness("claude", "--hold", "--restore", home=tmp_path)
     transport = tmux(room, agent, "claude")
@@ -127,7 +120,6 @@ async def test_restored_prompt_does_not_join_the_next_message(room, tmp_path):
     assert agent.turns() == [first, second]
 
 
-@slow
 async def test_body_that_a_paste_would_alter_is_announced_by_a_notice(room, tmp_path):
     agent = await room.start_harness("claude", "--hold", home=tmp_path)
     transport, text = tmux(room, agent, "claude"), framed("all:\n\tmake")
@@ -135,7 +127,6 @@ async def test_body_that_a_paste_would_alter_is_announced_by_a_notice(room, tmp_
     assert agent.turns() == [text.tagged_notice]
 
 
-@slow
 async def test_operators_restored_prompt_stays(room, tmp_path):
     agent = await room.start_harness("claude", "--hold", "--restore", home=tmp_path)
     room.tmux("send-keys", "-t", agent.pane, "my own words", "Enter")
@@ -144,7 +135,6 @@ async def test_operators_restored_prompt_stays(room, tmp_path):
     assert "my own words" in room.screen(agent.pane)
 
 
-@slow
 @pytest.mark.parametrize(("has_command", "draft", "stops"), [(True, "", 1), (False, "", 0), (True, "mine", 0)])
 async def test_surviving_command_is_stopped_unless_there_is_a_draft(room, tmp_path, has_command, draft, stops):
     agent = await room.start_harness("codex", "--hold", home=tmp_path)

@@ -14,7 +14,6 @@ from fleettrio.errors import MalformedEnvelope, UnsupportedVersion
 from fleettrio.wire import envelope as wire
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
-from tests.support.sampling import examples
 from tests.unit.accel.implementations import IMPLEMENTATIONS
 
 LAYOUTS: list[Any] = [
@@ -125,7 +124,7 @@ def outcome(call: Any, *arguments: Any) -> tuple[str, object]:
         return type(error).__name__, str(error)
 
 
-@settings(max_examples=examples(600))
+@settings(max_examples=600)
 @given(headers())
 @example(b"")
 @example(bytes(5000))
@@ -145,7 +144,7 @@ def test_implementations_agree_on_reading_any_header(header: bytes) -> None:
 attributes = [name for name in Envelope.__struct_fields__ if name != "extra"]
 
 
-@settings(max_examples=examples(600))
+@settings(max_examples=600)
 @given(
     headers(),
     st.lists(

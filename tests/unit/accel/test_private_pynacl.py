@@ -40,14 +40,13 @@ def test_the_public_functions_take_over(change):
     assert implementation == "pure" or CHANGES[change] not in (MISSING, EMPTY)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "no_extensions"), [("missing", ""), ("missing", "1"), ("other results", "")], ids=str
 )
 def test_the_frozen_vectors_and_refusals_hold(change, no_extensions):
     tests = [f"tests/unit/wire/test_{name}.py" for name in ("sealed_vectors", "sealing", "signing")]
     script = f"{PREPARE}\n{CHANGES[change]}\nimport pytest; sys.exit(pytest.main(sys.argv[1:]))"
-    env = {**clean_environment(), "FLEETTRIO_NO_EXTENSIONS": no_extensions, "FLEETTRIO_TEST_SAMPLE": "1"}
-    command = [sys.executable, "-c", script, "-q", "-m", "not slow and not timing", *tests]
+    env = {**clean_environment(), "FLEETTRIO_NO_EXTENSIONS": no_extensions}
+    command = [sys.executable, "-c", script, "-q", *tests]
     done = subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr

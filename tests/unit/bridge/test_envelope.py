@@ -13,7 +13,6 @@ from fleettrio.bridge.envelope import encode, parse, sign, signed_bytes, verify
 from fleettrio.bridge.keys import Identity
 from fleettrio.bridge.refusals import HINTS, Refused
 from tests.support.bridge import message
-from tests.support.sampling import examples
 
 IDENTITY = Identity("near", "1", SigningKey(bytes(32)))
 PAYLOAD_KEY = {1: "payload", 2: "payload_b64"}
@@ -63,7 +62,7 @@ def test_envelope_survives_reformatting(wire, payload, message_id, thread, inden
     assert outcome(text.replace("/", "\\/").replace("\n", "\r\n").encode("utf-8-sig")) == envelope
 
 
-@settings(max_examples=examples(400))
+@settings(max_examples=400)
 @given(
     start=st.integers(0, 480),
     length=st.integers(0, 3),

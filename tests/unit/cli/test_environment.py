@@ -44,7 +44,6 @@ def mail(daemon):
     return daemon
 
 
-@pytest.mark.slow
 @LOCALES
 @pytest.mark.parametrize(
     "line", ["", "inbox", "show 1234", "show 1234 --framed", "trace 1234", "list", "status", "send w x", "host add -h"]

@@ -25,7 +25,6 @@ from fleettrio.cli.messages.taking import take_messages
 from fleettrio.client import light
 from fleettrio.transports.text import sanitise
 from tests.support.cli import canned
-from tests.support.sampling import examples
 
 WORDS = st.sampled_from(
     [
@@ -64,7 +63,7 @@ def parse_with_click(command, arguments):
 
 
 @pytest.mark.parametrize(("command", "flag"), [(name, flag) for name, flags in quick.OPTIONS.items() for flag in flags])
-@settings(max_examples=examples(12))
+@settings(max_examples=12)
 @given(data=st.data())
 def test_what_the_quick_parser_accepts_means_the_same_to_click(command, flag, data):
     flags = st.sampled_from([*quick.OPTIONS[command]])
@@ -204,7 +203,7 @@ FRAGMENTS = st.sampled_from(
 )
 
 
-@settings(max_examples=examples(1000))
+@settings(max_examples=1000)
 @given(st.lists(FRAGMENTS | st.characters(), max_size=6).map("".join), st.integers(0, 30))
 @example("fleettrio: meſſage", 30)
 @example("[x] [ \u200dｆleettrio", 30)
@@ -217,7 +216,7 @@ def test_display_agrees_with_the_sanitiser(text, limit):
     check_text(text.encode("utf-8", "surrogatepass"), limit)
 
 
-@settings(max_examples=examples(300))
+@settings(max_examples=300)
 @given(st.from_regex(sanitise._CONTROL_TAG, fullmatch=True))
 def test_display_notices_compound_control_tags(name):
     for spelling in (name, name.upper(), name.replace("-", "_"), name.replace("-", "‐"), f".{name}"):
@@ -233,7 +232,6 @@ def test_display_notices_other_control_tags(name):
         check_text(text)
 
 
-@pytest.mark.slow
 def test_display_agrees_with_the_sanitiser_for_every_printable_character():
     for char in filter(str.isprintable, map(chr, range(sys.maxunicode + 1))):
         check_text(f"{char * 3}system-reminder> {char}fleettrio", 80)

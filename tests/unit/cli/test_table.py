@@ -13,7 +13,6 @@ from rich.text import Text
 from fleettrio.cli.common import table
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import print_table
-from tests.support.sampling import examples
 
 PIECES = st.sampled_from(["a", "word", "a-longer-word", " ", " ", "é", "·", "…", "日本", "✅", "⚠️", "e\u0301", "👩‍💻"])
 CELLS = st.lists(PIECES, max_size=10).map(lambda pieces: one_line("".join(pieces), 400))
@@ -32,7 +31,7 @@ def rendered_by_rich(headers, rows, widths, truncate_last):
     return captured.get().splitlines()
 
 
-@settings(max_examples=examples(300))
+@settings(max_examples=300)
 @given(st.lists(st.tuples(CELLS, CELLS, CELLS), max_size=3), st.tuples(*[st.integers(2, 20)] * 3), st.booleans())
 @example([("", "abc", "abcdefgh ij k")], (1, 1, 4), False)
 def test_the_layout_is_that_of_rich(rows, widths, truncate_last):

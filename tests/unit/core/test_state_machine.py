@@ -20,7 +20,6 @@ from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
 from fleettrio.wire.envelope import MESSAGE_KINDS
 from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import Key, World
-from tests.support.sampling import examples
 
 HOSTS = st.sampled_from(["alpha", "beta"])
 FAULTS = st.sampled_from(["none", "lost", "crash", "disk", "repaired", "time", "asleep"])
@@ -414,7 +413,7 @@ class Fleet(RuleBasedStateMachine):
 
 
 Fleet.TestCase.settings = settings(
-    max_examples=examples(100),
+    max_examples=100,
     stateful_step_count=50,
     deadline=None,
     derandomize=True,

@@ -108,7 +108,6 @@ def test_link_target_is_escaped():
     assert [*elements(paragraph.children)] == [Element("a", ["a"], "https://example.org/%C3%A4")]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", PATHOLOGICAL)
 def test_pathological_text_is_shown_unformatted(name, monkeypatch):
     monkeypatch.setattr(markdown, "MAX_CPU_S", 0.01)

@@ -114,13 +114,11 @@ def test_failed_download_keeps_the_old_build(box, old_build, monkeypatch):
         ("tar", "mkdir half; echo 'tar: a: Cannot write: Disk quota exceeded' >&2; exit 2"),
     ],
 )
-@pytest.mark.slow
 def test_full_disk_keeps_the_old_build(box, old_build, name, script):
     box.program(name, script)
     assert failure(box).reason == "disk-full"
 
 
-@pytest.mark.slow
 def test_archive_that_is_cut_short_keeps_the_old_build(box, old_build, monkeypatch):
     monkeypatch.setattr(Archive, "chunks", lambda self: [self.file.read_bytes()[: self.size // 2]])
     assert "copying fleettrio" in str(failure(box))
@@ -128,7 +126,6 @@ def test_archive_that_is_cut_short_keeps_the_old_build(box, old_build, monkeypat
     assert "cut short" in str(failure(box))
 
 
-@pytest.mark.slow
 def test_build_that_does_not_run_keeps_the_old_build(box, old_build):
     assert "does not run: ModuleNotFoundError" in str(failure(box))
 
@@ -143,7 +140,6 @@ def test_interrupt_names_the_step(box, old_build, monkeypatch):
     assert "downloading" in notes[-1]
 
 
-@pytest.mark.slow
 def test_installation_repair_and_removal(box):
     box.program("old/tmux", "echo tmux 2.6")
     box.profile('PATH="$HOME/old:$PATH"')

@@ -48,7 +48,6 @@ def test_system_python_and_tmux_are_found_and_nothing_is_changed(tmp_path, sh):
 @pytest.mark.parametrize(
     "fault", ["sys.version_info = (3, 8, 10)", "sys.version_info = (3, 15, 0)", "sys.modules['ssl'] = None"]
 )
-@pytest.mark.slow
 def test_unusable_python_is_passed_over(box, fault):
     wrapper = shlex.quote(f"import sys, sysconfig; {fault}; exec(sys.argv.pop(1))")
     box.program(f"python{MINOR}", f'shift 2; exec {sys.executable} -I -c {wrapper} "$@"')
@@ -106,7 +105,7 @@ def test_users_own_installation_is_used(box, folder):
         ("bash", ".bash_profile", 'export FLEETTRIO_HOME="$HOME/a b"; exec /bin/sh'),
         ("zsh", ".zshrc", 'export FLEETTRIO_HOME="$HOME/a b"'),
         ("tcsh", ".login", 'setenv FLEETTRIO_HOME "$HOME/a b"'),
-        pytest.param("fish", ".config/fish/config.fish", 'set -x FLEETTRIO_HOME "$HOME/a b"', marks=pytest.mark.slow),
+        ("fish", ".config/fish/config.fish", 'set -x FLEETTRIO_HOME "$HOME/a b"'),
     ],
 )
 def test_command_selects_the_home_of_a_noisy_login_shell(box, shell, file, line):
@@ -122,7 +121,6 @@ def test_command_selects_the_home_of_a_noisy_login_shell(box, shell, file, line)
         assert box.run("", command) == f"{box.home}/a b\n"
 
 
-@pytest.mark.slow
 def test_start_up_file_that_hangs_is_ended(box, monkeypatch):
     monkeypatch.setattr(probe_scripts, "_LOGIN_LIMITS_S", (2, 30))
     box.program(".fleettrio/bin/fleettrio", "")
@@ -166,7 +164,6 @@ def test_copy_of_another_machine_that_does_not_run_is_refused(box, made_for, mad
     assert probe(box).is_users_own
 
 
-@pytest.mark.slow
 def test_state_folder_is_the_one_that_fleettrio_uses(box):
     code = "import os; from fleettrio._util.locations import home_folders as h; os.makedirs(h(os.environ)[1])"
     for variables in ({}, {"XDG_STATE_HOME": f"{box.home}/x"}, {"FLEETTRIO_HOME": "~/y"}):

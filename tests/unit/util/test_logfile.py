@@ -93,7 +93,6 @@ run.callback(False)
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", SERVICES)
 def test_log_of_another_service_is_rotated(tmp_path, name):
     env = os.environ | {"FLEETTRIO_HOME": str(tmp_path)}

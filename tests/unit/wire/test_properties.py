@@ -19,7 +19,6 @@ from fleettrio.wire.headers import RawHeaders
 from fleettrio.wire.plain import dump_plain, load_plain
 from fleettrio.wire.signing import Parsed, Refusal, parse_delivery
 from tests.support.bodies import BODIES
-from tests.support.sampling import examples
 from tests.unit.accel.implementations import COMPILED, IMPLEMENTATIONS, outcome
 
 keys = st.text(max_size=23).filter(lambda text: len(text.encode("utf-8", "surrogatepass")) <= 23)
@@ -81,7 +80,7 @@ def test_encoding_anything_gives_canonical_bytes_or_the_same_error(fields: dict[
         assert header == cbor2.dumps(fields, canonical=True)
 
 
-@settings(max_examples=examples(400))
+@settings(max_examples=400)
 @given(hostile_bytes)
 def test_decoding_accepts_only_canonical_bytes(data: bytes) -> None:
     status, fields = agree("decode_header", data)
@@ -184,7 +183,7 @@ def mutated_bodies(draw: st.DrawFn) -> tuple[Any, dict[str, Any]]:
     return type(body), fields
 
 
-@settings(max_examples=examples(400))
+@settings(max_examples=400)
 @given(mutated_bodies())
 def test_batch_validation_agrees_with_field_by_field_validation(case: tuple[Any, dict[str, Any]]) -> None:
     cls, fields = case

@@ -15,7 +15,6 @@ from fleettrio.wire.sealing import Opener, Sealer
 from fleettrio.wire.signing import Refusal, Verifier, parse_delivery
 from tests.support import sealed_inputs as inputs
 from tests.support.envelopes import NOW, Queue
-from tests.support.sampling import examples
 from tests.support.vectors import make_sealed, sealed
 from tests.support.vectors.load import VECTORS
 
@@ -96,23 +95,20 @@ def changed(draw, data):
     return draw(st.just(data[:start] + draw(st.binary(max_size=2)) + data[end:]) | st.binary(max_size=200))
 
 
-@pytest.mark.slow
-@settings(max_examples=examples(300))
+@settings(max_examples=300)
 @given(changed(inputs.BODY))
 def test_any_other_body_is_undecryptable(body):
     assert inputs.check_body(body) is (body == inputs.BODY)
 
 
-@pytest.mark.slow
-@settings(max_examples=examples(300))
+@settings(max_examples=300)
 @given(changed(inputs.PLAIN))
 def test_authentic_plaintext_is_undecryptable_unless_only_its_padding_differs(plain):
     unpadded = inputs.PLAIN[: 6 + len(inputs.INNER) + len(make_sealed.TEXT)]
     assert inputs.check_plain(plain) is plain.startswith(unpadded)
 
 
-@pytest.mark.slow
-@settings(max_examples=examples(300))
+@settings(max_examples=300)
 @given(changed(inputs.INNER))
 def test_authentic_inner_header_matches_the_outer_one_or_is_undecryptable(header):
     assert inputs.check_inner(header) or header != inputs.INNER

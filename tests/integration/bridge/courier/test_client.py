@@ -109,7 +109,6 @@ def test_trickle_times_out(client_of, start):
     assert failure(client) == "timeout"
 
 
-@pytest.mark.slow
 def test_slow_download_outlasts_the_timeout_while_it_progresses(client_of):
     chunks = [OK + b"\r\n", *[b" " * PROGRESS_BYTES] * 60, format_batch([item("a")])]
     assert CALLS["poll"](client_of(lambda _: slowly(chunks), timeout_s=2)) == [item("a")]

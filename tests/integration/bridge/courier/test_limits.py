@@ -10,8 +10,6 @@ from fleettrio.testing.rendezvous import RendezvousProcess
 from fleettrio.testing.waiting import wait_until
 from tests.support.rendezvous import SMALL_STORE, rendezvous_with, response
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def server(tmp_path):

@@ -5,8 +5,6 @@ import os
 import signal
 import threading
 
-import pytest
-
 from fleettrio._util.files import list_names
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
@@ -37,7 +35,6 @@ def test_task_and_reply_cross_and_signals_stop_the_couriers(hosts, run):
         assert (courier.wait(60), courier.reasons(), host.root.alive.exists()) == (0, [], False)
 
 
-@pytest.mark.slow
 def test_signal_interrupts_a_hanging_request(hosts, network, run):
     polled = threading.Event()
     network.respond = lambda request: polled.set() or [request.rfile.read()]
@@ -48,7 +45,6 @@ def test_signal_interrupts_a_hanging_request(hosts, network, run):
     assert (courier.wait(60), courier.reasons()) == (0, [])
 
 
-@pytest.mark.slow
 def test_second_run_is_refused_until_the_first_dies(hosts, run):
     near, _ = hosts
     first = run(near)
@@ -63,7 +59,6 @@ def test_second_run_is_refused_until_the_first_dies(hosts, run):
     wait_until("alive again", near.root.alive.exists)
 
 
-@pytest.mark.slow
 def test_backlogs_take_turns(hosts, network, run):
     near, far = hosts
     for _ in range(41):
@@ -81,7 +76,6 @@ def test_backlogs_take_turns(hosts, network, run):
     assert len(turns) >= 6
 
 
-@pytest.mark.slow
 def test_rejected_message_is_neither_repeated_nor_blocking(hosts, network, run):
     near, _ = hosts
     rejected = []
@@ -101,7 +95,6 @@ def test_rejected_message_is_neither_repeated_nor_blocking(hosts, network, run):
     assert (len(rejected), courier.reasons()) == (1, ["rejected"])
 
 
-@pytest.mark.slow
 def test_failing_pushes_do_not_stop_polls(hosts, network, run):
     near, far = hosts
     near.spool()
@@ -113,7 +106,6 @@ def test_failing_pushes_do_not_stop_polls(hosts, network, run):
     assert (near.bodies(), courier.reasons()) == ([b"hello\n"], ["store-full"])
 
 
-@pytest.mark.slow
 def test_lost_ack_response_does_not_leave_the_transfer_uncertain(hosts, network, run):
     near, far = hosts
     near.spool()
@@ -124,7 +116,6 @@ def test_lost_ack_response_does_not_leave_the_transfer_uncertain(hosts, network,
     assert (far.bodies(), list_names(far.root.uncertain), courier.reasons()) == ([b"hello\n"], [], ["unreachable"])
 
 
-@pytest.mark.slow
 def test_rendezvous_killed_under_load_loses_nothing(server, hosts, run):
     near, far = hosts
     bodies = [b"%03d\n" % number for number in range(500)]
@@ -139,7 +130,6 @@ def test_rendezvous_killed_under_load_loses_nothing(server, hosts, run):
     assert far.bodies() == bodies
 
 
-@pytest.mark.slow
 def test_settings_and_trust_change_while_running(server, hosts, run):
     near, far = hosts
     courier = run(far)

@@ -63,7 +63,6 @@ def test_order_is_kept_across_batches_and_a_killed_rendezvous(server, hosts):
     assert list_names(near.root.outbox("bot") / "new") == list_names(far.root.uncertain) == []
 
 
-@pytest.mark.slow
 def test_push_again_after_an_ack_delivers_only_what_is_missing(hosts, http):
     near, far = hosts
     first, second = near.spool(), near.spool()
@@ -90,7 +89,7 @@ def test_lost_push_and_lost_ack_deliver_once(hosts, network, part):
     assert (far.bodies(), list_names(far.root.uncertain), far.json("poll")) == ([], [], NOTHING)
 
 
-@pytest.mark.parametrize("step", ["published", pytest.param("acknowledged", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("step", ["published", "acknowledged"])
 def test_killed_couriers_deliver_once(hosts, step):
     near, far = hosts
     near.spool(b"1\n")
@@ -159,7 +158,6 @@ def test_server_that_repeats_unparsable_items_does_not_stop_delivery(hosts, netw
     assert far.bodies() == [b"hello\n"]
 
 
-@pytest.mark.slow
 def test_source_allow_list_applies_to_polls(hosts):
     near, far = hosts
     path = near.spool()
@@ -168,7 +166,6 @@ def test_source_allow_list_applies_to_polls(hosts):
     assert delivered(far.json("poll")) == [path.stem]
 
 
-@pytest.mark.slow
 def test_rejected_push_does_not_block_the_spool(hosts, network):
     near, far = hosts
     network.respond = lambda request: [response(b"", 413)] if len(request.body) > 5000 else network.forward(request)
@@ -183,7 +180,6 @@ def test_rejected_push_does_not_block_the_spool(hosts, network):
     [(True, True, [1, 2, 3]), (False, False, [1] * 6), (True, False, [1, 2, 1, 1, 3, 1, 1, 1])],
     ids=["offered", "not offered", "blocked by a proxy"],
 )
-@pytest.mark.slow
 def test_requests_are_batched_only_where_that_works(hosts, network, offered, allowed, sizes):
     def respond(request):
         seen.append(lines := len(request.body.splitlines()))

@@ -20,7 +20,7 @@ from fleettrio.testing.rendezvous import RendezvousProcess
 from fleettrio.testing.waiting import wait_until
 from tests.support.rendezvous import item, receipt, rendezvous_with
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="needs RLIMIT_AS and /proc")]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs RLIMIT_AS and /proc")
 
 MIB = 1024**2
 PAYLOAD = b"x" * 15 * MIB

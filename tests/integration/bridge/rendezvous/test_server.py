@@ -80,7 +80,6 @@ def test_limit_is_capped(http, alias):
     assert len(http.get(TRANSFERS, params={"dest_alias": alias, "limit": 99}).json()["envelopes"]) == 20
 
 
-@pytest.mark.slow
 def test_largest_item_fits_in_a_response(http, alias):
     largest = item("large", alias, payload="x" * (MAX_ITEM_BYTES - len(item("large", alias, payload=""))))
     assert http.post(TRANSFERS, content=largest + b" ").status_code == 413
@@ -143,7 +142,6 @@ def test_endless_request_is_cut_off(server, header):
         assert is_cut_off(connection, b"100000\r\n" + b"x" * 0x100000 + b"\r\n")
 
 
-@pytest.mark.slow
 def test_an_installed_uvloop_is_not_used(tmp_path):
     unusable = "import sys; sys.modules['uvloop'] = object()"
     with (
@@ -154,7 +152,6 @@ def test_an_installed_uvloop_is_not_used(tmp_path):
     assert server.log.read_text() == ""
 
 
-@pytest.mark.slow
 def test_silent_and_trickling_clients_are_cut_off(tmp_path):
     impatient = "import fleettrio.bridge.rendezvous.server as server; server.TIMEOUT_S = 0.3"
     with RendezvousProcess(tmp_path, program=rendezvous_with(impatient)) as server:
@@ -172,7 +169,6 @@ def test_silent_and_trickling_clients_are_cut_off(tmp_path):
 
 
 @pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGINT])
-@pytest.mark.slow
 def test_signal_stops_the_server_during_a_request(tmp_path, stop):
     header = "Content-Length: 9\r\nExpect: 100-continue\r\n\r\n"
     with RendezvousProcess(tmp_path) as server, connect(server, header) as connection:
@@ -194,7 +190,6 @@ def test_signal_stops_the_server_during_a_request(tmp_path, stop):
         ("--store={0.folder}/store.db", FAILED),
     ],
 )
-@pytest.mark.slow
 def test_unusable_option_is_reported(server, tmp_path, options, exit_code):
     command = [*BRIDGE, "rendezvous", "--listen=127.0.0.1:0", f"--store={tmp_path}/db", *options.format(server).split()]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60)

@@ -23,7 +23,6 @@ from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawDelive
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE
 from tests.integration.broker.amqp.inbox import message
-from tests.support.sampling import examples
 
 PUBLISHING, CONSUMING, OTHER = 1, 2, 3
 FRAME_MAX = 4096
@@ -245,7 +244,7 @@ def test_unencodable_message_is_nacked_without_affecting_others() -> None:
 
 
 @given(st.data())
-@settings(max_examples=examples(150), deadline=None)
+@settings(max_examples=150, deadline=None)
 def test_each_publish_gets_exactly_the_result_that_the_broker_sent(data: st.DataObject) -> None:
     """Interleave publishes, returns, and single and multiple confirms in any order."""
     rig = Rig()
@@ -362,7 +361,7 @@ def test_stopped_channel_still_receives_but_writes_no_acks() -> None:
 
 
 @given(st.data())
-@settings(max_examples=examples(150), deadline=None)
+@settings(max_examples=150, deadline=None)
 def test_coalesced_frames_settle_exactly_the_requested_deliveries(data: st.DataObject) -> None:
     rig = Rig()
     fresh = itertools.count(1)
@@ -456,7 +455,7 @@ def test_invalid_frame_is_reported_as_a_protocol_error() -> None:
 
 
 @given(st.lists(st.binary(max_size=200), max_size=5))
-@settings(max_examples=examples(300), deadline=None)
+@settings(max_examples=300, deadline=None)
 def test_arbitrary_input_never_raises(pieces: list[bytes]) -> None:
     rig = Rig()
     rig.publish(3)
@@ -467,7 +466,7 @@ def test_arbitrary_input_never_raises(pieces: list[bytes]) -> None:
 
 
 @given(st.integers(0, len(STREAM) - 1), st.binary(min_size=1, max_size=6))
-@settings(max_examples=examples(400), deadline=None)
+@settings(max_examples=400, deadline=None)
 def test_corrupted_stream_never_raises_or_repeats_a_result(at: int, damage: bytes) -> None:
     rig = Rig()
     rig.publish(5)

@@ -26,7 +26,6 @@ def proxied(settings, broker, proxy):
     return msgspec.structs.replace(settings, uris=(uri,), call_limit_s=2.0, heartbeat_s=2)
 
 
-@pytest.mark.slow
 async def test_one_frame_may_outlast_the_heartbeat_and_call_timeouts(session, proxy, proxied, monkeypatch):
     monkeypatch.setattr(aiormq.Connection, "HEARTBEAT_GRACE_MULTIPLIER", 1)  # 3 s
     await send(session, message(BODY))
@@ -37,7 +36,6 @@ async def test_one_frame_may_outlast_the_heartbeat_and_call_timeouts(session, pr
         assert (await next_delivery(deliveries)).body == BODY
 
 
-@pytest.mark.slow
 async def test_declarations_overtake_a_backlog_and_a_dead_link_still_times_out(session, proxy, proxied):
     await send(session, message(BODY * 8))
     async with open_lanes(proxied, 1) as lanes:

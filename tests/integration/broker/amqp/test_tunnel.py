@@ -39,7 +39,6 @@ async def test_a_stopped_broker_is_told_from_a_link_that_is_down(adapter, settin
     assert (never_opened, stopped, await refusal(settings)) == (SshLinkDown, PortRefused, SshLinkDown)
 
 
-@pytest.mark.slow
 async def test_a_login_succeeds_with_a_round_trip_of_over_a_second(adapter, broker, settings, path):
     with Proxy(broker.tls_port) as proxy:
         proxy.delay(0.55)
@@ -47,7 +46,6 @@ async def test_a_login_succeeds_with_a_round_trip_of_over_a_second(adapter, brok
             assert session.cluster_name
 
 
-@pytest.mark.slow
 async def test_traffic_shows_how_much_the_link_has_read(adapter, broker, settings, path):
     size = 8 * 2**20
     with Proxy(broker.tls_port) as proxy, trio.fail_after(LIMIT_S):

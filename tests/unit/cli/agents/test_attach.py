@@ -182,7 +182,6 @@ def test_token_create_warns_that_it_revoked_a_token(cli: Cli, daemon: FakeDaemon
         assert (result.code, result.err.startswith("warning:")) == (0, True)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "options", "typed", "is_created"),
     [

@@ -134,7 +134,6 @@ def test_a_named_request_that_has_changed_is_not_replaced(cli, daemon):
     assert (cli("approve", "worker", "--request", "r6").code, daemon.params_of("peek")) == (3, [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("answer", "code"), [(b"y\n", 0), (b"\n", 130)])
 def test_a_terminal_confirms_exactly_the_request_shown(cli, daemon, terminal, answer, code):
     daemon.answers["approve"] = [CallError(3, "not-seen", "refused", ""), Decided(AGENT, "r7", True)]
@@ -146,7 +145,6 @@ def test_a_terminal_confirms_exactly_the_request_shown(cli, daemon, terminal, an
     assert daemon.params_of("approve")[1:] == [Decide(AGENT, "r7")] * (not code)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--incomplete",)])
 def test_a_terminal_confirms_a_cut_request_only_with_the_option(cli, daemon, terminal, options):
     daemon.answers["approve"] = [CallError(3, "not-seen", "refused", ""), Decided(AGENT, "r7", True)]
@@ -157,7 +155,6 @@ def test_a_terminal_confirms_a_cut_request_only_with_the_option(cli, daemon, ter
     assert daemon.params_of("approve")[1:] == [Decide(AGENT, "r7", incomplete=True)] * len(options)
 
 
-@pytest.mark.slow
 def test_peek_on_a_terminal_also_works_with_a_daemon_that_does_not_know_displayed(cli, daemon, terminal):
     daemon.answers["peek"] = [CallError(2, "bad-request", "unknown field", ""), peeked()]
     with running(cli, "peek", "worker", stdout=terminal[1]) as process:
@@ -197,7 +194,6 @@ def test_cancel_with_interrupt_accounts_for_every_recipient(cli, daemon, other, 
     assert daemon.params_of("cancel") == [schema.Cancel(MSG, interrupt=True)]
 
 
-@pytest.mark.slow
 def test_follow_prints_one_object_per_change_and_outlasts_a_silent_host(cli, daemon):
     first, last = peeked(task=task()), peeked(status="idle", turn="")
     same = peeked(since=NOW + 3, task=task(since=NOW + 3))
@@ -210,7 +206,6 @@ def test_follow_prints_one_object_per_change_and_outlasts_a_silent_host(cli, dae
     assert daemon.params_of("peek")[-1].agent == AGENT
 
 
-@pytest.mark.slow
 def test_follow_prints_each_line_once_across_a_restart_and_ends_with_its_pipe(cli, daemon, home):
     daemon.answers["peek"] = peeked(task=task(), output="step 1\nstep 2")
     restarted = FakeDaemon(home)
@@ -230,7 +225,6 @@ def test_follow_prints_each_line_once_across_a_restart_and_ends_with_its_pipe(cl
     assert restarted.params_of("hello")[-1].background
 
 
-@pytest.mark.slow
 def test_follow_fits_the_terminal_and_ends_when_the_agent_is_gone(cli, daemon, terminal):
     output = "\n".join(f"step {number}." for number in range(40))
     daemon.answers["peek"] = [peeked(output=output, dialog=DIALOG), CallError(3, "recipient-gone", "gone", "")]
@@ -241,7 +235,6 @@ def test_follow_fits_the_terminal_and_ends_when_the_agent_is_gone(cli, daemon, t
     assert (b"step 39." in screen, b"step 30." in screen, screen.startswith(b"\x1b")) == (True, False, True)
 
 
-@pytest.mark.slow
 def test_follow_prints_a_request_that_is_taller_than_the_terminal_whole_and_once(cli, daemon, terminal):
     lines = [f"step {number}." for number in range(40)]
     report = peeked(dialog=DialogView(request="r7", text="\n".join(lines)))

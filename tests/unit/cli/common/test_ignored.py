@@ -102,7 +102,6 @@ def without_elapsed_time(params):
     return {name: value > 1 if name in ("limit_s", "wait_s") and value else value for name, value in fields.items()}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", COMMANDS)
 def test_no_option_is_silently_ignored_beside_another(cli, answering, name, tmp_path, monkeypatch):
     Repo.new(tmp_path / "repo", a_txt="old").write(0, a_txt="new")

@@ -102,7 +102,6 @@ def test_an_older_daemon_must_be_restarted(cli, daemon, arguments):
     assert methods(daemon) <= {"upload", "files"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("source", "body"), [("terminal", b""), ("idle", b""), ("null", b""), ("piped", b"text")])
 def test_the_body_is_optional(cli, daemon, source, body):
     ours, theirs = pty.openpty() if source == "terminal" else os.pipe()[::-1]
@@ -186,7 +185,6 @@ def test_a_stalled_transfer_is_no_longer_watched(daemon, monkeypatch):
     assert daemon.params_of("files")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("arguments", "code"), [("send w", 0), ("reply abcd", 0), ("send w --wait", WAITING)])
 def test_a_terminal_shows_the_transfer_until_ctrl_c(cli, daemon, monkeypatch, arguments, code):
     monkeypatch.setenv("TERM", "xterm")

@@ -50,7 +50,6 @@ def test_retry_reads_standard_input_only_if_the_body_was_not_kept(cli, daemon, f
     assert (process.returncode, [params.body for params in daemon.params_of("retry")]) == (0, bodies)
 
 
-@pytest.mark.slow
 def test_retry_fails_instead_of_waiting_on_an_idle_pipe(cli, daemon):
     daemon.answers["retry"] = NO_BODY
     with cli.start("send", "--retry", "9f31c2d4", stdin=-1) as process:

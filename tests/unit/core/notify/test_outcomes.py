@@ -283,7 +283,6 @@ def test_failures_that_trickle_in_wake_a_model_less_and_less_often():
 # --- loops
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("in_task", [False, True])
 @pytest.mark.parametrize("way", ["direct", "pool", "never delivered"])
 def test_a_model_that_resends_after_every_failure_is_held(way, in_task):
@@ -324,7 +323,6 @@ def test_a_model_that_resends_after_every_failure_is_held(way, in_task):
     assert [row.held for row in scene.inbox()] == [""]
 
 
-@pytest.mark.slow
 def test_wake_ups_are_neither_repeats_nor_rate_limited():
     scene = Scene()
     task = scene.begin_task()
@@ -339,7 +337,7 @@ def test_wake_ups_are_neither_repeats_nor_rate_limited():
     assert (outcome_of(scene.beta.sent(task)), scene.alerts("loop")) == (Outcome.ANSWERED, [])
 
 
-@pytest.mark.parametrize("output", [b"done", pytest.param(None, marks=pytest.mark.slow)], ids=["replies", "failures"])
+@pytest.mark.parametrize("output", [b"done", None], ids=["replies", "failures"])
 def test_the_results_of_a_pools_batch_are_not_a_loop(output):
     scene = Scene("alpha")
     for _ in [scene.send(any=True) for _ in range(LoopLimits().budget + 5)]:

@@ -16,10 +16,6 @@ from tests.support.core.pools import ModelPool, crash, kill, run
 hosts = pytest.mark.parametrize("host", ["alpha", "beta"])
 
 
-def slow(value):
-    return pytest.param(value, marks=pytest.mark.slow)
-
-
 def started(host="beta", attempts=3, **fields):
     """Return a pool of `first` and `second`, and a task that `first` is working on."""
     pool = ModelPool(f"first@{host}", "second@beta")
@@ -270,7 +266,7 @@ def test_task_returns_to_a_member_whose_limit_was_reset(host, restarts):
 
 
 @hosts
-@pytest.mark.parametrize("when", [slow("running"), "answered", "restarted"])
+@pytest.mark.parametrize("when", ["running", "answered", "restarted"])
 def test_late_reply_gives_no_second_result(host, when):
     pool, task = started(host)
     pool.first.end(None, "error")
@@ -290,7 +286,7 @@ def test_late_reply_gives_no_second_result(host, when):
     assert pool.holder(task) == "second"
 
 
-@pytest.mark.parametrize("second", ["fails", "has failed", slow("is at its limit"), slow("is busy")])
+@pytest.mark.parametrize("second", ["fails", "has failed", "is at its limit", "is busy"])
 def test_late_reply_is_the_result_if_no_other_comes(second):
     pool, task = started()
     if second == "is busy":

@@ -87,7 +87,6 @@ def test_client_that_returns_before_the_withdrawal_arrives_keeps_its_task():
     assert (pool.beta.state(task, "script"), pool.other.queued()) == ("offered", [])
 
 
-@pytest.mark.slow
 def test_client_that_a_restart_cut_off_has_longer():
     pool, task = fetched("beta")
     pool.restart(pool.beta)
@@ -120,7 +119,7 @@ def test_removing_a_client_releases_the_task_that_it_has_given_up(host, hangs_up
 
 
 @hosts
-@pytest.mark.parametrize("acknowledges", [False, pytest.param(True, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("acknowledges", [False, True])
 def test_failed_task_waits_only_while_the_client_may_be_working(host, acknowledges):
     pool, _ = fetched(host, 1, acknowledges=acknowledges)
     pool.hang_up()

@@ -53,7 +53,6 @@ def test_task_fails_if_only_a_member_on_an_earlier_release_is_left():
     assert pool.outcome(task) == "failed(no-member)"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 def test_replayed_copies_and_recalls_deliver_nothing(restarts):
     pool = ModelPool("first@beta", "second@beta")

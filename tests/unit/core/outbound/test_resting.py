@@ -31,7 +31,6 @@ def resting(pool):
     return pool.alpha.gateway.pools.members.resting(pool.broken.gid, pool.world.clock.now)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("host", ["alpha", "beta"])
 def test_batch_loses_three_tasks_to_a_broken_member(host):
     pool, tasks = batch(host=host)

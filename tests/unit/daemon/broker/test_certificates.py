@@ -40,13 +40,11 @@ def follow_recipe(folder, without=()):
     subprocess.run(["sh", "-ec", "\n".join(lines)], cwd=folder, check=True, capture_output=True)
 
 
-@pytest.mark.slow
 def test_documented_recipe_passes_strict_verification(tmp_path):
     follow_recipe(tmp_path)
     handshake(tmp_path)
 
 
-@pytest.mark.slow
 def test_ca_without_key_usage_points_to_the_recipe(tmp_path):
     follow_recipe(tmp_path, without="keyUsage")
     assert "keyUsage" in remedy(tmp_path)

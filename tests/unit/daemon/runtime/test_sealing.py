@@ -1,14 +1,11 @@
 """The real publisher, consumer and store with sealed messages."""
 
-import pytest
 import trio
 
 from fleettrio.core.model import requests as ask
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import TRACE, seed_of
 from tests.support.runtime_host import two_hosts, until_stored
-
-pytestmark = pytest.mark.slow
 
 
 async def test_undecryptable_message_fails_and_its_retry_and_the_next_one_arrive(tmp_path):

@@ -54,7 +54,6 @@ async def test_a_rewrite_that_takes_too_long_fails_and_leaves_the_store_usable(s
     await store.submit([commit(300)], NOW).done()
 
 
-@pytest.mark.slow
 async def test_a_reader_that_holds_the_wal_prevents_success(store, path):
     await store.submit([commit(1, SECRET)], NOW).done()
     with open_read_only(path) as reader:

@@ -26,7 +26,7 @@ from tests.support.service_manager import FakeLaunchd
 from tests.support.user_systemd import user_systemd
 
 AWKWARD = "a b %h 100% $HOME ${HOME} \"q\" 'r' \\n ; é <&>"
-LIVE = [pytest.param(Systemd, marks=[pytest.mark.needs_root, pytest.mark.slow]), Launchd]
+LIVE = [pytest.param(Systemd, marks=pytest.mark.needs_root), Launchd]
 
 
 @pytest.fixture
@@ -66,7 +66,6 @@ def test_systemd_accepts_every_unit_without_a_warning(env):
     assert (result.returncode, result.stdout, result.stderr) == (0, "", "")
 
 
-@pytest.mark.slow
 @pytest.mark.needs_root
 @pytest.mark.parametrize("folder", ["a b %h", "$x ${y} $$"])
 def test_systemd_passes_awkward_paths_and_values_unchanged(env, systemd, tmp_path, folder):
@@ -152,7 +151,6 @@ def test_real_systemctl_without_a_session_is_reported_as_unreachable(tmp_path):
     assert Systemd(resolve_paths(env), env | {"PATH": str(tmp_path)}).problem()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", LIVE)
 def test_service_life_cycle(env, request, tmp_path, kind):
     if kind is Systemd:

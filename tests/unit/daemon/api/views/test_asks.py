@@ -99,7 +99,6 @@ def test_automatic_reply_is_labelled(snapshot) -> None:
     snapshot("task_auto_reply", transcript(view))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("status", "seconds", "hints"), [("working", 2, 0), ("working", 301, 1), ("blocked", 2, 1)])
 def test_a_blocked_or_long_turn_points_to_peek(status, seconds, hints):
     world, alpha, beta = pair()
