@@ -47,6 +47,7 @@ class Fleet:
 
     running: ClassVar[list[Fleet]] = []
     """The fleets of this process that have started and are not closed."""
+    host_type: ClassVar[type[FleetHost]] = FleetHost
 
     def __init__(
         self,
@@ -74,7 +75,7 @@ class Fleet:
         self._extra_config, self._fleet_id, self._port = more, fleet_id, port
         # Tests kill daemons freely, so repeated crashes trigger safe mode only if a test enables it.
         base = {**clean_environment(), "TMUX_TMPDIR": str(self.folder), "FLEETTRIO_LIMITS_DEATHS": "0", **(env or {})}
-        self.hosts: dict[str, Host] = {name: FleetHost(self, name, base) for name in (*names, *later)}
+        self.hosts: dict[str, Host] = {name: self.host_type(self, name, base) for name in (*names, *later)}
         self._initial_hosts = [self.hosts[name] for name in names]
         self._queue_type = queue_type
         self.logins: dict[str, tuple[str, str]] = {}
@@ -154,7 +155,7 @@ class Fleet:
 
     def wait_heard(self, *hosts: Host) -> None:
         """Wait until all the given hosts see each other as online. Defaults to the initial hosts."""
-        if self.broker is None:
+        if self.broker is None and not self.logins:
             return
         for host in hosts or self._initial_hosts:
             wanted = {other.name for other in hosts or self._initial_hosts} - {host.name}

@@ -22,6 +22,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import psutil
+
 import fleettrio
 from fleettrio._util.environment import HARNESS_MARKS
 from fleettrio._util.processes import suspend
@@ -207,6 +209,10 @@ class Host:
     @property
     def is_up(self) -> bool:
         return self._daemon is not None and self._daemon.poll() is None
+
+    @property
+    def is_frozen(self) -> bool:
+        return self.is_up and psutil.Process(self.pid).status() == psutil.STATUS_STOPPED
 
     def begin(self, env: Mapping[str, str] | None = None) -> None:
         """Start the daemon with `env` added, and do not wait."""

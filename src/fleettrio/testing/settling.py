@@ -7,8 +7,6 @@ import itertools
 import re
 from collections.abc import Callable, Iterable
 
-import psutil
-
 from fleettrio._util.versions import predates
 from fleettrio.client.connection import CallFailed, ConnectionLost, DaemonMissing
 from fleettrio.schema import Empty, HostView, Inbox, Ping, Status
@@ -88,7 +86,7 @@ def statuses(hosts: Iterable[Host]) -> dict[Host, Status]:
 
 
 def is_frozen(host: Host) -> bool:
-    return host.is_up and psutil.Process(host.pid).status() == psutil.STATUS_STOPPED
+    return host.is_frozen
 
 
 def _unsettled(hosts: list[Host]) -> list[tuple[str, str]]:

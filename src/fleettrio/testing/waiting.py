@@ -12,7 +12,8 @@ __all__ = ("BOUND_S", "HostTrouble", "wait_until")
 
 BOUND_S = 90.0
 """A generous timeout that detects hangs without failing on a busy machine."""
-_POLL_INTERVAL_S, _MAX_POLL_INTERVAL_S = 0.02, 0.1
+_POLL_INTERVAL_S = 0.02
+_MAX_POLL_INTERVAL_S = 1.0
 
 T = TypeVar("T")
 
@@ -24,16 +25,16 @@ class HostTrouble(FleetTrioError, AssertionError):
 def wait_until(what: str, find: Callable[[], T | None], limit_s: float = BOUND_S, *, is_measured: bool = False) -> T:
     """Poll `find` and return its first truthy result.
 
-    Raises `HostTrouble`, naming the condition `what`, after `limit_s` seconds. Costly polls are spaced further apart,
-    which leaves the processor to the awaited processes, unless the duration of the wait `is_measured`.
+    Raises `HostTrouble`, naming the condition `what`, after `limit_s` seconds. Costly polls are spaced further apart
+    as the wait goes on, which leaves the processor to the awaited processes, unless its duration `is_measured`.
     """
-    deadline = time.monotonic() + limit_s
+    started = time.monotonic()
     while True:
         began = time.monotonic()
         if found := find():
             return found
         now = time.monotonic()
-        if now > deadline:
+        if now > started + limit_s:
             raise HostTrouble(f"timed out after {limit_s:g} s waiting for: {what}")
-        back_off_s = 0.0 if is_measured else min(4 * (now - began), _MAX_POLL_INTERVAL_S)
+        back_off_s = 0.0 if is_measured else min(20 * (now - began), 0.05 + (now - started) / 8, _MAX_POLL_INTERVAL_S)
         time.sleep(max(_POLL_INTERVAL_S, back_off_s))
