@@ -18,6 +18,7 @@ from fleettrio.bridge.envelope import encode, sign, signed_bytes
 from fleettrio.bridge.keys import read_identity
 from fleettrio.bridge.settings import open_bridge
 from fleettrio.cli.bridge.main import run
+from fleettrio.testing.hosts import clean_environment
 from tests.support.cli.fake_daemon import CliResult
 
 _IDS = itertools.count(1)
@@ -55,7 +56,7 @@ class Host:
         """Start a command as a subprocess."""
         pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         command = [sys.executable, "-m", "fleettrio.bridge", *map(str, args)]
-        return subprocess.Popen(command, env=os.environ | self.env | (env or {}), **pipes | options)
+        return subprocess.Popen(command, env=clean_environment() | self.env | (env or {}), **pipes | options)
 
     @property
     def bridge(self):

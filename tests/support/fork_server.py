@@ -1,69 +1,239 @@
-"""A program that imports the modules of one `fleettrio` command, and then forks a process for each run of it.
+"""A program that imports fleettrio once and forks a process for each command, and the `Popen` that uses it.
 
-Its arguments are the descriptor of a socket and the command's name. `tests.support.plugins.forks` is its client.
+Its argument is the descriptor of a socket. It may run a release, so it imports nothing from `tests`.
+`tests.support.plugins.forks` starts it.
 """
 
+import atexit
+import contextlib
 import gc
+import importlib
+import inspect
+import io
 import marshal
 import os
+import pkgutil
+import re
 import runpy
+import select
+import signal
 import socket
+import subprocess
 import sys
+from pathlib import Path
 
-DAEMON = "daemon"
-"""The name that stands for `up --foreground`."""
+PROGRAMS = ("fleettrio", "fleettrio.bridge")
+EXEC_COMMANDS = ("mcp", "hook", "remote", "peek", "approve", "deny")
+"""The commands whose parent matters to the daemon."""
+DAEMON = ["fleettrio", "up", "--foreground"]
+FIXED_AT_START = re.compile(
+    r"_?PYTHON.*|LANG.*|LC_.*|LD_.*|TZ|(PROMETHEUS|prometheus|PSUTIL)_.*|.*_(NO_EXTENSIONS|COLOR)|FLEETTRIO_(MSG_ID|NAME)"
+)
+"""The variables that a fork cannot change, because an import reads them, or another process does through /proc."""
 MAX_REQUEST = 1 << 17
 
 
-def load(command):
-    """Import what the command imports before it runs, in the same order, so that a missing import still fails."""
-    if command in ("send", "reply", "inbox", "list", "status", "show"):
-        __import__("fleettrio.cli.quick")
-    from fleettrio.cli.main import cli
+def start_state(env):
+    """Return what a child of this thread with the environment `env` has, and a fork cannot be given."""
+    own = Path("/proc/thread-self")
+    status = re.findall(r"^(?:Umask|Uid|Gid|SigBlk|SigIgn|Cpus_allowed):.*", (own / "status").read_text(), re.MULTILINE)
+    return *status, (own / "limits").read_text(), (own / "cgroup").read_text(), *sorted(fixed_variables(env).items())
 
-    cli.get_command(None, "up" if command == DAEMON else command)
-    if command == DAEMON:
-        for module in ("main", "broker.amqp"):
-            __import__(f"fleettrio.daemon.{module}")
+
+def fixed_variables(env):
+    return {name: value for name, value in env.items() if FIXED_AT_START.fullmatch(name)}
+
+
+def forkable_words(argv):
+    """Return the module that `argv` runs and its arguments, or None if it needs an `exec`."""
+    match argv:
+        case [sys.executable, "-P", "-m", module, *rest] | [sys.executable, "-m", module, *rest] if module in PROGRAMS:
+            return None if rest and rest[0] in EXEC_COMMANDS else [module, *map(os.fsdecode, rest)]
+    return None
+
+
+class ForkingPopen(subprocess.Popen):
+    """A `Popen` that asks a server for the process, if `channel_for` returns a server's socket."""
+
+    channel_for = staticmethod(lambda _words, _env: None)
+    _reports = None
+    """The pipe to which the server writes the pid, and later the exit code."""
+
+    def _execute_child(self, *arguments):
+        words = forkable_words(arguments[0])
+        if not words or not self._fork(words, inspect.signature(super()._execute_child).bind(*arguments).arguments):
+            super()._execute_child(*arguments)
+
+    def _fork(self, words, given):
+        if any(given[name] for name in ("executable", "preexec_fn", "pass_fds", "uid", "gid")) or given["umask"] >= 0:
+            return False
+        variables = os.environ if given["env"] is None else given["env"]
+        env = {os.fsdecode(name): os.fsdecode(value) for name, value in variables.items()}
+        request = marshal.dumps((words, env))
+        channel = len(request) <= MAX_REQUEST and self.channel_for(words, env)
+        if not channel:
+            return False
+        streams = [given[name] for name in ("p2cread", "c2pwrite", "errwrite")]
+        streams = [own if stream < 0 else stream for own, stream in enumerate(streams)]
+        cwd = os.open(given["cwd"] or ".", os.O_PATH | os.O_DIRECTORY)
+        self._reports, theirs = os.pipe()
+        socket.send_fds(channel, [request], [theirs, channel.fileno(), cwd, *streams])
+        os.close(theirs)
+        os.close(cwd)
+        self.pid = self._read_report()
+        self._close_pipe_fds(*(given[pipe + end] for pipe in ("p2c", "c2p", "err") for end in ("read", "write")))
+        return True
+
+    def _read_report(self):
+        report = os.read(self._reports, 4)
+        assert report, "the fork server exited; its error is in the captured output"
+        return int.from_bytes(report, signed=True)
+
+    def _has_report(self, timeout):
+        reports = select.poll()
+        reports.register(self._reports)
+        return reports.poll(None if timeout is None else max(timeout, 0) * 1000)
+
+    def poll(self):
+        if self._reports is None:
+            return super().poll()
+        with self._waitpid_lock:
+            if self.returncode is None and self._has_report(0):
+                self.returncode = self._read_report()
+        return self.returncode
+
+    def wait(self, timeout=None):
+        if self._reports is None:
+            return super().wait(timeout)
+        if not self._has_report(timeout):
+            raise subprocess.TimeoutExpired(self.args, timeout)
+        return self.poll()
+
+    def __del__(self, close=os.close):
+        if self._reports is not None:
+            close(self._reports)
+        super().__del__()
+
+
+def load():
+    """Import the commands and the daemon. Few tests need the MCP library, which takes as long as both."""
+    packages = ["fleettrio.cli", "fleettrio.daemon"]
+    for package in packages:
+        for found in pkgutil.iter_modules(importlib.import_module(package).__path__, f"{package}."):
+            if not found.name.endswith("__main__") and "mcp" not in found.name:
+                importlib.import_module(found.name)
+                packages += [found.name] * found.ispkg
+    importlib.import_module("psutil")
 
 
 def serve(channel):
-    """Answer requests until the client closes the socket. Return only in a new process, with its request."""
+    """Answer requests until the clients close the socket. Return only in a new process, with its request."""
+    pipes = {}
+
+    def report(pid, number):
+        with contextlib.suppress(BrokenPipeError):
+            os.write(pipes[pid], number.to_bytes(4, signed=True))
+
+    signals, wakeup = os.pipe2(os.O_NONBLOCK)
+    signal.set_wakeup_fd(wakeup)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
     while True:
-        data, streams, _, _ = socket.recv_fds(channel, MAX_REQUEST, 3)
+        if signals in select.select([channel, signals], [], [])[0]:
+            os.read(signals, 4096)
+            while pipes and (ended := os.waitpid(-1, os.WNOHANG))[0]:
+                report(ended[0], os.waitstatus_to_exitcode(ended[1]))
+                os.close(pipes.pop(ended[0]))
+            continue
+        data, descriptors, _, _ = socket.recv_fds(channel, MAX_REQUEST, 6)
         if not data:
             os._exit(0)
-        request = marshal.loads(data)  # noqa: S302  from the parent
-        if not streams:
-            pid, status = os.waitpid(request, os.WNOHANG)
-            answer = os.waitstatus_to_exitcode(status) if pid else None
-        elif not (answer := os.fork()):
-            return streams, *request
-        for stream in streams:
-            os.close(stream)
-        channel.send(marshal.dumps(answer))
+        pid = os.fork()
+        pipes[pid] = descriptors.pop(0)
+        if not pid:
+            signal.set_wakeup_fd(-1)
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            os.setsid()
+            report(0, os.getpid())  # only now may the client signal its process group
+            for descriptor in (signals, wakeup, *pipes.values()):
+                os.close(descriptor)
+            return descriptors, *marshal.loads(data)  # noqa: S302  from a test
+        for descriptor in descriptors:
+            os.close(descriptor)
+
+
+def adopt_streams(descriptors):
+    """Make these the standard streams, buffered as Python does at start-up."""
+    for number, name in enumerate(("stdin", "stdout", "stderr")):
+        os.dup2(descriptors[number], number)
+        os.close(descriptors[number])
+        old = getattr(sys, name)
+        is_unbuffered = old.write_through and number > 0
+        file = open(number, f"{old.mode}b", buffering=0 if is_unbuffered else -1, closefd=False)  # noqa: SIM115
+        getattr(file, "raw", file).name = old.name
+        by_line = not old.write_through and (number == 2 or file.isatty())
+        stream = io.TextIOWrapper(file, old.encoding, old.errors, "\n", by_line, old.write_through)
+        stream.mode = old.mode
+        setattr(sys, name, stream)
+        setattr(sys, f"__{name}__", stream)
+
+
+def arm_fail_point():
+    for name, module in sys.modules.items():
+        names = vars(module) if name.startswith("fleettrio.") else {}
+        if "_FAILPOINT" in names:
+            names["_FAILPOINT"].__init__(os.environ)
+        if "FAILPOINT_ARMED" in names:
+            names["FAILPOINT_ARMED"] = True
+
+
+def exit_early(codes):
+    """Skip the teardown of modules, which copies every page. Leave it to Python to report a failure."""
+    with contextlib.suppress(OSError, ValueError, TypeError, IndexError):
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(codes[0] or 0)
 
 
 def main():
+    codes = []
+    atexit.register(exit_early, codes)  # the first to register runs last
     descriptors = os.listdir("/proc/self/fd")
-    load(sys.argv[2])
+    gc.disable()
+    load()
     assert os.listdir("/proc/self/fd") == descriptors, "an import opened a file, which all forks would share"
     assert len(os.listdir("/proc/self/task")) == 1, "an import started a thread, which a fork would lack"
-    kind = getattr(sys.modules.get("random"), "Random", ())
+    kind = sys.modules["random"].Random
     generators = [found for found in gc.get_objects() if issubclass(type(found), kind)]  # such as Trio's scheduler's
     gc.freeze()  # a collection would copy every page
+    gc.enable()
 
     with socket.socket(fileno=int(sys.argv[1])) as channel:
-        streams, sys.argv[1:], env, cwd = serve(channel)
-    os.setsid()
-    for number, stream in enumerate(streams):
-        os.dup2(stream, number)
-        os.close(stream)
-    os.chdir(cwd)
+        (clients_end, cwd, *streams), words, env = serve(channel)
+    adopt_streams(streams)
+    os.fchdir(cwd)
+    os.close(cwd)
+    os.environ.clear()
     os.environ.update(env)
     for generator in generators:
         generator.seed()
-    runpy.run_module("fleettrio", run_name="__main__", alter_sys=True)
+    if env.get("FLEETTRIO_FAILPOINT"):
+        arm_fail_point()
+    if words[:3] == DAEMON:  # it identifies its children by their parent
+        os.close(clients_end)
+    else:
+        channel = socket.socket(fileno=clients_end)
+        channel.set_inheritable(False)
+        # A login shell's environment, which `up` gives to the daemon, lacks these two.
+        lost = {name: env[name] for name in ("PYTHONUNBUFFERED", "PYTHONUTF8") if name in env}
+        own = start_state(env)
+        ForkingPopen.channel_for = staticmethod(lambda _, env: start_state(lost | env) == own and channel)
+        subprocess.Popen = ForkingPopen
+    sys.argv[:] = words
+    try:
+        runpy.run_module(words[0], run_name="__main__", alter_sys=True)
+    except SystemExit as stop:
+        codes.append(stop.code)
+        raise
 
 
 if __name__ == "__main__":

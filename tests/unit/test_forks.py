@@ -9,7 +9,8 @@ import sys
 import psutil
 import pytest
 
-from fleettrio.cli.main import COMMANDS
+from fleettrio._util.locks import lock_holder
+from fleettrio._util.observe import FAILPOINT_EXIT
 from fleettrio.testing import hosts
 from fleettrio.testing.fleet import Fleet
 from tests.support import fork_server
@@ -40,8 +41,7 @@ for owner, names in (
 ):
     for name in names.split():
         watch(owner, name)
-for command in sys.argv[2:]:
-    load(command)
+load()
 print(json.dumps(calls))
 """
 
@@ -53,12 +53,12 @@ def host():
 
 
 def test_imports_keep_nothing_that_differs_between_forks():
-    commands = [fork_server.DAEMON, *(names[0] for names in COMMANDS.values())]
-    output = subprocess.check_output([sys.executable, "-c", WATCH_IMPORTS, fork_server.__file__, *commands])
+    output = subprocess.check_output([sys.executable, "-c", WATCH_IMPORTS, fork_server.__file__])
     calls = json.loads(output)
-    variables = {variable for _, _, variable in calls}
-    assert "FLEETTRIO_FAILPOINT" in variables
-    assert not set(filter(forks.SET_AFTER_FORK.fullmatch, variables))
+    unused = ("sysconfig", "zoneinfo._tzpath", "wsgiref.handlers")  # for the user's site folder, and for CGI
+    variables = {variable for module, _, variable in calls if module not in unused}
+    unfixed = {name for name in variables if name and not fork_server.FIXED_AT_START.fullmatch(name)}
+    assert unfixed == {"FLEETTRIO_FAILPOINT"}  # which a fork reads again
     others = {(module, name) for module, name, variable in calls if module.startswith("fleettrio") and not variable}
     assert others <= {("fleettrio.daemon.api.hooks.handler", "urandom")}  # the id of a placeholder connection
 
@@ -67,42 +67,35 @@ def test_imports_keep_nothing_that_differs_between_forks():
     ("line", "variables", "is_forked"),
     [
         ("up --foreground", {"FLEETTRIO_TIMERS_BEAT_S": "1", "HOME": "/nonexistent"}, True),
-        ("up --foreground", {"FLEETTRIO_FAILPOINT": "S2-written"}, False),
-        ("up --foreground", {"PYTHONPATH": "/release"}, False),
+        ("up --foreground", {"FLEETTRIO_FAILPOINT": "S2-written"}, True),
+        ("up --foreground", {"PYTHONPATH": "/release"}, True),
         ("up --foreground", {"TZ": "UTC"}, False),
-        ("inbox", {"FLEETTRIO_TOKEN": "t"}, True),
-        ("inbox", {}, False),
+        ("inbox", {}, True),
+        ("inbox", {"LC_ALL": "POSIX"}, False),
         ("inbox", {"FLEETTRIO_TOKEN": "t", "CLAUDECODE": "1"}, False),
-        ("send worker hello --after 1h", {"FLEETTRIO_TOKEN": "t"}, True),
-        ("send worker hello", {"FLEETTRIO_TOKEN": "t"}, False),
-        ("list", {"FLEETTRIO_TOKEN": "t"}, False),
         ("hook", {"FLEETTRIO_TOKEN": "t"}, False),
         ("mcp", {"FLEETTRIO_TOKEN": "t"}, False),
     ],
 )
 def test_what_is_forked(line, variables, is_forked):
-    server = forks.server_for([*hosts.COMMAND, *line.split()], hosts.clean_environment() | variables)
+    words = fork_server.forkable_words([*hosts.COMMAND, *line.split()])
+    server = words and forks.server_for(words, hosts.clean_environment() | variables)
     assert (server is not None) == is_forked
 
 
 def test_the_hosts_of_a_fleet_have_different_hash_seeds():
-    argv = [*hosts.COMMAND, "up", "--foreground"]
-    assert len({forks.server_for(argv, hosts.clean_environment()) for _ in range(3)}) == 3
-
-
-def test_every_exec_rule_names_tests(request):
-    assert [prefix for prefix in forks.EXEC_TESTS if not (request.config.rootpath / prefix).exists()] == []
+    assert len({forks.server_for(fork_server.DAEMON, hosts.clean_environment()) for _ in range(3)}) == 3
 
 
 @pytest.mark.parametrize("line", ["config show", "show 00000000", "show --unknown", "host import missing.cbor"])
-def test_a_forked_command_has_the_same_result(host, tmp_path, monkeypatch, line):
+def test_a_forked_command_has_the_same_result(host, tmp_path, line):
     forked = host.cli(*line.split(), cwd=tmp_path)
-    monkeypatch.setattr(hosts, "POPEN", subprocess.Popen)
+    forks.set_forking(False)
     executed = host.cli(*line.split(), cwd=tmp_path)
     assert (forked.code, forked.out, forked.err) == (executed.code, executed.out, executed.err)
 
 
-def test_a_forked_daemon_is_the_same_kind_of_process(host, monkeypatch):
+def test_a_forked_daemon_is_the_same_kind_of_process(host):
     def describe():
         daemon = psutil.Process(host.pid)
         return daemon.cwd(), os.getsid(daemon.pid) == daemon.pid, sorted(file.path for file in daemon.open_files())
@@ -111,6 +104,25 @@ def test_a_forked_daemon_is_the_same_kind_of_process(host, monkeypatch):
     forked = describe()
     os.kill(host.pid, signal.SIGKILL)
     assert host.wait_end() == -signal.SIGKILL
-    monkeypatch.setattr(hosts, "POPEN", subprocess.Popen)
+    forks.set_forking(False)
     host.up()
     assert describe() == forked
+
+
+def test_a_forked_daemon_stops_at_its_fail_point(host):
+    host.stop()
+    host.up({"FLEETTRIO_FAILPOINT": "R6-written"})
+    host.ok("attach", "--name", "worker", "--command", "cat")
+    host.cli("send", "worker", "hello")
+    assert host.wait_end() == FAILPOINT_EXIT
+    host.up()
+
+
+def test_a_daemon_outlives_the_forked_command_that_started_it(host):
+    host.stop()
+    host.ok("up")
+    try:
+        assert (fork_server.__file__ in psutil.Process(lock_holder(host.paths.store)).cmdline()) == forks.IS_ENABLED
+    finally:
+        host.ok("down")
+    host.up()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 import subprocess
 import sys
@@ -12,6 +11,7 @@ from typing import Self
 
 from fleettrio.errors import FleetTrioError
 from fleettrio.testing.certificates import make_certificates
+from fleettrio.testing.hosts import clean_environment
 
 __all__ = ("BRIDGE", "RendezvousProcess")
 
@@ -44,7 +44,7 @@ class RendezvousProcess:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 [*self._program, "rendezvous", f"--listen=127.0.0.1:{self.port}", *options],
-                env={**os.environ, "FLEETTRIO_RENDEZVOUS_PREFIX": self.prefix},
+                env={**clean_environment(), "FLEETTRIO_RENDEZVOUS_PREFIX": self.prefix},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=log,
