@@ -48,6 +48,12 @@ def _run() -> None:
 
         print_help()
         return
+    import atexit
+    import gc
+
+    # Imports create many objects and little garbage. Scanning them, now and at exit, takes a fifth of a command's time.
+    gc.set_threshold(50_000)
+    atexit.register(gc.freeze)
     from fleettrio.cli.main import main as run
 
     run()
