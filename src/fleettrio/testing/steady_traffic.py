@@ -1,4 +1,4 @@
-"""Send numbered messages to a push agent without pause, and compare what was confirmed with what was injected."""
+"""Send numbered messages to a push agent, and compare what was confirmed with what was injected."""
 
 from __future__ import annotations
 
@@ -18,12 +18,19 @@ from fleettrio.testing.waiting import wait_until
 __all__ = ("SteadyTraffic",)
 
 _INTERVAL_S = 0.05
+_MAX_INTERVAL_S = 1.5
 
 
 class SteadyTraffic:
-    """A context manager that sends from the operator of `sender` to a new agent `name` on `recipient`."""
+    """A context manager that sends from the operator of `sender` to a new agent `name` on `recipient`.
 
-    def __init__(self, sender: Host, recipient: Host, name: str) -> None:
+    The traffic is at its full rate on entry and when `wait_flowing` returns, so inject faults then. Afterwards it slows
+    down to spare the processor, unless the duration of an outage `is_measured`.
+    """
+
+    def __init__(self, sender: Host, recipient: Host, name: str, *, is_measured: bool = False) -> None:
+        self._is_measured = is_measured
+        self._interval_s = _INTERVAL_S
         self._sender = sender
         self._address = f"{name}@{recipient.name}"
         self._log = recipient.paths.state_dir / f"{name}.injected"
@@ -45,8 +52,14 @@ class SteadyTraffic:
         self._sending.result()
 
     def _send(self) -> None:
+        sent_at = 0.0
         with self._sender.client() as client:
             while not self._stopping.wait(_INTERVAL_S):
+                if time.monotonic() < sent_at + self._interval_s:
+                    continue
+                sent_at = time.monotonic()
+                if not self._is_measured:
+                    self._interval_s = min(1.5 * self._interval_s, _MAX_INTERVAL_S)
                 body = f"number={len(self._exit_codes)};".encode()
                 try:
                     result: SendResult = client.call("send", Send(to=[self._address], body=body, wants_reply=False))
@@ -64,7 +77,12 @@ class SteadyTraffic:
         """Wait until a message that is sent from now on has been injected, and return the seconds that this took."""
         began, current = time.monotonic(), len(self._exit_codes)
         wait_until(f"messages reach {self._address}", lambda: max(self._injected(), default=0) > current)
-        return time.monotonic() - began
+        seconds = time.monotonic() - began
+        if not self._is_measured:
+            count = len(self._exit_codes)
+            self._interval_s = _INTERVAL_S
+            wait_until("more messages are in flight", lambda: len(self._exit_codes) >= count + 2)
+        return seconds
 
     def violations(self) -> dict[str, list[int]]:
         """Return the numbers of the messages that broke each guarantee. Call this after the traffic has stopped."""

@@ -27,7 +27,7 @@ def _kill_each_node(context: Context) -> list[float]:
         Cluster(context.folder / "cluster") as cluster,
         ClusterFleet(cluster, "alpha", "beta", env={"FLEETTRIO_TIMERS_BEAT_S": "5"}) as fleet,
     ):
-        with SteadyTraffic(fleet["alpha"], fleet["beta"], "worker") as traffic:
+        with SteadyTraffic(fleet["alpha"], fleet["beta"], "worker", is_measured=True) as traffic:
             for number, node in enumerate(cluster.nodes):
                 context.progress.step("killing a node", number, len(cluster.nodes))
                 cluster.start()
