@@ -1,43 +1,59 @@
 """Installations of the releases and of the working tree. All use this environment's dependencies.
 
-Each fixture is a directory. A host runs that code when it is the host's PYTHONPATH.
+A host runs a fixture's code when that is the host's PYTHONPATH.
 """
 
 import shutil
 
 import pytest
 
-from fleettrio.bench.releases import BUILD_FILES, RELEASES, install
+from fleettrio.bench.releases import BUILD_FILES, RELEASES
+from fleettrio.testing.hosts import clean_environment
 from tests.architecture.sources import ROOT
-from tests.compat.releases import unpack
+from tests.compat.releases import install_once, installed
 from tests.support.e2e.shared_fleets import shared_fleets_stay_intact  # noqa: F401 - a fixture
 
 
 @pytest.fixture(scope="session")
-def release_0_1(tmp_path_factory):
-    return install(unpack("0.1", tmp_path_factory.mktemp("release-0.1-")))
+def release_0_1():
+    return installed("0.1")
 
 
 @pytest.fixture(scope="session")
-def release_0_2(tmp_path_factory):
-    return install(unpack("0.2", tmp_path_factory.mktemp("release-0.2-")))
+def release_0_2():
+    return installed("0.2")
 
 
 @pytest.fixture(scope="session")
-def release_0_3(tmp_path_factory):
-    return install(unpack("0.3", tmp_path_factory.mktemp("release-0.3-")))
+def release_0_3():
+    return installed("0.3")
 
 
-@pytest.fixture(params=RELEASES)
+@pytest.fixture(scope="session")
+def release_0_4():
+    return installed("0.4")
+
+
+@pytest.fixture(scope="module", params=RELEASES)
 def released(request):
-    """Each release in turn. Select some with `parametrize("released", ["0.2"], indirect=True)`."""
-    return request.getfixturevalue(f"release_{request.param.replace('.', '_')}")
+    """Each release in turn. Select some with `since`, `before` or `parametrize("released", ["0.2"], indirect=True)`."""
+    return installed(request.param)
 
 
 @pytest.fixture(scope="session")
-def current(tmp_path_factory):
-    source = tmp_path_factory.mktemp("current")
-    shutil.copytree(ROOT / "src", source / "src", ignore=shutil.ignore_patterns("*.so", "*.egg-info", "__pycache__"))
-    for name in BUILD_FILES:
-        shutil.copy(ROOT / name, source)
-    return install(source)
+def current():
+    return clean_environment()["PYTHONPATH"]
+
+
+@pytest.fixture(scope="session")
+def wheel(tmp_path_factory, worker_id):
+    """The working tree as pip installs it, without the extension. The workers of a run share it."""
+
+    def copy_source(folder):
+        ignored = shutil.ignore_patterns("*.so", "*.egg-info", "__pycache__")
+        shutil.copytree(ROOT / "src", folder / "src", ignore=ignored)
+        for name in BUILD_FILES:
+            shutil.copy(ROOT / name, folder)
+
+    own = tmp_path_factory.getbasetemp()
+    return install_once((own if worker_id == "master" else own.parent) / "wheel", copy_source)

@@ -11,8 +11,6 @@ from tests.support.e2e.broker_admin import queue_exists
 from tests.support.e2e.calls import attach, call, send, take_texts, wait_state
 from tests.support.e2e.joining import addresses, join
 
-pytestmark = pytest.mark.slow
-
 TASK_COLUMNS = {"waits_for": "", "progress": ""}
 LATER_COLUMNS = {"pool": "", "wire_leaf": b"", "files": b"", "files_sent": 0, "has_other_copy": 0, "is_unassigned": 0}
 REMOTE_ROWS = (

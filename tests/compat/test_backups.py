@@ -9,8 +9,6 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, send, take_texts
 from tests.support.e2e.machines import free_port, invite, kill_services, machine, stopped
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("released", ["0.2"], indirect=True)  # the first release with `backup`
 def test_released_backup_restores_next_to_a_copy_of_the_keys(released, tmp_path):

@@ -2,8 +2,6 @@
 
 import shutil
 
-import pytest
-
 from fleettrio.errors import FAILED
 from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, root_of
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
@@ -12,8 +10,6 @@ from tests.compat.releases import ReleasedFleet, restart_with
 from tests.support.bridge import pair
 from tests.support.e2e.calls import send, take_texts, view, wait_state
 from tests.support.rendezvous import SMALL_STORE, rendezvous_with
-
-pytestmark = pytest.mark.slow
 
 
 def test_parcels_at_every_stage_survive_an_upgrade_and_reach_a_released_peer(release_0_2, current, tmp_path):

@@ -1,13 +1,9 @@
 """A host of release 0.1.0 ignores distributed fleet files, and is named as needing a manual import."""
 
-import pytest
-
 from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import BODY, ReleasedFleet, restart_with
 from tests.support.e2e.calls import attach, send, take_texts
 from tests.support.e2e.fleet_files import host_rows, revision, wait_revision
-
-pytestmark = pytest.mark.slow
 
 
 def test_a_released_host_needs_an_import_until_it_is_upgraded(broker, release_0_1, current):

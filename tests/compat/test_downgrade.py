@@ -6,11 +6,9 @@ from fleettrio.daemon.store.schema import backup_path
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import BODY, SCHEMAS
+from tests.compat.releases import BODY, SCHEMAS, installed, restart_with
 from tests.support.e2e.calls import attach, send, take_ids, wait_state
 from tests.support.e2e.workers import attach_fake_agent
-
-pytestmark = pytest.mark.slow
 
 HOUR_MS = 3_600_000
 
@@ -24,9 +22,9 @@ def run(host, installation, hours):
     ("release", "way"),
     [("0.1", "rename"), ("0.1", "rename a copy that 0.2.0 wrote"), ("0.1", "restore after a crash"), ("0.3", "rename")],
 )
-def test_downgrade_repeats_no_task_and_no_scheduled_send(current, release, way, request):
-    older = request.getfixturevalue(f"release_{release.replace('.', '_')}")
-    upgrade = request.getfixturevalue("release_0_2") if "0.2.0" in way else current
+def test_downgrade_repeats_no_task_and_no_scheduled_send(current, release, way):
+    older = installed(release)
+    upgrade = installed("0.2") if "0.2.0" in way else current
     with TmuxRoom() as room, Fleet(None, "solo", env={**room.env, "PYTHONPATH": str(older)}) as fleet:
         host = fleet["solo"]
         worker, reader = attach_fake_agent(room, host, "worker"), attach(host, "reader")
@@ -61,3 +59,14 @@ def test_downgrade_repeats_no_task_and_no_scheduled_send(current, release, way, 
             wait_state(host, task, "unconfirmed")
         is_doubted = "restore" in way or release == "0.3"  # which detects an older copy itself, when it starts
         assert take_ids(host, reader, 0) == ([] if is_doubted else [late])
+
+
+def test_release_with_the_same_schema_needs_no_copy(release_0_4):
+    with Fleet(None, "solo") as fleet:
+        host = fleet["solo"]
+        reader = attach(host, "reader")
+        read = send(host, "reader", "read").msg_id
+        assert take_ids(host, reader) == [read]
+        queued = send(host, "reader", "queued").msg_id
+        restart_with(host, release_0_4)
+        assert take_ids(host, reader) == [queued]

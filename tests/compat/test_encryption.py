@@ -22,7 +22,7 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.bodies import Failed
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.sealing import Sealer
-from tests.compat.releases import BEFORE_0_3, SCHEMAS, restart_with
+from tests.compat.releases import BEFORE_0_3, SCHEMAS, installed, restart_with
 from tests.support.e2e.broker_admin import replace_queue
 from tests.support.e2e.calls import (
     attach,
@@ -41,8 +41,6 @@ from tests.support.e2e.leads import leads
 from tests.support.e2e.markers import PRIVATE, PROFILE, allow_spawn, exchange_markers, found_in, marker
 from tests.support.e2e.wiretap import TappedBroker, withheld
 
-pytestmark = pytest.mark.slow
-
 REQUIRED = {"FLEETTRIO_HOST_ENCRYPTION": "required"}
 
 
@@ -58,8 +56,8 @@ def release(request):
 
 
 @pytest.fixture(scope="module")
-def installation(release, request):
-    return request.getfixturevalue(f"release_{release.replace('.', '_')}")
+def installation(release):
+    return installed(release)
 
 
 @pytest.fixture(scope="module")

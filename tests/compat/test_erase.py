@@ -1,18 +1,13 @@
 """A host of an earlier release is not asked to erase, and is never reported as having done so."""
 
-import pytest
-
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import ReleasedFleet, restart_with
+from tests.compat.releases import mixed_fleet, restart_with
 from tests.support.e2e.calls import attach, call, send, take, view
-
-pytestmark = pytest.mark.slow
 
 
 def test_an_earlier_release_erases_once_it_is_updated(broker, release_0_2, current):
-    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(release_0_2)}) as fleet:
+    with mixed_fleet(broker, release_0_2) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
-        restart_with(alpha, current)
         worker = attach(beta, "worker", seen_from=alpha)
         task = send(alpha, "worker@beta", "hunter2")
         take(beta, worker)

@@ -8,14 +8,12 @@ from fleettrio.client.connection import CallFailed
 from fleettrio.errors import FAILED
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.regions import Region, RegionFleet
-from tests.compat.releases import BODY, before_0_3, restart_with
+from tests.compat.releases import BODY, before, restart_with
 from tests.support.e2e.calls import attach, call, inbox, send, take, take_ids, take_texts, wait_state
 from tests.support.e2e.files import MIB, send_file, take_digests, upload
 
-pytestmark = pytest.mark.slow
 
-
-@before_0_3
+@before("0.3")
 def test_attaching_to_a_released_host_fails_at_once_until_it_is_upgraded(broker, released):
     fleet = Fleet(broker, "new", "old")
     new, old = fleet.hosts.values()

@@ -1,21 +1,17 @@
-"""A released host neither asks for replies nor resends them, but works with a host that does."""
-
-import pytest
+"""A release before 0.4.0 neither asks for replies nor resends them, but works with a host that does."""
 
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import ReleasedFleet, restart_with
+from tests.compat.releases import before, mixed_fleet
 from tests.support.e2e.calls import attach, send, take, take_ids
 from tests.support.e2e.following import acknowledged_task, answer, waited
 
-pytestmark = pytest.mark.slow
 
-
-def test_released_host_that_lost_its_store_ends_the_wait_and_gets_no_copy_of_a_reply(broker, released, current):
+@before("0.4")
+def test_released_host_that_lost_its_store_ends_the_wait_and_gets_no_copy_of_a_reply(broker, released):
     more = "[timers]\nbeat_s = 0.5\n[limits]\ninbox_messages = 1\n"
-    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}, more=more) as fleet:
+    with mixed_fleet(broker, released, more=more) as fleet:
         new, old = fleet
-        restart_with(new, current)
         token = attach(new, "w", seen_from=old)
         request = send(old, "w@alpha").msg_id
         assert take_ids(new, token) == [request]

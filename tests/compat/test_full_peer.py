@@ -1,16 +1,17 @@
-"""Encryption, attachments, pools, calls and steering work in both directions with a host of release 0.3.0."""
+"""Encryption, attachments, pools, calls and steering work in both directions with a host of release 0.3.0 or later."""
 
 import json
 
 import pytest
 
 from fleettrio.testing.fleet import Fleet
+from tests.compat.releases import since
 from tests.support.e2e.calls import attach, call, send, take, wait_state
 from tests.support.e2e.files import MIB, send_file, take_digests
 from tests.support.e2e.markers import PROFILE, exchange_markers, found_in
 from tests.support.e2e.wiretap import TappedBroker
 
-pytestmark = pytest.mark.slow
+pytestmark = since("0.3")
 
 
 class MixedFleet(Fleet):
@@ -22,10 +23,10 @@ class MixedFleet(Fleet):
 
 
 @pytest.fixture(scope="module")
-def fleet(broker, release_0_3):
+def fleet(broker, released):
     with TappedBroker(broker) as tap:
         fleet = MixedFleet(tap, "old", "new", more=PROFILE)
-        fleet["old"].env["PYTHONPATH"] = str(release_0_3)
+        fleet["old"].env["PYTHONPATH"] = str(released)
         with fleet:
             yield fleet
 

@@ -3,13 +3,9 @@
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.calls import attach, take
 from tests.support.git_work import SECRET, age, encrypted_repository
-
-pytestmark = pytest.mark.slow
 
 
 def test_released_recipient_gets_the_list_of_omissions(broker, release_0_3, tmp_path):

@@ -7,10 +7,8 @@ from fleettrio.daemon.store.history.index import missing_blocks
 from fleettrio.daemon.store.integrity import open_read_only
 from fleettrio.daemon.store.schema import BLOCK
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import ReleasedFleet, before_0_3, restart_with
+from tests.compat.releases import ReleasedFleet, before, restart_with
 from tests.support.e2e.calls import attach, call, send, take
-
-pytestmark = pytest.mark.slow
 
 
 def is_indexed(host):
@@ -36,7 +34,7 @@ def test_search_finds_what_a_release_indexed_in_another_form(released, current):
             assert [message.msg_id for message in call(alpha, "history", search=words).messages] == [wanted]
 
 
-@before_0_3
+@before("0.3")
 def test_search_finds_what_a_release_received(broker, released, current):
     with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]

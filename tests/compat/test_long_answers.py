@@ -9,8 +9,6 @@ from fleettrio._util.answers import ANSWER_FILE, has_omission
 from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.calls import attach, call, send, take
 
-pytestmark = pytest.mark.slow
-
 ANSWER = b"x" * 3_000
 TALKER = [sys.executable, "-P", "-m", "fleettrio.testing.agents.talker", "--log", os.devnull]
 

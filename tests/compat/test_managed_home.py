@@ -1,13 +1,10 @@
 """The managed broker's folder, the invitations and the backups of release 0.2.0 work after an upgrade."""
 
-import pytest
-
 from fleettrio import __version__
 from fleettrio.testing.waiting import wait_until
+from tests.compat.releases import since
 from tests.support.e2e.calls import attach, send, take_texts, wait_state
 from tests.support.e2e.machines import free_port, invite, machine, move_home, stopped
-
-pytestmark = pytest.mark.slow
 
 
 def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(release_0_2, current, tmp_path):
@@ -67,7 +64,7 @@ def test_a_released_broker_folder_is_rebuilt_with_its_logins(release_0_2):
         assert take_texts(desk, reader) == {"hello": sent}
 
 
-@pytest.mark.parametrize("released", ["0.2", "0.3"], indirect=True)
+@since("0.2")
 def test_released_homes_work_after_a_move(released, tmp_path):
     with machine("desk") as desk, machine("box") as box:
         current = desk.env["PYTHONPATH"]

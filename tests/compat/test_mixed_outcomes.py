@@ -6,27 +6,20 @@ from fleettrio.core.model.topology import CONTROL
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.envelope import Kind
-from tests.compat.releases import ReleasedFleet, restart_with
+from tests.compat.releases import mixed_fleet
 from tests.support.e2e.broker_admin import ExchangeTap
-from tests.support.e2e.calls import claim_holders, wait_state, wait_status_text
+from tests.support.e2e.calls import claim_holders, send, wait_state, wait_status_text
 from tests.support.e2e.workers import attach_fake_agent
-
-pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize(
     ("released", "upgraded"),
-    [("0.1", "alpha"), ("0.1", "beta"), ("0.2", "beta"), ("0.3", "beta")],
+    [("0.1", "alpha"), ("0.1", "beta"), ("0.2", "beta"), ("0.3", "beta"), ("0.4", "beta")],
     indirect=["released"],
 )
-def test_claims_and_hold_reasons_between_releases(broker, released, current, upgraded):
-    with (
-        TmuxRoom() as room,
-        ReleasedFleet(broker, "alpha", "beta", env={**room.env, "PYTHONPATH": str(released)}) as fleet,
-    ):
+def test_claims_and_hold_reasons_between_releases(broker, released, upgraded):
+    with TmuxRoom() as room, mixed_fleet(broker, released, upgraded=upgraded, env=room.env) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
-        restart_with(fleet[upgraded], current)
-        fleet.wait_heard()
         to_beta = ExchangeTap(fleet, CONTROL, "beta")
 
         beta.freeze()
@@ -41,7 +34,7 @@ def test_claims_and_hold_reasons_between_releases(broker, released, current, upg
 
         agent = attach_fake_agent(room, beta, "worker")
         room.tmux("send-keys", "-t", agent.pane, "half a thought")
-        msg_id = alpha.ok("send", "worker@beta", "hello", "--json").json()["messages"][0]["msg_id"]
+        msg_id = send(alpha, "worker@beta").msg_id
         if upgraded == "beta":
             wait_status_text(alpha, msg_id, "not-ready")
         room.tmux("send-keys", "-t", agent.pane, "Enter")

@@ -1,7 +1,5 @@
 """A host of release 0.1.0 keeps its classic queues in a fleet whose other queues are quorum queues."""
 
-import pytest
-
 from fleettrio.core.model.topology import DLX
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.raw_client import RawClient, properties
@@ -10,7 +8,6 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import call
 
 
-@pytest.mark.slow
 def test_released_host_exchanges_messages_and_reports_dead_letters(broker, release_0_1):
     class MixedFleet(Fleet):
         def _prepare_broker(self):

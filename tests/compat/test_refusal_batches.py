@@ -1,11 +1,7 @@
 """A sender of either release understands refusals that are reported in a batch."""
 
-import pytest
-
 from tests.compat.releases import BODY, ReleasedFleet, restart_with
 from tests.support.e2e.calls import send, wait_state
-
-pytestmark = pytest.mark.slow
 
 
 def queue_messages(sender, recipient, address):

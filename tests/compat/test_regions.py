@@ -8,8 +8,6 @@ from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import BODY
 from tests.support.e2e.calls import attach, call, send, take_texts, wait_state
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def fleet(broker, release_0_1, release_0_2):

@@ -7,7 +7,6 @@ from fleettrio.schema.regions import ShowRegions
 from fleettrio.testing.fleet import Fleet
 
 
-@pytest.mark.slow
 def test_a_released_reporter_is_neither_a_relay_nor_unresponsive(broker, release_0_1):
     fleet = Fleet(broker, "alpha", "beta")
     fleet["alpha"].env["PYTHONPATH"] = str(release_0_1)

@@ -7,8 +7,6 @@ from tests.support.e2e.calls import attach, send, take_ids
 from tests.support.e2e.fleet_files import revision
 from tests.support.e2e.rotation import cut, rotate
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     ("old_hosts", "rotating"),

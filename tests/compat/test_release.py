@@ -13,8 +13,6 @@ from tests.architecture.sources import ROOT
 from tests.compat.releases import BODY, ReleasedFleet, restart_with
 from tests.support.e2e.calls import attach, send, take, take_texts, wait_state
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def fleet(broker, released):
@@ -32,7 +30,7 @@ def python(installation, *arguments, given="", env=None):
 
 @pytest.mark.parametrize(
     ("released", "shutdown"),
-    [("0.1", "stop"), ("0.1", "kill"), ("0.2", "kill"), ("0.3", "kill")],
+    [("0.1", "stop"), ("0.1", "kill"), ("0.2", "kill"), ("0.3", "kill"), ("0.4", "kill")],
     indirect=["released"],
 )
 def test_a_released_home_keeps_its_agents_tokens_messages_and_claims(fleet, current, shutdown):
@@ -63,6 +61,7 @@ def test_a_released_home_keeps_its_agents_tokens_messages_and_claims(fleet, curr
     assert take_texts(alpha, worker) == {BODY: local, "remote": remote}
     alpha.ok("reply", remote, "done", token=worker)
     wait_state(beta, remote, "answered")
+    assert_exchange(alpha, beta)
 
     alpha.stop()
     alpha.up({"FLEETTRIO_CLOCK_OFFSET_MS": "3600000"})
@@ -70,12 +69,15 @@ def test_a_released_home_keeps_its_agents_tokens_messages_and_claims(fleet, curr
     assert take(alpha, worker, 0) == []
 
 
-@pytest.mark.parametrize("upgraded", ["alpha", "beta"])
-def test_a_released_and_a_current_host_exchange_messages(fleet, current, upgraded):
-    restart_with(fleet[upgraded], current)
-    alpha, beta = fleet["alpha"], fleet["beta"]
-    lead, worker = attach(alpha, "lead"), attach(beta, "worker")
-    wait_until("both agents are known", lambda: alpha.agent("worker@beta") and beta.agent("lead@alpha"))
+def test_a_released_owner_and_an_upgraded_member_exchange_messages(fleet, current):
+    restart_with(fleet["beta"], current)
+    assert_exchange(*fleet)
+
+
+def assert_exchange(alpha, beta):
+    lead = attach(alpha, "chief")
+    worker = attach(beta, "worker")
+    wait_until("both agents are known", lambda: alpha.agent("worker@beta") and beta.agent("chief@alpha"))
 
     sent = send(alpha, "worker@beta", BODY, token=lead).msg_id
     assert take_texts(beta, worker) == {BODY: sent}
@@ -87,27 +89,25 @@ def test_a_released_and_a_current_host_exchange_messages(fleet, current, upgrade
     assert beta.cli("claim", "task", token=worker).code == 3
 
 
-def test_the_wheel_contains_the_aliases_and_every_module(current):
-    python(current, "-c", "import fleettrio.api.schema.people")
-    assert {file.relative_to(current) for file in current.glob("fleettrio/**/*.py")} == {
+def test_the_wheel_contains_the_aliases_and_every_module(wheel):
+    python(wheel, "-c", "import fleettrio.api.schema.people")
+    assert {file.relative_to(wheel) for file in wheel.glob("fleettrio/**/*.py")} == {
         file.relative_to(ROOT / "src") for file in ROOT.glob("src/fleettrio/**/*.py")
     }
 
 
-def test_command_lines_written_by_the_released_setup_still_work(released, current):
-    with Fleet(None, "alpha", env={"PYTHONPATH": str(current)}) as fleet:
+def test_command_lines_written_by_the_released_setup_still_work(released, wheel):
+    with Fleet(None, "alpha", env={"PYTHONPATH": str(wheel)}) as fleet:
         alpha = fleet["alpha"]
-        scripts = [[installation / "bin/fleettrio-hook"] for installation in (released, current)]
-        for number, hook in enumerate(
-            [*scripts, ["-m", "fleettrio.clients.hook"], [current / "bin/fleettrio", "hook"]]
-        ):
+        scripts = [[installation / "bin/fleettrio-hook"] for installation in (released, wheel)]
+        for number, hook in enumerate([*scripts, ["-m", "fleettrio.clients.hook"], [wheel / "bin/fleettrio", "hook"]]):
             name = f"worker-{number}"
             env = {
                 **alpha.env,
-                "FLEETTRIO_TOKEN": alpha.ok("attach", "--name", name, "--harness", "claude", "--json").json()["token"],
+                "FLEETTRIO_TOKEN": attach(alpha, name, harness="claude"),
             }
             event = {"hook_event_name": "UserPromptSubmit", "prompt": "hi", "session_id": name}
             assert alpha.agent(f"{name}@alpha").status != "working"
-            python(current, *hook, "claude", given=json.dumps(event), env=env)
+            python(wheel, *hook, "claude", given=json.dumps(event), env=env)
             assert alpha.agent(f"{name}@alpha").status == "working"
-        python(current, released / "bin/fleettrio", "mcp", "--names", "seed4", env=env)
+        python(wheel, released / "bin/fleettrio", "mcp", "--names", "seed4", env=env)

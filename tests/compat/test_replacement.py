@@ -1,7 +1,6 @@
 """Released hosts follow the replacement of a peer, and learn the outcome of their messages to the lost machine."""
 
-import pytest
-
+from fleettrio._util.versions import predates
 from fleettrio.core.model.topology import inbox_name
 from fleettrio.identity.host import load_fleet
 from fleettrio.testing.waiting import wait_until
@@ -9,8 +8,6 @@ from tests.compat.releases import ReleasedFleet, restart_with
 from tests.support.e2e.broker_admin import queue_exists
 from tests.support.e2e.calls import attach, outcome, send, take_texts, wait_state
 from tests.support.e2e.machines import invite, machine
-
-pytestmark = pytest.mark.slow
 
 
 def test_a_released_host_follows_a_replacement(broker, released, release_0_1, release_0_2, current):
@@ -34,6 +31,9 @@ def test_a_released_host_follows_a_replacement(broker, released, release_0_1, re
             fleet.carry(beta)
 
         wait_state(beta, lost, "unconfirmed")
+        if not predates(beta.status().version, "0.4"):
+            (notice,) = take_texts(beta, None)
+            assert lost[-8:] in notice
         assert load_fleet(beta.paths).key("gamma", 1) == "revoked"
         wait_until("the old inbox is gone", lambda: not queue_exists(fleet, inbox_name("gamma", gid)))
         token = attach(new, "successor", seen_from=beta)

@@ -3,19 +3,16 @@
 import pytest
 
 from fleettrio.errors import FAILED
-from tests.compat.releases import ReleasedFleet, restart_with
+from tests.compat.releases import mixed_fleet
 from tests.support.e2e.calls import call
 from tests.support.e2e.long_requests import CUT, WHOLE, acp_agent, ask, shows
 from tests.support.e2e.steering import refusal
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
-def hosts(broker, release_0_3, current):
-    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(release_0_3)}) as fleet:
+def hosts(broker, release_0_3):
+    with mixed_fleet(broker, release_0_3) as fleet:
         new, old = fleet["alpha"], fleet["beta"]
-        restart_with(new, current)
         new.ok("host", "grant", "beta", "--own")
         fleet.carry(old)
         fleet.wait_heard()

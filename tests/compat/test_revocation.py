@@ -2,17 +2,14 @@
 
 import pytest
 
-from tests.compat.releases import ReleasedFleet, restart_with
+from tests.compat.releases import mixed_fleet
 from tests.support.e2e.restored_owner import lose_revisions, wait_for_agreement
-
-pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("lost", [1, 2])
-def test_a_released_host_gets_a_restored_owners_revocation(broker, release_0_2, current, lost):
-    with ReleasedFleet(broker, "alpha", "beta", "gamma", env={"PYTHONPATH": str(release_0_2)}) as fleet:
+def test_a_released_host_gets_a_restored_owners_revocation(broker, release_0_2, lost):
+    with mixed_fleet(broker, release_0_2, "gamma") as fleet:
         alpha, beta, gamma = fleet.hosts.values()
-        restart_with(alpha, current)
         lose_revisions(alpha, [beta, gamma], lost)
         alpha.up()
         alpha.ok("host", "revoke", "gamma", "--yes")

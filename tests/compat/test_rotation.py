@@ -8,8 +8,6 @@ from fleettrio.testing.steady_traffic import SteadyTraffic
 from tests.compat.releases import ReleasedFleet, restart_with
 from tests.support.e2e.rotation import wait_progress
 
-pytestmark = pytest.mark.slow
-
 
 def test_a_released_peer_imports_the_new_key_by_hand(broker, release_0_1, current):
     with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(release_0_1)}) as fleet:

@@ -12,14 +12,13 @@ from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S
 from fleettrio.transports.text.frame import unframe
-from tests.compat.releases import before_0_3
-from tests.support.e2e.calls import call, inbox, take
+from tests.compat.releases import before, since
+from tests.support.e2e.calls import call, inbox, send, take
 from tests.support.e2e.responders import new_agent, responding
+from tests.support.e2e.teams import new_project
 
-pytestmark = pytest.mark.slow
 
-
-@pytest.fixture
+@pytest.fixture(scope="module")
 def host(released, current):
     with Fleet(None, "alpha", env={"PYTHONPATH": str(released)}) as fleet:
         fleet["alpha"].env["PYTHONPATH"] = str(current)
@@ -41,12 +40,14 @@ def test_current_commands_work_and_ask_for_a_restart(host):
     assert len(host.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]) == 1
     host.ok("reply", msg_id, "done", token=token)
     assert host.ok("status", "--json").json()["waiting"] == 1
+    assert [reply.re for reply in take(host, None)] == [msg_id]
     assert asks_for_restart(host)
 
 
+@before("0.4")
 def test_a_failure_is_refused_and_does_not_become_a_reply(host):
-    token = host.ok("attach", "--name", "worker", "--json").json()["token"]
-    msg_id = host.ok("send", "worker", "hello", "--json").json()["messages"][0]["msg_id"]
+    name, token = new_agent(host)
+    msg_id = send(host, name).msg_id
     with fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=token) as client:
         with pytest.raises(fleettrio.CallFailed) as raised:
             client.receive(BOUND_S).fail("no disk")
@@ -55,14 +56,29 @@ def test_a_failure_is_refused_and_does_not_become_a_reply(host):
     assert not inbox(host)
 
 
+@before("0.4")
 def test_scheduled_send_that_cannot_be_awaited_is_refused_before_it_is_stored(host):
-    refused = host.cli("send", "human", "later", "--after", "1h", "--wait", "--json")
+    _, token = new_agent(host)
+    refused = host.cli("send", "human", "later", "--after", "1h", "--wait", "--json", token=token)
     assert (refused.code, "fleettrio restart" in refused.err) == (3, True)
-    assert host.ok("inbox", "--sent", "--json").json()["total"] == 0
+    assert host.ok("inbox", "--sent", "--json", token=token).json()["total"] == 0
 
 
-def test_other_code_with_the_same_version_needs_a_restart(current, tmp_path):
-    shutil.copytree(current / "fleettrio", tmp_path / "fleettrio")
+@since("0.4")
+def test_commands_use_the_features_of_release_0_4(host, tmp_path):
+    repo = new_project(tmp_path)
+    worker = call(host, "attach", name="member", role="pool", cwd=repo.cwd).token
+    listed = host.ok("list", "--json").json()["agents"]
+    assert [agent["project"] for agent in listed if agent["name"] == "member"] == ["shop"]
+    with responding(host, worker):
+        assert host.ok("send", "member", "later", "--after", "1s", "--wait").text == "LATER"
+        assert host.ok("send", "role:pool", "again", "--any", "--attempts", "2", "--wait").text == "AGAIN"
+        for options in ([], ["--rerun-failed"]):
+            host.ok("send", "member", "--each", "-", "--key", "batch", "--wait", *options, given=b"line\n")
+
+
+def test_other_code_with_the_same_version_needs_a_restart(wheel, tmp_path):
+    shutil.copytree(wheel / "fleettrio", tmp_path / "fleettrio")
     with Fleet(None, "alpha", env={"PYTHONPATH": str(tmp_path)}) as fleet:
         host = fleet["alpha"]
         assert host.status().build == build_id()  # a wheel and its checkout are the same build
@@ -80,8 +96,14 @@ def test_a_missing_method_asks_for_a_restart(host):
     assert (refused.code, "fleettrio restart" in refused.err.rpartition("hint:")[2]) == (2, True)
 
 
-@pytest.mark.parametrize("released", ["0.1"], indirect=True)
-def test_installed_dashboard_asks_for_a_restart(host):
+@pytest.fixture
+def installed_host(release_0_1, wheel):
+    with Fleet(None, "alpha", env={"PYTHONPATH": str(release_0_1)}) as fleet:
+        fleet["alpha"].env["PYTHONPATH"] = str(wheel)
+        yield fleet["alpha"]
+
+
+def test_installed_dashboard_asks_for_a_restart(installed_host):
     def fleet_error(origin, token):
         request = urllib.request.Request(f"{origin}api/events", headers={"Authorization": f"Bearer {token}"})  # noqa: S310
         with opener.open(request, timeout=BOUND_S) as events:
@@ -89,17 +111,17 @@ def test_installed_dashboard_asks_for_a_restart(host):
             return next(update["fleet_error"] for update in updates if "fleet_error" in update)
 
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with running_dashboard(host) as url:
+    with running_dashboard(installed_host) as url:
         origin, _, token = url.partition("#token=")
         with opener.open(f"{origin}main.js", timeout=BOUND_S) as script:  # the wheel contains the page
             assert script.headers.get_content_subtype() == "javascript"
         assert fleet_error(origin, token)["reason"] == "daemon-outdated"
-        host.stop()
-        host.up()
+        installed_host.stop()
+        installed_host.up()
         assert fleet_error(origin, token) is None
 
 
-@before_0_3
+@before("0.3")
 def test_send_waits_for_its_reply_and_a_batch_sends_nothing(host):
     (name, worker), (_, lead) = new_agent(host), new_agent(host)
     with host.popen("send", name, "one", "--wait", "--json", "--timeout", "60", token=lead) as waiting:
@@ -132,7 +154,7 @@ def test_repeated_key_prints_the_stored_reply(host):
         assert read(host.ok(*arguments, token=token).text) == "done"
 
 
-@pytest.mark.parametrize("released", ["0.2", "0.3"], indirect=True)
+@since("0.2")
 def test_python_request_waits_for_its_reply(host):
     (name, worker), (_, lead) = new_agent(host), new_agent(host)
     with responding(host, worker), fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=lead) as client:

@@ -4,21 +4,19 @@ import pytest
 
 from fleettrio.testing.fleet import Fleet
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     ("released", "is_set_up_again"),
-    [("0.1", False), ("0.1", True), ("0.2", True), ("0.3", True)],
+    [("0.1", False), ("0.1", True), ("0.2", True), ("0.3", True), ("0.4", True)],
     indirect=["released"],
 )
-def test_released_setup_is_recognised(released, current, tmp_path, is_set_up_again):
+def test_released_setup_is_recognised(released, wheel, tmp_path, is_set_up_again):
     with Fleet(None, "alpha", env={"PYTHONPATH": str(released), "HOME": str(tmp_path)}) as fleet:
         alpha = fleet["alpha"]
         for harness in ("claude", "codex", "opencode"):
             alpha.ok("setup", harness, "--yes")
         approved = (tmp_path / ".codex/hooks.json").read_bytes()
-        alpha.env["PYTHONPATH"] = str(current)
+        alpha.env["PYTHONPATH"] = str(wheel)
 
         def healthy():
             return {check["name"] for check in alpha.cli("doctor", "--json").json()["checks"] if check["ok"]}

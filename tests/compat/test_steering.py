@@ -1,26 +1,21 @@
 """Releases before 0.3.0 accept fleet files and invitations with the steering grants, but cannot be steered."""
 
-import pytest
-
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.identity.host import load_fleet
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.fleet import DEFAULT_GRANTS, OWN_GRANTS
-from tests.compat.releases import ReleasedFleet, before_0_3, restart_with
+from tests.compat.releases import ReleasedFleet, before, mixed_fleet, restart_with
 from tests.support.e2e.calls import attach, call, send, take_ids, view, wait_ping, wait_state
 from tests.support.e2e.fleet_files import host_rows, revision, wait_revision
 from tests.support.e2e.machines import invite, machine
 from tests.support.e2e.steering import refusal
 
-pytestmark = pytest.mark.slow
 
-
-@before_0_3
+@before("0.3")
 def test_released_host_keeps_working_with_the_grants_and_is_steered_once_updated(broker, released, current):
-    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
+    with mixed_fleet(broker, released) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
-        restart_with(alpha, current)
         alpha.ok("host", "grant", "beta", "peek", "interrupt", "approve", "--own")
         fleet.carry(beta)
         wait_revision(alpha, "beta", revision(alpha))
@@ -49,7 +44,7 @@ def test_released_host_keeps_working_with_the_grants_and_is_steered_once_updated
         assert call(alpha, "peek", **agent).may == ["interrupt", "approve", "stop"]
 
 
-@before_0_3
+@before("0.3")
 def test_downgraded_owner_signs_a_revision_without_the_grants(broker, released, current):
     with ReleasedFleet(broker, "alpha", "beta", later=("gamma",), env={"PYTHONPATH": str(current)}) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
@@ -81,7 +76,7 @@ def test_release_joins_as_own_machine_but_its_daemon_cannot_invite_one(broker, r
         assert load_fleet(old.paths).grants("old") == {"send", "reply", "peek", "manage:alpha"} | OWN_GRANTS
 
 
-@before_0_3
+@before("0.3")
 def test_released_daemon_pauses_and_cancels_but_asks_for_a_restart_to_steer(released, current):
     with Fleet(None, "alpha", env={"PYTHONPATH": str(released)}) as fleet:
         host = fleet["alpha"]

@@ -16,8 +16,6 @@ from tests.support.e2e.files import MIB, HeldChunks, digest_of, send_file, take_
 from tests.support.e2e.machines import machine
 from tests.support.e2e.user_terminal import Workstation
 
-pytestmark = pytest.mark.slow
-
 PROFILE = '[[profile]]\nname = "spawned"\ncommand = ["claude", "--model", "big"]\nharness = "claude"\ncwd = "{}"\n'
 
 

@@ -7,18 +7,15 @@ import pytest
 import fleettrio
 from fleettrio.daemon.store.schema import backup_path
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import ReleasedFleet, restart_with
+from tests.compat.releases import mixed_fleet, restart_with
 from tests.support.e2e.calls import attach, call, send, take, view
 from tests.support.e2e.mcp_clients import raw_mcp_client
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
-def fleet(broker, release_0_2, current):
+def fleet(broker, release_0_2):
     """`alpha` is upgraded and `beta` is not."""
-    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(release_0_2)}) as fleet:
-        restart_with(fleet["alpha"], current)
+    with mixed_fleet(broker, release_0_2) as fleet:
         yield fleet
 
 
