@@ -7,7 +7,7 @@ Its argument is the descriptor of a socket. It may run a release, so it imports 
 import atexit
 import contextlib
 import gc
-import importlib
+import importlib.util
 import inspect
 import io
 import marshal
@@ -117,13 +117,16 @@ class ForkingPopen(subprocess.Popen):
 
 def load():
     """Import the commands and the daemon. Few tests need the MCP library, which takes as long as both."""
-    packages = ["fleettrio.cli", "fleettrio.daemon"]
+    has_cli = importlib.util.find_spec("fleettrio.cli")  # releases differ in their layout
+    packages = ["fleettrio.cli" if has_cli else "fleettrio.clients.cli", "fleettrio.daemon"]
     for package in packages:
-        for found in pkgutil.iter_modules(importlib.import_module(package).__path__, f"{package}."):
+        folders = getattr(importlib.import_module(package), "__path__", [])
+        for found in pkgutil.iter_modules(folders, f"{package}."):
             if not found.name.endswith("__main__") and "mcp" not in found.name:
                 importlib.import_module(found.name)
                 packages += [found.name] * found.ispkg
-    importlib.import_module("psutil")
+    for library in ("aio_pika", "psutil"):
+        importlib.import_module(library)
 
 
 def serve(channel):
