@@ -36,6 +36,8 @@ from fleettrio.testing.hosts import END_S, Outcome
 from fleettrio.testing.waiting import BOUND_S
 
 _HOST = contextvars.ContextVar("the host whose daemon runs this task")
+_PIPE_BYTES = 16_384
+"""What a pipe holds on every system."""
 PROCESS_COMMANDS = ("up", "down", "restart", "uninstall")
 """The commands that start or signal a daemon's process, which here is the test's."""
 
@@ -137,7 +139,7 @@ class InProcessHost(FleetHost):
         # The streams and the environment are global, so one thread may use them. A caller without a token is
         # identified by its process.
         needs_process = token == "" or set(arguments[:1]) & {*PROCESS_COMMANDS, "mcp", "hook"}
-        if needs_process or threading.current_thread() is not threading.main_thread():
+        if needs_process or len(given) > _PIPE_BYTES or threading.current_thread() is not threading.main_thread():
             return super().cli(*arguments, token=token, given=given, env=env, cwd=cwd, limit_s=limit_s)
         command = f"{self.name}$ fleettrio {' '.join(arguments)}"
         variables = {**self.env, "FLEETTRIO_TOKEN": token or self.operator_token, **(env or {})}
@@ -173,11 +175,14 @@ def _time_limit(command, limit_s):
 
 
 def _run_command(arguments, given):
-    """Run the program's entry point with files for its streams. Return its exit code, output and error output."""
+    """Run the program's entry point, and return its exit code, output and error output."""
     with contextlib.ExitStack() as stack:
-        files = [stack.enter_context(tempfile.TemporaryFile("w+", encoding="utf-8", newline="\n")) for _ in range(3)]
-        stdin, stdout, stderr = files
-        os.pwrite(stdin.fileno(), given, 0)
+        reading, writing = os.pipe()
+        os.write(writing, given)
+        os.close(writing)
+        stdin = stack.enter_context(open(reading, encoding="utf-8", errors="surrogateescape", newline="\n"))
+        stdout = stack.enter_context(tempfile.TemporaryFile("w+", encoding="utf-8"))
+        stderr = stack.enter_context(tempfile.TemporaryFile("w+", encoding="utf-8"))
         argv = ["fleettrio", *arguments]
         stack.enter_context(mock.patch.multiple(sys, argv=argv, stdin=stdin, stdout=stdout, stderr=stderr))
         stack.enter_context(mock.patch.object(os, "_exit", sys.exit))

@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Iterable
 
 from fleettrio._util.versions import predates
-from fleettrio.client.connection import CallFailed, ConnectionLost, DaemonMissing
+from fleettrio.client.connection import CallFailed, Client, ConnectionLost, DaemonMissing
 from fleettrio.schema import Empty, HostView, Inbox, Ping, Status
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import BOUND_S, HostTrouble, wait_until
@@ -98,16 +98,17 @@ def _unsettled(hosts: list[Host]) -> list[tuple[str, str]]:
     if silent := [(host.name, "response") for host in hosts if host.is_up and host not in running]:
         return silent
     pairs = [(a, b) for a, b in itertools.permutations(running, 2) if _mutual_views(running[a], running[b])]
-    before = {host: _metrics(host) for host in running}
-    if work := _pending(before, pairs):
-        return work
-    for host, peer in pairs:
-        try:
-            with host.client() as client:
-                client.call("ping", Ping(peer.name))
-        except CallFailed as error:
-            return [(host.name, f"ping to {peer.name} ({error.reason})")]
-    after = {host: _metrics(host) for host in running}
+    with contextlib.ExitStack() as stack:
+        clients = {host: stack.enter_context(host.client()) for host in running}
+        before = {host: _metrics(client) for host, client in clients.items()}
+        if work := _pending(before, pairs):
+            return work
+        for host, peer in pairs:
+            try:
+                clients[host].call("ping", Ping(peer.name))
+            except CallFailed as error:
+                return [(host.name, f"ping to {peer.name} ({error.reason})")]
+        after = {host: _metrics(client) for host, client in clients.items()}
     busy = [(host.name, "commit") for host in running if before[host].get(_COMMITS) != after[host].get(_COMMITS)]
     return _pending(after, pairs) or busy
 
@@ -124,12 +125,11 @@ def _mutual_views(one: Status, other: Status) -> list[HostView]:
     return views if len(views) == 2 else []
 
 
-def _metrics(host: Host) -> dict[str, float]:
-    with host.client() as client:
-        client.call("inbox", Inbox(limit=1))  # a read commits the deferred writes at once
-        if predates(client.welcome.version, "0.2"):  # it has no metrics
-            return {}
-        return {name: float(value) for name, value in _SAMPLE.findall(client.call("metrics", Empty()).text)}
+def _metrics(client: Client) -> dict[str, float]:
+    client.call("inbox", Inbox(limit=1))  # a read commits the deferred writes at once
+    if predates(client.welcome.version, "0.2"):  # it has no metrics
+        return {}
+    return {name: float(value) for name, value in _SAMPLE.findall(client.call("metrics", Empty()).text)}
 
 
 def _pending(metrics: dict[Host, dict[str, float]], pairs: list[tuple[Host, Host]]) -> list[tuple[str, str]]:
