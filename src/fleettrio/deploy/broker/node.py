@@ -28,6 +28,19 @@ if TYPE_CHECKING:
 __all__ = ("Node", "answers_amqp", "binary")
 
 _LOOPBACK_ONLY = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}"
+_LOAD_IN_BATCHES = (
+    "-eval 'catch [begin code:add_patha(Folder), code:ensure_modules_loaded("
+    '[list_to_atom(filename:rootname(File)) || File <- filelib:wildcard("*.beam", Folder)]) end'
+    ' || init:get_argument(boot) == {ok, [["start_sasl"]]}, list_to_integer(erlang:system_info(otp_release)) < 26,'
+    " Library <- [stdlib, kernel, compiler, ssl, inets, xmerl, mnesia, sasl, tools, public_key, syntax_tools, ranch,"
+    " ra, osiris, observer_cli, cuttlefish, rabbitmq_prelaunch, rabbit_common, rabbit],"
+    " Folder <- [code:lib_dir(Library, ebin)], is_list(Folder)]'"
+)
+"""Load the server's largest libraries whole, which saves a third of its start-up.
+
+RabbitMQ loads all their modules anyway, but one by one, and before version 26 Erlang searches some 70 folders for each.
+Only the server boots from `start_sasl`.
+"""
 _WORKING_DIRECTORY = "/proc/self/cwd"
 _CONNECT_LIMIT_S = 10.0
 _RETRY_DELAY_S = 0.2
@@ -57,7 +70,8 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
             "PATH": f"{self.server_folder}:{self.search_path}",
             "HOME": folder,
             "LANG": "C.UTF-8",
-            "ERL_AFLAGS": _LOOPBACK_ONLY,  # also applies to the short-lived nodes that RabbitMQ starts
+            # These also apply to the short-lived nodes that RabbitMQ starts.
+            "ERL_AFLAGS": f"{_LOOPBACK_ONLY} {_LOAD_IN_BATCHES}",
             "ERL_EPMD_ADDRESS": "127.0.0.1",
             "ERL_EPMD_PORT": str(self.epmd_port),
             "RABBITMQ_NODENAME": self.name,
