@@ -428,10 +428,17 @@ class Coordination:
         self.link.unblocked()
         return []
 
+    def start(self, now: Now) -> list[Action]:
+        """Apply the revocations that were installed while the daemon was stopped or its store failed."""
+        return self._revoke(sorted(self._leads.fleet.revoked_hosts()), now) if self._leads.is_configured else []
+
     def _trust_changed(self, event: TrustChanged, now: Now) -> list[Action]:
         gone = self._leads.set_fleet(event.fleet)
         self._links.set_fleet(event.fleet, self._leads.me.host, is_coordinator=True)
-        return [action for host in gone for action in self._inbox.revoke(host, now, is_coordinator=True)]
+        return self._revoke(gone, now)
+
+    def _revoke(self, hosts: list[HostId], now: Now) -> list[Action]:
+        return [action for host in hosts for action in self._inbox.revoke(host, now, is_coordinator=True)]
 
 
 class CoordinatorReceiptQueue(ReceiptQueue):

@@ -92,6 +92,7 @@ class Gateway:
         self.components.backlog.start(restored.sent, restored.resend_bodies)
         messages = [row for row in restored.inbox if row.gid != gateway_gid and row.kind not in LIVE_KINDS]
         actions += [*self.components.inbox.start(messages, was_received, now), *self.components.trust.start(now)]
+        actions += self.coordination.start(now)
         self.components.task_tracker.start(messages, restored.delivered, now)
         actions += self.components.waiting_tasks.start(now)
         self.components.availability.start(now)

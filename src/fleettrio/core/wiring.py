@@ -702,6 +702,8 @@ class Components:
             on_recovered=(
                 self.outbox.on_store_recovered,
                 self.backlog.on_store_recovered,
+                self.trust.start,
+                self.coordination.start,
                 self.follower.all_changed,
                 self.pending_asks.on_store_recovered,
                 self.spawns.recovered,

@@ -51,7 +51,7 @@ class Trust:
         self._links.bridge.set_trusted(self._trusted_hosts())
 
     def start(self, now: Now) -> list[Action]:
-        """Apply the revocations and removals that were installed while the daemon was stopped."""
+        """Apply the revocations and removals that were installed while the daemon was stopped or its store failed."""
         return self._cut_off(sorted(self.fleet.revoked_hosts()), now)
 
     def check(self, row: InboxRow, now: Now) -> Hold | None:

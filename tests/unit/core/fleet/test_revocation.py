@@ -6,9 +6,10 @@ from msgspec.structs import replace
 from fleettrio.core.fleet.roster import Target, UnknownRecipient
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import AutoReply
+from fleettrio.core.model.events import StoreRecovered
 from fleettrio.errors import FAILED
 from tests.support.core.builders import TRACE, World, agent, fleet_of, summarise
-from tests.support.core.leads import leads_fleet, two_leads
+from tests.support.core.leads import leads_fleet, route_between, two_leads
 from tests.support.core.messages import send_task
 
 NAMES = ("alpha", "beta", "gamma")
@@ -60,6 +61,35 @@ def test_open_messages_to_a_revoked_host_are_finished(world):
     msg_id, _ = send_task(alpha, beta)
     alpha.trust(WITHOUT_BETA)
     assert alpha.sent_state(msg_id) == "unconfirmed(host-removed)"
+
+
+def test_a_revocation_during_a_store_failure_is_applied_when_the_store_recovers(world):
+    alpha, beta, _ = world.hosts
+    outgoing = alpha.send("human@beta")
+    incoming = beta.send("human@alpha")
+    world.settle()
+    alpha.store_broken = True
+    alpha.trust(WITHOUT_BETA)
+    alpha.store_broken = False
+    alpha.run(StoreRecovered())
+    assert alpha.state(incoming, "human") == "failed(revoked)"
+    assert alpha.sent_state(outgoing) == "unconfirmed(host-removed)"
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_revocation_of_a_lead_outlasts_a_store_failure(restarts):
+    alpha, beta, _ = two_leads()
+    msg_id = beta.coord("lead-a")
+    route_between(beta, alpha)
+    alpha.store_broken = True
+    alpha._leads_fleet = leads_fleet({"alpha": "lead-a", "beta": "lead-b"}, revoked=["beta"], rev=2)
+    alpha.trust_leads(alpha._leads_fleet)
+    alpha.store_broken = False
+    if restarts:
+        alpha.start()
+    else:
+        alpha.run(StoreRecovered())
+    assert alpha.state(msg_id, "lead") == "failed(revoked)"
 
 
 def test_a_reply_to_a_revoked_host_is_not_sent(world):
