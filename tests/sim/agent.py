@@ -31,6 +31,7 @@ class Agent:
         self.state = AgentState.IDLE
         self.has_draft = False
         self.polls = True
+        self.shows_work = party.name == "w1"
         self.reply: Callable[[Party, int], Awaitable[None]]
         """Sends a reply to the message with this number."""
 
@@ -81,7 +82,9 @@ class AgentTransport:
     async def report_state(self) -> None:
         """Report the state, which only some programs show on their screen."""
         party = self._agent.party
-        await self._process.executor.handle(AgentSeen(party.gid, str(self._agent.state), observed=party.name == "w1"))
+        await self._process.executor.handle(
+            AgentSeen(party.gid, str(self._agent.state), observed=self._agent.shows_work)
+        )
 
     async def reserve(self, when: str) -> Reserved | NotReady:
         agent = self._agent
@@ -111,7 +114,7 @@ class AgentTransport:
         self._agent.receive(body)
         if rng.random() < 0.15:
             return Delivery(DeliveryOutcome.UNCONFIRMED, "no turn started")
-        return Delivery(DeliveryOutcome.SUBMITTED)
+        return Delivery(DeliveryOutcome.SUBMITTED, saw_work=self._agent.shows_work)
 
     async def close(self) -> None:
         """Leave the agent running."""

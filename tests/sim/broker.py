@@ -9,6 +9,7 @@ from fleettrio.core.model.topology import CONTROL, MSG, OPS, ROSTER
 from fleettrio.testing.broker_model.broker import ModelBroker, ModelConnection
 from fleettrio.testing.broker_model.message import Message
 from fleettrio.testing.broker_model.session import MemoryBroker
+from fleettrio.wire.envelope import decode_envelope
 from tests.sim.network import SlowConnection
 from tests.sim.wiretap import TRANSFER_KINDS
 
@@ -67,6 +68,8 @@ class Broker(ModelBroker):
             self._world.history.record_drop(message.headers.get("fleet"))
             return True, True
         routed, is_accepted = super().route(message)
+        if not (routed and is_accepted) and (header := message.headers.get("fleet")):
+            self._world.history.record_fault("rejected", decode_envelope(header).msg_id)
         if routed and is_accepted and faults.fires("duplicate"):
             self._world.after(self._world.rng.choice(DUPLICATE_DELAYS_S), lambda: self._duplicate(message))
         return routed, is_accepted

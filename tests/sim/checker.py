@@ -6,9 +6,21 @@ and clients really received.
 
 from __future__ import annotations
 
+import dataclasses
+import functools
 from collections import Counter, defaultdict
 
-from tests.sim.history import TRANSFER_S, History, Injection, Message, PulledMessage, Question, Status
+from tests.sim.history import (
+    CLONE_STORE,
+    REVOKED,
+    TRANSFER_S,
+    History,
+    Injection,
+    Message,
+    PulledMessage,
+    Question,
+    Status,
+)
 
 __all__ = ("ACCEPTED", "DEFERRED", "TERMINAL", "UNDECRYPTABLE", "Exemptions", "find_violations")
 
@@ -23,7 +35,7 @@ LEDGER_LOST = "ledger-lost"
 DELIVERY_S = 60.0
 """Long enough to deliver every queued message once faults have stopped."""
 MAX_SKEW_S = 25.0
-"""An upper bound on the difference between two clocks, unless `History.has_large_skew` is set."""
+"""An upper bound on the difference between two clocks, unless one has a large skew."""
 RECEIPT_S = 80.0
 """Long enough for a sender to learn of a delivery."""
 POLL_S = 120.0
@@ -57,27 +69,51 @@ def find_violations(history: History, exempt: Exemptions | None = None) -> list[
     violations = [
         f"P4 #{number} reached {party.address} but was never sent there"
         for number, party in deliveries
-        if (number, party.gid) not in history.messages
+        if (number, party.gid) not in history.messages and (number, party.gid) not in history.exempt
     ]
+    for number, party in dict.fromkeys(deliveries):
+        if message := history.find(number, party):
+            key = number, party.gid
+            copy = dataclasses.replace(message, to=party)  # a pool task may have gone to another member since
+            violations += _check_duplicates(copy, injections_of[key], pulls_of[key], history, exempt)
     for key, message in history.messages.items():
-        statuses, injections, pulls = statuses_of[message.msg_id, message.row_gid], injections_of[key], pulls_of[key]
+        statuses = statuses_of[message.msg_id, message.row_gid]
+        injections = injections_of[key]
+        pulls = pulls_of[key]
+        was_delivered = bool(injections or pulls)
+        exemption = history.exempt.get(key)
+        if exemption not in (None, REVOKED):
+            exempt[f"any outcome: {exemption}"] += 1
+            continue
         problems = [
-            *_check_one_outcome(message, statuses, bool(injections or pulls), history, exempt),
-            *_check_not_lost(message, statuses, bool(injections or pulls), history, exempt),
+            *_check_one_outcome(message, statuses, was_delivered, history, exempt),
             *_check_no_false_failure(message, statuses, injections, pulls, history, exempt),
-            *_check_reported_in_time(message, statuses, injections, pulls, history, exempt),
             *_check_failure_is_final(message, statuses, [*injections, *pulls], history, exempt),
         ]
+        if not exempt.apply("progress", revoked_host=exemption):
+            problems += _check_not_refused(message, statuses, history, exempt)
+            problems += _check_not_lost(message, statuses, was_delivered, history, exempt)
+            problems += _check_reported_in_time(message, statuses, injections, pulls, history, exempt)
         violations += [f"P1 {problem}" for problem in problems]
-        violations += [f"P2 {problem}" for problem in _check_injected_once(message, injections)]
-        violations += [f"P3 {problem}" for problem in _check_repeats_marked(message, pulls)]
-    for question in history.questions.values():
+    for question in (one for one in history.questions.values() if one.number not in history.lost_questions):
         violations += [
             f"question: {problem}"
             for problem in _check_question(question, statuses_of[question.msg_id, question.to.gid])
         ]
     violations += [f"presence: {problem}" for problem in history.presence_violations]
     return [*violations, *(f"P7 {problem}" for problem in _check_order(history, exempt))]
+
+
+def _met_clone(message: Message, history: History) -> bool:
+    return history.had_fault("clone", *message.hosts, since=message.sent_at)
+
+
+def _met_large_skew(message: Message, history: History) -> bool:
+    return history.had_fault("large skew", *message.hosts, since=message.sent_at)
+
+
+def _may_have_lost_receipt(message: Message, history: History) -> bool:
+    return history.had_fault("lost receipt", (message.to.host, message.sender.host), since=message.sent_at)
 
 
 def _check_one_outcome(
@@ -96,15 +132,13 @@ def _check_one_outcome(
         # Another lead's host is never queried. It sends a receipt if it has the message (see
         # `_check_reported_in_time`), but the message may not have reached it.
         return []
-    if last not in TERMINAL:
+    if last not in TERMINAL and message.key not in history.exempt:
         return [f"{name} has no terminal status: it is still {last} ({statuses[-1].reason})"]
-    if exempt.apply("one outcome", clone=history.has_clone):
+    if exempt.apply("one outcome", clone=_met_clone(message, history)):
         return []
     violations = []
-    # The refusal may concern a different copy of the message. The receipt that corrects it is resent only until the
-    # broker confirms it, so it can still be dropped, or rejected because of clock skew.
-    may_lose_receipts = history.has_lost_control or history.has_large_skew
-    is_correction_lost = statuses[-1].reason.startswith("refused") and may_lose_receipts
+    # The refusal may concern a copy that the sender did not make. P1 lets it stand if the broker loses the correction.
+    is_correction_lost = statuses[-1].reason.startswith("refused") and _may_have_lost_receipt(message, history)
     if last in NOT_DELIVERED and was_delivered and not exempt.apply("one outcome", lost_correction=is_correction_lost):
         violations.append(f"{name} is reported as {last} ({statuses[-1].reason}) but was delivered")
     if last == "injected" and not was_delivered:
@@ -145,16 +179,47 @@ def _check_not_lost(
         cancelled=message.was_cancelled,
         superseded=message.was_superseded,
         short_lifetime=message.expires_at <= history.healed_at + (TRANSFER_S if history.has_files else DELIVERY_S),
-        reported_unconfirmed=last == "unconfirmed",
-        reported_failed=last == "failed",
+        explained_by_a_fault=statuses and _is_explained(message, statuses[-1], history),
         dropped=message.number in history.dropped,
-        clone=history.has_clone,
-        large_skew=history.has_large_skew,
+        clone=_met_clone(message, history),
+        large_skew=_met_large_skew(message, history),
         # A COORD cannot be queried, so it ends `unknown` if the broker drops the receipt that it is unconfirmed.
-        other_fleet=message.kind == "COORD" and message.to.is_push and history.has_lost_control and last == "unknown",
+        other_fleet=message.kind == "COORD"
+        and message.to.is_push
+        and last == "unknown"
+        and _may_have_lost_receipt(message, history),
     ):
         return []
-    return [f"{message.name} was accepted but lost: {last}"]
+    return [f"{message.name} was accepted but lost: {last} ({statuses[-1].reason if statuses else ''})"]
+
+
+def _is_explained(message: Message, status: Status, history: History) -> bool:
+    """Return whether a fault of this run accounts for the reason why a message is `failed` or `unconfirmed`."""
+    had_fault = functools.partial(history.had_fault, since=message.sent_at)
+    to = message.to
+    match status.state, status.reason.partition(":")[0]:
+        case "unconfirmed", "crashed":
+            is_explained = had_fault("exit", to.host)
+        case "unconfirmed", "ledger-lost":
+            is_explained = history.had_fault("lost store", to.host)
+        case _, "host-removed" | "host-revoked":
+            is_explained = history.had_fault("untrusted", to.host)
+        case "unconfirmed", _:
+            is_explained = had_fault("aborted call", to.gid) or had_fault("exit", to.host) or to.gid in history.removed
+        case "failed", "refused" | "recipient-gone" | "file-missing" | "file-corrupt" | "files-quota":
+            is_explained = True  # `_check_not_refused` and `tests.sim.files.checker` require their causes
+        case "failed", "nacked" | "unroutable":
+            is_explained = had_fault("rejected", message.msg_id)
+        case "failed", "inbox-full":
+            is_local = to.host == message.sender.host
+            is_explained = had_fault("small inbox", to.host) if is_local else had_fault("rejected", message.msg_id)
+        case "failed", "no-route" | "ttl":
+            is_explained = history.had_fault("no route", to.host)
+        case "failed", "spawn-failed" | "spawn-interrupted":
+            is_explained = to.gid in history.removed or had_fault("exit", message.sender.host)
+        case _:
+            is_explained = False
+    return is_explained
 
 
 def _check_reported_in_time(
@@ -179,15 +244,33 @@ def _check_reported_in_time(
         or exempt.apply(
             "reported in time",
             late_delivery=min(delivery_times) > history.settled_at - RECEIPT_S,
-            lost_control=history.has_lost_control,
-            large_skew=history.has_large_skew,
-            clone=history.has_clone,
+            lost_receipt=_may_have_lost_receipt(message, history),
+            large_skew=_met_large_skew(message, history),
+            clone=_met_clone(message, history),
         )
     ):
         return []
     if reported and reported[-1].state in TERMINAL:
         return []
-    return [f"{message.name} was delivered but is still reported as {reported[-1].state}"]
+    return [f"{message.name} was delivered but is still reported as {reported[-1].state if reported else 'nothing'}"]
+
+
+def _check_not_refused(message: Message, statuses: list[Status], history: History, exempt: Exemptions) -> list[str]:
+    """Check that no valid message is refused."""
+    failures = [status.reason for status in statuses if status.state == "failed"]
+    refused = [reason for reason in failures if reason.startswith(("refused", RECIPIENT_GONE))]
+    if message.to.gid in history.removed:
+        refused = [reason for reason in refused if RECIPIENT_GONE not in reason]
+    refused = [reason for reason in refused if not reason.startswith(history.resent_after.get(message.key, ()))]
+    if refused and not exempt.apply(
+        "not refused",
+        missing_key=history.has_missing_key and all(reason.startswith(UNDECRYPTABLE) for reason in refused),
+        forgery=history.had_fault("forgery", message.msg_id),
+        untrusted=history.had_fault("untrusted", *message.hosts),
+        large_skew=_met_large_skew(message, history),
+    ):
+        return [f"{message.name} was valid but failed with {reason}" for reason in refused]
+    return []
 
 
 def _check_no_false_failure(
@@ -198,22 +281,10 @@ def _check_no_false_failure(
     history: History,
     exempt: Exemptions,
 ) -> list[str]:
-    """Check that no valid message is refused, and that none is declared undelivered after its delivery."""
-    failures = [status.reason for status in statuses if status.state == "failed"]
-    refused = [reason for reason in failures if reason.startswith(("refused", RECIPIENT_GONE))]
-    if message.to.gid in history.removed:
-        refused = [reason for reason in refused if RECIPIENT_GONE not in reason]
-    refused = [reason for reason in refused if not reason.startswith(history.resent_after.get(message.key, ()))]
-    if refused and not exempt.apply(
-        "not refused",
-        missing_key=history.has_missing_key and all(reason.startswith(UNDECRYPTABLE) for reason in refused),
-        forgery=history.has_forgery,
-        large_skew=history.has_large_skew,
-    ):
-        return [f"{message.name} was valid but failed with {reason}" for reason in refused]
+    """Check that no message is declared undelivered after its delivery."""
     delivery_times = [text.at for text in injections] + [pull.at for pull in pulls]
     if not delivery_times or exempt.apply(
-        "no failure after delivery", large_skew=history.has_large_skew, clone=history.has_clone
+        "no failure after delivery", large_skew=_met_large_skew(message, history), clone=_met_clone(message, history)
     ):
         return []
     late = [
@@ -235,7 +306,7 @@ def _check_failure_is_final(
 
     A refusal is exempt if it may concern a copy that the sender did not make: a forgery, or the broker's duplicate.
     """
-    if not deliveries or exempt.apply("failure is final", clone=history.has_clone):
+    if not deliveries or exempt.apply("failure is final", clone=_met_clone(message, history)):
         return []
     delivered_at = min(delivery.at for delivery in deliveries)
     failures = [
@@ -245,7 +316,11 @@ def _check_failure_is_final(
         and not any(status.position < position and at <= delivered_at for at, position in message.retries)
     ]
     is_refused = any(status.reason.startswith("refused") for status in failures)
-    if is_refused and exempt.apply("failure is final", forgery=history.has_forgery, large_skew=history.has_large_skew):
+    if is_refused and exempt.apply(
+        "failure is final",
+        forgery=history.had_fault("forgery", message.msg_id),
+        large_skew=_met_large_skew(message, history),
+    ):
         failures = [status for status in failures if not status.reason.startswith("refused")]
     return [f"{message.name} was reported as {s.state} ({s.reason}) while a copy could still arrive" for s in failures]
 
@@ -271,11 +346,12 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
         is_queued = message.route == "queue" and message.send_state == "queued"
         if exempt.apply(
             "order",
+            no_outcome=history.exempt.get(message.key) not in (None, REVOKED),
             unconfirmed_send=not (is_queued or message.send_state in ACCEPTED),
             retried=message.retries,
             refused=(message.msg_id, message.row_gid) in refused,
             unordered_route=message.route in ("any", "after", "wait", "fresh"),
-            clone=history.has_clone,
+            clone=_met_clone(message, history),
         ):
             continue
         stream = (message.sender.address, message.to.address, message.kind + message.route, message.when)
@@ -301,20 +377,26 @@ def _check_question(question: Question, statuses: list[Status]) -> list[str]:
     return violations
 
 
-def _check_injected_once(message: Message, injections: list[Injection]) -> list[str]:
-    """Check that a message is injected at most once per store."""
-    stores = [text.store for text in injections]
-    return [
-        f"{message.name} was injected {stores.count(store)} times"
-        for store in sorted(set(stores))
-        if stores.count(store) > 1
-    ]
+def _check_duplicates(
+    message: Message, injections: list[Injection], pulls: list[PulledMessage], history: History, exempt: Exemptions
+) -> list[str]:
+    """Check that a message is injected at most once, and that each redelivery to a pull client is marked `repeat`.
 
-
-def _check_repeats_marked(message: Message, pulls: list[PulledMessage]) -> list[str]:
-    """Check that every redelivery to a pull client is marked `repeat`."""
-    first: dict[int, PulledMessage] = {}
-    for pull in pulls:
-        first.setdefault(pull.store, pull)
-    unmarked = [pull for pull in pulls if pull is not first[pull.store] and not pull.is_repeat]
-    return [f"{message.name} was redelivered at {pull.at:.1f} without the repeat mark" for pull in unmarked]
+    Each attempt of a pool task counts as a message. A clone cannot know what its original delivers, and a replaced
+    store relies on the clocks for that (P2), so only then are two stores checked separately.
+    """
+    hand_outs = history.hand_outs.get((message.msg_id, message.to.gid), ())
+    attempts = max(1, min(message.attempts, len(hand_outs)))
+    stores = sorted({delivery.store for delivery in (*injections, *pulls)})
+    is_per_store = len(stores) > 1 and exempt.apply(
+        "once across stores", clone=CLONE_STORE in stores, wrong_clock=history.had_fault("skew", *message.hosts)
+    )
+    violations = []
+    for group in [[store] for store in stores] if is_per_store else [stores]:
+        if (count := sum(injection.store in group for injection in injections)) > attempts:
+            violations.append(f"P2 {message.name} was injected {count} times")
+        redeliveries = [pull for pull in pulls if pull.store in group][1:]
+        unmarked = [pull for pull in redeliveries if not pull.is_repeat]
+        if len(unmarked) >= attempts:
+            violations.append(f"P3 {message.name} was redelivered at {unmarked[-1].at:.1f} without the repeat mark")
+    return violations

@@ -49,6 +49,7 @@ class Client:
         session = self._session
         if not is_healed and rng.random() < 0.08:
             self._new_session()
+            self._world.history.record_fault("aborted call", self.party.gid)
             await process.enter(lambda: self._hang_up(process, session))
         elif self._cursor and rng.random() < 0.8:
             await process.enter(self._confirm)

@@ -15,7 +15,8 @@ from typing import TypeVar
 
 import trio
 
-from fleettrio.core.model.actions import Fail, StoreAction
+from fleettrio.core.model.actions import Fail, RecordInbox, StoreAction, StoreMessage
+from fleettrio.core.model.rows import InboxState, Key
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.daemon.store.handoff import Job, Ticket
 from fleettrio.daemon.store.health import IncidentKind, StoreHealth
@@ -122,10 +123,19 @@ class SyncStore(Store):
     ) -> None:
         super().__init__(DUMMY_PATH, _SyncWriter(disk, step), _SyncReader(disk))
         self._on_written = on_written
+        self._states: dict[Key, InboxState] = {}
 
     def submit(self, actions: Sequence[StoreAction], at: WallMs, *, may_wait: bool = False) -> Ticket:
         check_write_order(actions)
         ticket = super().submit(actions, at, may_wait=may_wait)
         for action in actions if ticket._error is None else ():
+            self._check_state(action)
             self._on_written(action)
         return ticket
+
+    def _check_state(self, action: StoreAction) -> None:
+        """Fail if a change starts from an inbox state that an earlier batch has replaced."""
+        if isinstance(action, RecordInbox) and action.before:
+            assert self._states.get(action.row.key, action.before.state) is action.before.state, action
+        if isinstance(action, RecordInbox | StoreMessage):
+            self._states[action.row.key] = action.row.state

@@ -1,7 +1,7 @@
 """Senders erase messages at any point of their way.
 
 Invariants: every host confirms once faults have stopped, and a host that has confirmed never has the text again.
-An erased message is exempt from the other checks.
+An erased message is exempt from the checks of its outcome.
 """
 
 import functools

@@ -16,13 +16,15 @@ from fleettrio.ids import Gid, MsgId
 from fleettrio.wire.bodies import SteerBody
 from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.files import Content
-from fleettrio.wire.kinds import FILE_KINDS, MESSAGE_KINDS
+from fleettrio.wire.kinds import FILE_KINDS, MESSAGE_KINDS, RECEIPT_KINDS
 
 if TYPE_CHECKING:
     from tests.sim.world import World
 
 __all__ = (
+    "CLONE_STORE",
     "FORGED",
+    "REVOKED",
     "TRANSFER_S",
     "Arrival",
     "History",
@@ -37,6 +39,10 @@ __all__ = (
 )
 
 
+CLONE_STORE = 100
+"""The `Host.store_number` of a cloned host."""
+REVOKED = "revoked host"
+"""The exemption of a message that may be refused or get no outcome. What its sender is told must still be true."""
 FORGED = b"#0 nobody sent this"
 TRANSFER_S = 180.0
 """Long enough to repair and finish every file transfer once faults have stopped."""
@@ -98,6 +104,10 @@ class Message:
     @property
     def key(self) -> tuple[int, Gid]:
         return self.number, self.to.gid
+
+    @property
+    def hosts(self) -> set[str]:
+        return {self.sender.host, self.to.host}
 
     @property
     def row_gid(self) -> Gid:
@@ -210,7 +220,7 @@ class History:
         self.tasks: dict[MsgId, Message] = {}
         """The pool tasks. Each is in `messages` under the recipient that its latest status names."""
         self.exempt: dict[tuple[int, Gid], str] = {}
-        """The messages for which no guarantee holds, and why."""
+        """The messages whose senders may not learn the outcome, and why. Their deliveries are still checked."""
         self.statuses: list[Status] = []
         self.hand_outs: dict[tuple[MsgId, Gid], set[bytes]] = {}
         """The leaves with which each pool task was sent to each member."""
@@ -238,8 +248,8 @@ class History:
         """Whether two machines used one key for a time, each unaware of the other's deliveries."""
         self.presence_violations: list[str] = []
         """Hosts shown as online because of replayed heartbeats, and clones that went undetected."""
-        self.has_forgery = False
-        """Whether a forged or misrouted message was injected."""
+        self._fault_ends: dict[tuple[str, object], float] = {}
+        """When each kind of fault last affected a host, a pair of hosts, a party's gid or a message's id."""
         self.has_missing_key = False
         """Whether a host retired or lacked a key for which messages may have been sealed."""
         self.resent_after: dict[tuple[int, Gid], tuple[str, ...]] = {}
@@ -267,6 +277,13 @@ class History:
         """The hosts that were ever revoked."""
         return set(self.revoked_at)
 
+    def record_fault(self, kind: str, subject: object, *, is_over: bool = True) -> None:
+        self._fault_ends[kind, subject] = self._world.now if is_over else math.inf
+
+    def had_fault(self, kind: str, *subjects: object, since: float = 0.0) -> bool:
+        """Return whether such a fault affected any of the subjects at that time or later."""
+        return any(self._fault_ends.get((kind, subject), -math.inf) >= since for subject in subjects)
+
     def record_revocations(self, hosts: set[str]) -> None:
         self.revoked_at = dict.fromkeys(hosts, self._world.now) | self.revoked_at
 
@@ -277,7 +294,7 @@ class History:
             at = min(self.revoked_at.get(party.host, math.inf) for party in (message.sender, message.to))
             status = last.get((message.msg_id, message.row_gid))
             if at < math.inf and not (status and status.at < at and status.state in ("injected", "drained")):
-                self.exempt[key] = "revoked host"
+                self.exempt.setdefault(key, REVOKED)
 
     def note(self, *fields: object) -> None:
         """Add an entry to the digest. Identical runs have identical digests."""
@@ -295,6 +312,10 @@ class History:
             self.has_lost_reply |= envelope.kind == "REPLY"
         elif not (envelope and envelope.kind in FILE_KINDS):
             self.has_lost_control = True
+        if envelope and envelope.kind in RECEIPT_KINDS:
+            self.record_fault("lost receipt", (envelope.host, envelope.to))
+        elif envelope and envelope.kind == "REPLY":
+            self.record_fault("lost reply", envelope.re)
 
     def record_send(self, message: Message) -> None:
         self.messages[message.key] = message
@@ -318,14 +339,6 @@ class History:
             one.at for one in reversed(self.statuses) if (one.msg_id, one.gid) == (message.msg_id, message.row_gid)
         )
         return min(self.delivery_times(message), default=next(times, message.sent_at))
-
-    def remove_exempt(self) -> list[str]:
-        """Forget the exempt messages, and return the reason for each. A delivery to anyone else remains a violation."""
-        self.messages = {key: one for key, one in self.messages.items() if key not in self.exempt}
-        self.injections = [one for one in self.injections if (one.number, one.agent.gid) not in self.exempt]
-        self.pulls = [one for one in self.pulls if (one.number, one.client.gid) not in self.exempt]
-        self.questions = {key: one for key, one in self.questions.items() if key not in self.lost_questions}
-        return list(self.exempt.values())
 
     def record_retry(self, message: Message) -> None:
         """Record a retry, which for a broadcast concerns every member."""

@@ -100,6 +100,7 @@ class Hooks:
         _, call = self._waiting
         self._waiting = None
         if process.calls.callbacks.pop(call, None):
+            self._world.history.record_fault("aborted call", self._agent.party.gid)
             await process.executor.handle(ask.CallEnded(call, "", gone=False))
 
     async def _show(self, process: Process, offered: Offered, session: str, via: str) -> None:
@@ -107,6 +108,8 @@ class Hooks:
         stored = await process.store.messages(offered.keys)
         process.step()
         is_killed = self._rng.random() < 0.15
+        if is_killed and offered.keys:
+            self._world.history.record_fault("aborted call", self._agent.party.gid)
         if is_killed and via == POLL:
             await process.executor.handle(ask.CallEnded(None, session, gone=True))
         if is_killed:

@@ -10,7 +10,7 @@ from fleettrio.core.control import pause
 from fleettrio.core.fleet.encryption import setting_name
 from fleettrio.core.gateway import RestoredState, Settings
 from fleettrio.core.inbound import budgets
-from fleettrio.core.model.actions import RecordInbox, RecordSent, StoreAction, StoreMessage
+from fleettrio.core.model.actions import RecordEntity, RecordInbox, RecordSent, StoreAction, StoreMessage
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.events import TrustChanged
 from fleettrio.core.model.rows import Entity, Spawnable
@@ -25,7 +25,7 @@ from tests.sim.agent import Agent
 from tests.sim.client import Client
 from tests.sim.disk import new_disk
 from tests.sim.files.folder import Folder
-from tests.sim.history import Party
+from tests.sim.history import CLONE_STORE, Party
 from tests.sim.hooks import Hooks
 from tests.sim.process import Process
 from tests.sim.world import START, Clock
@@ -39,8 +39,7 @@ __all__ = ("Host", "combine")
 
 WORKERS = ("w1", "w2")
 LEADS = ("lead",)
-CLONE_STORE = 100
-"""The `store_number` of a cloned host."""
+SMALL_INBOX = 2
 
 
 @functools.cache
@@ -63,9 +62,9 @@ class Host:
         self.gateway_gid = derive_gid(FLEET, self.name, GATEWAY_SALT)
         self.coordinator = coordinator
         self.broker = world.broker
-        self.clock = Clock(world)
+        self.clock = Clock(world, name)
         self.store_number = 1
-        """Identifies the store, because the at-most-once guarantees hold per store."""
+        """Identifies the store, which changes when it is restored or replaced."""
         self.stores_lost_at: list[float] = []
         self.disk = new_disk(WallMs(START - 86_400_000))
         self.folder = Folder(world, self)
@@ -73,11 +72,15 @@ class Host:
         """Whether the broker is unreachable."""
         self.is_off = False
         """Whether the machine is switched off, which prevents restarts."""
-        self.limits = InboxLimits(world.rng.choice((2, 1_000)))
+        self.limits = InboxLimits(world.rng.choice((SMALL_INBOX, 1_000)))
+        if self.limits.messages == SMALL_INBOX:
+            world.history.record_fault("small inbox", name, is_over=False)
         self.requires_encryption = False
         world.wiretap.learn(seed_of(name))
         self.process: Process | None = None
         self._processes = 0
+        self._written_at: dict[Gid, float] = {}
+        self._seen_working_at: dict[Gid, float] = {}
         self.entities: list[Entity] = [
             operator_entity(name),
             *(agent(lead, name, takes="pull", transport="pull") for lead in LEADS),
@@ -112,6 +115,7 @@ class Host:
         history = self.world.history
         self.disk, self.store_number = disk, self.store_number + 1
         self.stores_lost_at.append(self.world.now)
+        history.record_fault("lost store", self.name)
         history.dropped.update(one.number for one in history.messages.values() if one.sender.host == self.name)
         history.lost_questions.update(key for key, one in history.questions.items() if one.asker.host == self.name)
 
@@ -125,6 +129,16 @@ class Host:
             self.world.history.record_arrival(action.row, action.body)
         elif isinstance(action, RecordInbox):
             self.world.history.record_departure(action.row, action.before)
+            is_changed = action.before and action.before.state != action.row.state
+            if is_changed and action.row.state in ("injected", "unconfirmed"):
+                self._written_at[action.row.gid] = self.world.now
+        elif isinstance(action, RecordEntity) and action.entity.shown and action.entity.status == "working":
+            self._seen_working_at[action.entity.gid] = self.world.now
+
+    def has_seen_work(self, gid: Gid) -> bool:
+        """Return whether the agent's screen has shown this host any work since the last message was written to it."""
+        is_recent = self._seen_working_at.get(gid, 0.0) >= self._written_at.get(gid, 0.0)
+        return is_recent and self.agents[gid].shows_work
 
     @property
     def lead(self) -> Party:
@@ -171,6 +185,7 @@ class Host:
 
     def on_process_exit(self) -> None:
         self.process = None
+        self.world.history.record_fault("exit", self.name)
         self.world.after(self.world.rng.uniform(0.2, 6.0), self.start)
 
     def is_full(self, gid: Gid) -> bool:

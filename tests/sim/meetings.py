@@ -8,7 +8,8 @@ def find_meetings(history, features):
 
     Two ways to send also meet if a message of each was on its way to the same agent at the same time.
     """
-    touched = [(message, [one for one in features if one.touches(message)]) for message in history.messages.values()]
+    checked = [message for key, message in history.messages.items() if key not in history.exempt]
+    touched = [(message, [one for one in features if one.touches(message)]) for message in checked]
     meetings = {frozenset(one.name for one in found) for _, found in touched}
     routed = [(message, one.name) for message, found in touched for one in found if one.is_route]
     for (first, name), (second, other) in itertools.combinations(routed, 2):

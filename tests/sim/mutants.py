@@ -34,7 +34,7 @@ from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.fleet.ssh import LinkOutage, SshRoutes
 from fleettrio.core.inbound import intake
-from fleettrio.core.inbound.gate import Hold
+from fleettrio.core.inbound.gate import End, Gate, Hold
 from fleettrio.core.inbound.hook_delivery import HookDelivery
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.intake import Intake
@@ -53,7 +53,7 @@ from fleettrio.core.outbound.send import Sender
 from fleettrio.core.outbound.takers import Takers
 from fleettrio.core.receipts import incoming
 from fleettrio.core.receipts.follow import Follower
-from fleettrio.core.state import outbox
+from fleettrio.core.state import outbox, outcomes
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
@@ -62,6 +62,7 @@ from fleettrio.core.tasks.conversations import Conversations
 from fleettrio.core.tasks.open_tasks import OpenTasks
 from fleettrio.core.tasks.pending import Pending
 from fleettrio.core.tasks.requests import Requests
+from fleettrio.core.tasks.states import TaskState
 from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
@@ -82,6 +83,8 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.relay import Hop
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
 from tests.sim.erasing import run_erasures
+from tests.sim.faults import SELECTABLE
+from tests.sim.feature import Feature
 from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
@@ -89,11 +92,13 @@ from tests.sim.mix import simulate
 from tests.sim.peer_records import run_peer_records
 from tests.sim.pools import run_pool_seed
 from tests.sim.regions.run import run_regions
-from tests.sim.run import Run, run_seed
+from tests.sim.run import Run, run_features, run_seed
 from tests.sim.ssh_links import run_ssh_links
 from tests.sim.steering.run import run_steering
+from tests.sim.tasks import losses
 from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
 from tests.sim.workers import run_worker_seed
+from tests.sim.world import World
 
 __all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
 
@@ -129,7 +134,11 @@ def first_failing_run(mutant: Mutant) -> Run | None:
     """Return the first run in which the mutant violates a guarantee, although the same seed passes without it."""
     for seed in dict.fromkeys((mutant.seed, *range(MAX_SEEDS))):
         # A mutant may also disorder its writes, but only a violated guarantee counts.
-        with mutant.applied(), mock.patch("tests.sim.disk.check_write_order", return_value=None):
+        with (
+            mutant.applied(),
+            mock.patch("tests.sim.disk.check_write_order", return_value=None),
+            mock.patch("tests.sim.disk.SyncStore._check_state"),
+        ):
             run = mutant.simulate(seed)
         violations = [violation for violation in run.violations if re.match(mutant.check, violation)]
         if violations and not mutant.simulate(seed).violations:
@@ -165,6 +174,16 @@ def _workers_with(*faults: str) -> Callable[[int], Run]:
 def _only(feature: str) -> Callable[[int], Run]:
     """Return the simulation of plain messages and this feature."""
     return functools.partial(simulate, features=[feature])
+
+
+class _OneTask(Feature):
+    """A task for each agent and nothing else, so that no later turn can end it."""
+
+    excluded_faults = frozenset(SELECTABLE)
+
+    def schedule(self) -> None:
+        for agent in self.stage.agents:
+            self.stage.at_random(self.stage.sender.send, self.world.hosts[0].parties[0], agent, 1_800)
 
 
 # --- patches
@@ -557,6 +576,49 @@ def _always_down(_: Any) -> Any:
     return lambda self, host, _wall: self.links.get(host) and LinkOutage("the link is down", "")
 
 
+def _discard_as(state: InboxState, reason: str) -> Callable[[Any], Any]:
+    """End some queued messages with a reason that no fault has given."""
+    return lambda check: lambda self, row, now: End(state, reason) if row.seq % 7 == 0 else check(self, row, now)
+
+
+def _withhold_drained(add_pending: Any) -> Any:
+    return lambda self, row: None if row.state is InboxState.DRAINED else add_pending(self, row)
+
+
+def _distrust_after_a_forgery(verify: Any) -> Any:
+    def broken(self: Verifier, item: Any, owner: Any, known: Any, now_ms: Any, signed: bool) -> Any:
+        suspects = self.__dict__.setdefault("suspects", set())
+        if not signed:
+            suspects.add(item.envelope.host)
+        is_suspect = item.envelope.kind == "SEND" and item.envelope.host in suspects
+        return verify(self, item, owner, known, now_ms, signed and not is_suspect)
+
+    return broken
+
+
+def _fail_at_revocation(_: Any) -> Any:
+    def broken(self: Outbox, awaited: Any, now: Any) -> list[do.Action]:
+        rows = [row for row in awaited if self._roster.is_cut_off(row.to_host)]
+        return [action for row in rows for action in self.lost(row, "host-revoked", "", now)]
+
+    return broken
+
+
+def _repeat_for_delta(finish: Any) -> Any:
+    """Inject the messages of the host that is revoked once more if they are unconfirmed."""
+
+    def broken(self: Ledger, row: Any, now: Any, state: InboxState, **fields: Any) -> Any:
+        if row.from_host == "delta" and state is InboxState.UNCONFIRMED and row.state is InboxState.INJECTING:
+            return self.requeue(row, now, repeat=False)
+        return finish(self, row, now, state, **fields)
+
+    return broken
+
+
+def _forget_work_at_delivery(_: Any) -> Any:
+    return lambda self, row, state=TaskState.INJECTING: self._tasks.open(row, state)
+
+
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit"), seed=60),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=22),
@@ -741,6 +803,62 @@ MUTANTS = (
     Mutant("workers: failure dropped", ((WorkerFailures, "report", _returning([])),), _workers_with()),
     Mutant("workers: returned task stays", ((Members, "share", _returning(0)),), _workers_with(), seed=2),
     Mutant("workers: place never freed", ((Members, "on_task_changed", _never_free_a_place),), _workers_with(), seed=2),
+    Mutant(
+        "excuses: failed without a fault",
+        ((Gate, "check", _discard_as(InboxState.FAILED, "damaged")),),
+        _with_faults("delay"),
+        check="P1 .* lost: failed",
+    ),
+    Mutant(
+        "excuses: unconfirmed without a crash",
+        ((Gate, "check", _discard_as(InboxState.UNCONFIRMED, "crashed")),),
+        _with_faults("delay"),
+        check="P1 .* lost: unconfirmed",
+    ),
+    Mutant(
+        "excuses: refusal never corrected",
+        ((outcomes, "is_refusal", _returning(False)),),
+        _with_faults("forgery", "drop"),
+        check="P1 .* but was delivered",
+    ),
+    Mutant(
+        "excuses: no receipt while heartbeats are lost",
+        ((ReceiptQueue, "add_pending", _withhold_drained),),
+        _with_faults("drop"),
+        check="P1 .* still reported",
+    ),
+    Mutant(
+        "excuses: host distrusted after a forgery",
+        ((Verifier, "_verify", _distrust_after_a_forgery),),
+        _with_faults("forgery"),
+        check="P1 .* was valid",
+    ),
+    Mutant(
+        "excuses: failed by a revocation",
+        ((Outbox, "end_replies", _fail_at_revocation),),
+        run_membership,
+        check="P1 .*host-revoked",
+    ),
+    Mutant(
+        "excuses: injected twice before a revocation",
+        ((Ledger, "finish", _repeat_for_delta),),
+        run_membership,
+        check="P2",
+    ),
+    Mutant(
+        "excuses: injected again after a restore",
+        ((losses, "make_safe", _returning(None)),),
+        _tasks_with("store-restore"),
+        seed=6,
+        check="P2",
+    ),
+    Mutant(
+        "excuses: work on the screen forgotten",
+        ((TaskTracker, "_open", _forget_work_at_delivery),),
+        lambda seed: run_features(World(seed), (_OneTask,), hosts=2),
+        seed=1,
+        check="T0",
+    ),
     Mutant("relays: acknowledged when sent", ((RelaySender, "_send_batch", _ack_when_sent),), run_regions, check="P1"),
     Mutant("relays: published on arrival", ((Receiver, "on_batch", _publish_on_arrival),), run_regions, check="P7"),
     Mutant("relays: sent back", ((RelayLinks, "forward", _send_back_without_a_trail),), run_regions, check="loop"),

@@ -101,7 +101,6 @@ def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | No
         of_files = find_file_violations(world)
     history, exemptions = world.history, world.exemptions
     messages = len(history.messages)
-    exemptions.update(f"every check: {reason}" for reason in history.remove_exempt())
     violations = [*world.wiretap.violations, *of_files, *find_violations(history, exemptions), *(own or ())]
     counts = dict(world.faults.fault_counts)
     return Run(world.seed, violations, counts, world.events, history.digest, messages, dict(exemptions))
@@ -210,6 +209,7 @@ async def _remove_clone(world: World, host: Host, clone: Host) -> None:
     if not (host.has_clone_error or clone.has_clone_error) and not world.history.has_large_skew:
         world.history.presence_violations.append(f"neither {host.name} nor its clone stopped")
     clone.is_off = True
+    world.history.record_fault("clone", host.name)
     if clone.process:
         clone.process.die()
     await _clear_clone_error(host)

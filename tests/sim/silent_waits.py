@@ -24,10 +24,11 @@ def requests_of(host):
 
 
 async def show_a_turn(world):
-    """Let each idle agent that reports no turns be seen working. Until then, its host cannot know that it is done."""
+    """Show a turn on each idle screen that has shown no work. Until then, its host cannot know that it is done (P9)."""
     for host in world.hosts:
         idle = [gid for gid, one in host.agents.items() if one.state is AgentState.IDLE and not one.reports_turns]
-        for gid in filter(host.process.workers.__contains__, idle):
+        unseen = [gid for gid in idle if gid in host.process.workers and not host.has_seen_work(gid)]
+        for gid in unseen:
             for status in ("working", "idle"):
                 seen = AgentSeen(gid, status, observed=True)
                 await host.process.enter(functools.partial(host.process.executor.handle, seen))
@@ -38,19 +39,22 @@ def find_silent_waits(world, *, is_final):
     """Describe each sender that waits in vain. With `is_final`, every host has reconnected since the faults stopped."""
     history, hosts = world.history, {host.name: host for host in world.hosts}
     delivered_at = {history.find(one.number, one.agent).msg_id: one.at for one in history.injections if one.number}
+    sent_at = {one.msg_id: one.sent_at for one in history.messages.values()}
     violations = []
     for host, row in [(each, row) for each in world.hosts for row in requests_of(each)]:
         agent = hosts[row.to_host].agents.get(row.gid)
         if agent is None or row.state not in ("injected", "unconfirmed") or row.answered_by or row.answer:
             continue
         is_late = delivered_at.get(row.msg_id, 0.0) > history.settled_at - TASK_S
-        is_remote = row.to_host != host.name
+        may_be_delayed = row.to_host != host.name and not is_final
+        since = sent_at.get(row.msg_id, 0.0)
         if not world.exemptions.apply(
             "task ends" if is_final else "task ends in time",
-            clone=history.has_clone,
+            clone=history.had_fault("clone", host.name, row.to_host),
             late_delivery=is_late and not (is_final and agent.reports_turns),
-            lost_control=is_remote and not is_final and (history.has_lost_control or history.has_lost_reply),
-            large_skew=is_remote and not is_final and history.has_large_skew,
+            lost_receipt=may_be_delayed and history.had_fault("lost receipt", (row.to_host, host.name), since=since),
+            lost_reply=may_be_delayed and history.had_fault("lost reply", row.msg_id),
+            large_skew=may_be_delayed and history.had_fault("large skew", host.name, row.to_host, since=since),
         ):
             number = next((one.number for one in history.messages.values() if one.msg_id == row.msg_id), "?")
             when = "for ever" if is_final else "after the faults"

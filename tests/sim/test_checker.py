@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.sim.checker import Exemptions, find_violations
-from tests.sim.history import Message, Party, Status
+from tests.sim.history import CLONE_STORE, REVOKED, Message, Party, Status
 from tests.sim.world import World
 
+SENDER = Party("a", "lead", "alpha", is_push=False)
+TO = Party("b", "w1", "beta", is_push=True)
 RETRY = None
 REFUSED_AS_EXPIRED = ("expired", "refused: expired at beta", "peer")
 LEDGER_LOST = ("unconfirmed", "ledger-lost", "peer")
@@ -17,15 +19,15 @@ RECALLED = ("recalled", "", "peer")
 def violations(*steps):
     """Check an undelivered message between hosts with wrong clocks. A step is `RETRY` or (state, reason, source)."""
     history = World(0).history
-    history.has_large_skew = True
-    sender, to = Party("a", "lead", "alpha", is_push=False), Party("b", "w1", "beta", is_push=True)
-    message = Message(1, "id", sender, to, "SEND", "idle", sent_at=0.0, expires_at=6.0, send_state="confirmed")
+    history.record_fault("large skew", "beta")
+    history.record_fault("lost store", "beta")
+    message = Message(1, "id", SENDER, TO, "SEND", "idle", sent_at=0.0, expires_at=6.0, send_state="confirmed")
     history.record_send(message)
     for step in steps:
         if step is RETRY:
             history.record_retry(message)
         else:
-            history.statuses.append(Status(1.0, "id", to.gid, *step, False, 1.0, len(history.statuses)))
+            history.statuses.append(Status(1.0, "id", TO.gid, *step, False, 1.0, len(history.statuses)))
     return find_violations(history)
 
 
@@ -41,6 +43,64 @@ def test_only_the_recipients_ledger_resolves_ledger_lost():
     assert violations(LEDGER_LOST, ("expired", "", "peer")) == []
     assert violations(LEDGER_LOST, REFUSED_AS_EXPIRED)
     assert violations(LEDGER_LOST, ("expired", "expired", "report"))
+
+
+def sent(state, reason="", *, stores=()):
+    """Return a history in which a message is sent at 10 s, injected from these stores, and reported in this state."""
+    world = World(0, has_files=False)
+    history = world.history
+    history.record_fault("exit", "beta")  # too early to explain anything
+    world.now = 10.0
+    message = Message(1, "id", SENDER, TO, "SEND", "idle", sent_at=10.0, expires_at=900.0, send_state="confirmed")
+    history.record_send(message)
+    for store in stores:
+        history.record_injection(message.body.decode(), TO, store)
+    history.statuses.append(Status(11.0, "id", TO.gid, state, reason, "peer", False, 11.0, 0))
+    return history
+
+
+@pytest.mark.parametrize(
+    ("state", "reason", "fault", "subject"),
+    [
+        ("unconfirmed", "crashed", "exit", "beta"),
+        ("unconfirmed", "ledger-lost", "lost store", "beta"),
+        ("unconfirmed", "", "aborted call", TO.gid),
+        ("failed", "nacked", "rejected", "id"),
+        ("failed", "refused: signature at beta", "forgery", "id"),
+    ],
+)
+def test_only_a_fault_that_met_the_message_excuses_its_loss(state, reason, fault, subject):
+    history = sent(state, reason)
+    history.record_fault(fault, "another")
+    assert find_violations(history)
+    history.record_fault(fault, subject)
+    assert find_violations(history) == []
+
+
+@pytest.mark.parametrize(
+    ("fault", "elsewhere", "subject"),
+    [
+        ("lost receipt", ("alpha", "beta"), ("beta", "alpha")),
+        ("large skew", "gamma", "beta"),
+        ("clone", "gamma", "alpha"),
+    ],
+)
+def test_only_a_fault_between_its_hosts_excuses_a_late_receipt(fault, elsewhere, subject):
+    history = sent("confirmed", stores=[1])
+    history.settled_at = 200.0
+    history.statuses.append(Status(900.0, "id", TO.gid, "injected", "", "peer", False, 10.0, 1))
+    history.record_fault(fault, elsewhere)
+    assert find_violations(history)
+    history.record_fault(fault, subject)
+    assert find_violations(history) == []
+
+
+@pytest.mark.parametrize("exemption", [REVOKED, "erased", "sender replaced"])
+@pytest.mark.parametrize(("store", "codes"), [(1, ["P2"]), (2, ["P2"]), (CLONE_STORE, [])])
+def test_only_a_clone_may_inject_an_exempt_message_again(exemption, store, codes):
+    history = sent("injected", stores=[1, store])
+    history.exempt[1, TO.gid] = exemption
+    assert [violation.split()[0] for violation in find_violations(history)] == codes
 
 
 def test_only_the_first_exemption_that_holds_is_counted():

@@ -113,7 +113,6 @@ def test_an_exempt_message_must_still_not_reach_anyone_else():
     message = deliver(world, 1, FIRST, 0.0, 1.0)
     world.history.record_injection(message.body.decode(), SECOND, 1)
     world.history.exempt[message.key] = "revoked host"
-    assert world.history.remove_exempt() == ["revoked host"]
     assert [violation.split()[0] for violation in find_violations(world.history)] == ["P4"]
 
 

@@ -95,6 +95,7 @@ class Worker:
         process, session = self._process, self.session
         self.has_exited, self._process, self.session, self._call = True, None, None, None
         self._forget_tasks()
+        self._world.history.record_fault("aborted call", self.party.gid)
 
         async def hang_up():
             self._host.rooms.pop(session, None)

@@ -120,15 +120,19 @@ class World:
 class Clock:
     """A host's monotonic clock and its wall clock, which can be skewed."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, host: str) -> None:
         self._world = world
+        self._host = host
         self.skew_ms = 0
 
     def set_skew(self, skew_ms: int) -> None:
         """Set the wall clock's offset from the true time."""
+        history = self._world.history
+        for kind, limit_ms in (("skew", 0), ("large skew", LARGE_SKEW_MS)):
+            if max(abs(self.skew_ms), abs(skew_ms)) > limit_ms:
+                history.record_fault(kind, self._host, is_over=abs(skew_ms) <= limit_ms)
+        history.has_large_skew |= abs(skew_ms) > LARGE_SKEW_MS
         self.skew_ms = skew_ms
-        if abs(skew_ms) > LARGE_SKEW_MS:
-            self._world.history.has_large_skew = True
 
     def now(self) -> Now:
         elapsed = self._world.now

@@ -66,7 +66,7 @@ async def test_a_relay_fetches_the_file_before_it_refuses_a_local_key(net):
 @scenario(LINE)
 async def test_nothing_from_or_to_a_revoked_host_crosses_a_returning_link(net, owner, seconds):
     await net.move_laptop(net["us"])
-    net.world.history.has_forgery = True  # so that the checker allows a refusal
+    net.world.history.record_fault("untrusted", "laptop")
     net.wire("eu", "world").state = "silent"
     await net.wait(seconds)
     to_revoked, from_revoked = await net.send(net["eu"], net.laptop), await net.send(net.laptop, net["eu"])
@@ -91,6 +91,7 @@ async def test_a_relay_remembers_the_agents_of_a_removed_host(net):
     await cut(net, "eu", "us")
     message = await net.send(net["eu"], net.laptop)
     net["us"].revise(hosts={name: net.fleet.hosts[name] for name in net}, revoked=frozenset({("laptop", 1)}))
+    net.world.history.record_fault("untrusted", "laptop")
     await net.wait(100)
     net["us"].crash_relay(1)
     await net.wait(2)

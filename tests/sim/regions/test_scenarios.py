@@ -114,6 +114,7 @@ async def test_a_full_inbox_is_reported_and_does_not_block_the_stream(net):
 @scenario(LINE)
 async def test_a_route_longer_than_the_ttl_fails(net):
     net["eu"].configure(ttl=1)
+    net.world.history.record_fault("no route", "us")
     assert await net.outcome(await net.send(net["eu"], net["us"])) == ("failed", "ttl")
     assert net["eu"].problems == ["ttl"]
     assert await net.delivers(net["eu"], net["world"])
@@ -142,6 +143,7 @@ async def test_messages_for_a_forgotten_region_fail_with_no_route(net):
     await net.wait(2)
     message = await net.send(eu, net["us"])
     await eu.process.executor.handle(ForgetRequested(eu.process.calls.new(), "us"))
+    net.world.history.record_fault("no route", "us")
     assert await net.outcome(message) == ("failed", "no-route")
     assert bound_queues(eu, "broadcast.#") == []
 
@@ -150,7 +152,7 @@ async def test_messages_for_a_forgotten_region_fail_with_no_route(net):
 @scenario(LINE)
 async def test_only_the_ends_of_a_route_must_trust_the_sender(net, stale):
     await net.move_laptop(net["eu"])
-    net.world.history.has_forgery = True  # so that the checker allows a refusal
+    net.world.history.record_fault("untrusted", "laptop")
     pin_fleet(net[stale], fleet_of(net, reporters=net))
     expected = ("drained", "") if stale == "world" else ("failed", f"refused: unknown-host at {stale}")
     message = await net.send(net.laptop, net["us"])

@@ -49,6 +49,7 @@ class SteeredAgent(Agent):
         super().__init__(world, party)
         self.host, self.style, self.turns, self.running = host, style, [], None
         self.reports_turns = style != SCREEN
+        self.shows_work = True
         self.polls = style != HOOKS  # a simulated poll does not block its turn, whose end would confirm a lost result
         self._rng = world.rng
         self.on_message = lambda *_: None

@@ -32,6 +32,7 @@ class Model(Agent):
     def __init__(self, world, party, host, style):
         super().__init__(world, party)
         self.host, self.style, self.reports_turns = host, style, style != SCREEN
+        self.shows_work = True
         self.client, self._rng, self._counts = Client(self), world.rng, world.faults.fault_counts
         self.turns, self.running, self.tasks, self.work, self.requests = [], None, {}, [], {}
         self.attempts = []
