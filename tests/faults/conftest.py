@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Iterator
 
 import pytest
 
+from fleettrio.testing import flood, proxy
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
@@ -29,3 +31,17 @@ def report(capsys: pytest.CaptureFixture[str]) -> Callable[[str], None]:
             print(f"\n  {figure}", end="", flush=True)
 
     return write
+
+
+@pytest.fixture
+def coarse_floods(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ping less often than the benchmark does, and forward throttled data in larger pieces."""
+    monkeypatch.setattr(flood, "_PING_INTERVAL_S", 1.0)
+    monkeypatch.setattr(proxy, "_TURN_S", 0.05)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _outside_the_checkout(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Keep each restarted daemon from running git for agents that were attached in this repository."""
+    with contextlib.chdir(tmp_path_factory.mktemp("cwd")):
+        yield

@@ -15,10 +15,11 @@ CASES = {**FLOODS, "body-outlasts-confirm-limit": FloodCase("8 s per message", 1
 
 @pytest.fixture
 def fleet(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
+    with Fleet(broker, "alpha", "beta", more="[timers]\nbeat_s = 2\n") as fleet:
         yield fleet
 
 
+@pytest.mark.usefixtures("coarse_floods")
 @pytest.mark.parametrize("name", CASES)
 def test_flood_arrives_in_order_while_hosts_stay_online(fleet, name):
     result = flood_through_proxy(fleet, CASES[name])

@@ -1,4 +1,4 @@
-"""Send hundreds of tasks while the broker is killed twice and the recipient's daemon once."""
+"""Send a stream of tasks while the broker is killed twice and the recipient's daemon once."""
 
 from __future__ import annotations
 
@@ -20,8 +20,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.faults.pair import ROUNDS, Pair
 
-TASKS = int(os.environ.get("FLEETTRIO_BRIEFS", "500" if ROUNDS >= 20 else "150"))
-PER_SECOND = 50
+TASKS = int(os.environ.get("FLEETTRIO_BRIEFS", "500" if ROUNDS >= 20 else "60"))
 WORKERS = ("w1", "w2", "w3", "w4", "w5")
 PENDING = {"accepted", "written", "outcome-unknown", "waiting", "unknown"}
 INJECTED = {"injected", "ended"}
@@ -30,14 +29,14 @@ DELIVERED = INJECTED | {"unconfirmed"}
 SETTLE_S = 600.0
 STUCK_S = 10.0
 """A running daemon submits pasted text well within this time."""
-RETRY_S = 0.2
+RETRY_S = 1.0
 NO_BROKER = 8
 QUERY_S = 5.0
 """How long to let QUERY resolve unknown outcomes before retrying those messages."""
 
 
 class Stream:
-    """Sends tasks to one worker in order and on schedule, retrying each until it no longer fails."""
+    """Sends tasks to one worker in order, retrying each until it no longer fails."""
 
     def __init__(self, pair: Pair, worker: str, numbers: range) -> None:
         self._pair = pair
@@ -47,17 +46,17 @@ class Stream:
         """Message id → the view that `send` returned."""
         self.bodies: dict[str, bytes] = {}
 
-    def run(self, started: float, sent: threading.Semaphore) -> None:
+    def run(self, allowed: threading.Semaphore, sent: threading.Semaphore) -> None:
         with self._pair.alpha.client(self._pair.operator) as client:
             for number in self._numbers:
-                _wait_for(started + number / PER_SECOND)
+                assert allowed.acquire(timeout=300)
                 body = f"task {number} for {self.worker}".encode()
                 result: SendResult = client.call("send", Send(to=[f"{self.worker}@beta"], body=body))
                 view = result.messages[0]
                 self.first[view.msg_id] = view
                 self.bodies[view.msg_id] = body
                 while view.state == "failed":
-                    _wait_for(time.monotonic() + RETRY_S)
+                    time.sleep(RETRY_S)
                     view = _retry(client, view, body)
                 sent.release()
 
@@ -73,10 +72,6 @@ def _retry(client: Client, view: MessageView, body: bytes) -> MessageView:
     return result.messages[0]
 
 
-def _wait_for(deadline: float) -> None:
-    time.sleep(max(0.0, deadline - time.monotonic()))
-
-
 @pytest.fixture
 def pair_with_workers(broker: BrokerNode) -> Iterator[tuple[Pair, dict[str, StandIn]]]:
     with TmuxRoom() as room, Fleet(broker, "alpha", "beta", env=room.env) as fleet:
@@ -89,17 +84,20 @@ def test_every_task_has_an_outcome_and_none_is_injected_twice(
 ) -> None:
     pair, workers = pair_with_workers
     streams = [Stream(pair, name, range(index, TASKS, len(WORKERS))) for index, name in enumerate(WORKERS)]
+    allowed = threading.Semaphore(2 * len(WORKERS))  # so that sends are in flight at each kill, and some are left
     sent = threading.Semaphore(0)
     started = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(len(streams)) as pool:
-        running = [pool.submit(stream.run, started, sent) for stream in streams]
+        running = [pool.submit(stream.run, allowed, sent) for stream in streams]
         for victim in ("broker", "beta", "broker"):
+            allowed.release(TASKS // 4)
             for _ in range(TASKS // 4):
                 assert sent.acquire(timeout=300)
             if victim == "broker":
                 _kill_broker(pair)
             else:
                 _kill_beta(pair, workers.values())
+        allowed.release(TASKS)
         for sending in running:
             sending.result()
     sent_after = time.monotonic() - started

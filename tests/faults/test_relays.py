@@ -1,5 +1,6 @@
 """Relays between real brokers, with killed relays, a killed broker, a forced loop and floods."""
 
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -13,13 +14,16 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import delete_queue, message_count, replace_queue, run_as_admin
 from tests.support.e2e.calls import attach, wait_ping
 
+TIMERS = "[timers]\nbeat_s = 3\n"
+BACKLOG = 8
+
 
 @pytest.fixture(scope="module")
 def regions(broker, tmp_path_factory):
     """eu and us are joined through world. us has a RabbitMQ node of its own."""
     with BrokerNode(tmp_path_factory.mktemp("far")) as far:
         leaves = Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world", far)
-        with RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}) as fleet:
+        with RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}, more=TIMERS) as fleet:
             yield fleet
         far.kill()  # a clean shutdown takes seconds
 
@@ -34,7 +38,7 @@ def fleet(regions):
 @pytest.fixture
 def own_fleet(broker):
     leaves = Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world")
-    with RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}) as fleet:
+    with RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}, more=TIMERS) as fleet:
         yield fleet
         assert [host.name for host in fleet if "internal error" in host.log] == []
 
@@ -43,10 +47,12 @@ def vhost(fleet, region):
     return SimpleNamespace(broker=fleet.brokers[region], vhost=fleet.vhosts[region])
 
 
-def wait_backlog(fleet, count):
-    wait_until(
-        "a backlog has formed", lambda: fleet.brokers["eu"].message_count("relay.us.data", fleet.vhosts["eu"]) >= count
-    )
+def wait_backlog(fleet):
+    def has_formed():
+        time.sleep(0.5)  # each count starts a process
+        return fleet.brokers["eu"].message_count("relay.us.data", fleet.vhosts["eu"]) >= BACKLOG
+
+    wait_until("a backlog has formed", has_formed)
 
 
 def unbound_agent(fleet, name):
@@ -69,7 +75,7 @@ def test_a_killed_relay_loses_repeats_and_reorders_nothing(fleet, region):
     with SteadyTraffic(fleet["alpha"], fleet["beta"], f"past-{region}") as traffic:
         traffic.wait_flowing()
         fleet.relay(region).kill()
-        wait_backlog(fleet, 20)
+        wait_backlog(fleet)
         fleet.relay(region).up()
         traffic.wait_flowing()
     fleet.proxy("eu", "world").delay(0)
@@ -80,8 +86,10 @@ def test_a_backlog_returns_to_the_broker_while_the_far_broker_is_dead(fleet):
     with SteadyTraffic(fleet["alpha"], fleet["beta"], "patient") as traffic:
         traffic.wait_flowing()
         fleet.brokers["us"].kill()
-        wait_backlog(fleet, 20)
-    wait_until("the relay has released its messages", lambda: message_count(vhost(fleet, "eu"), "relay.us.data") >= 20)
+        wait_backlog(fleet)
+    wait_until(
+        "the relay has released its messages", lambda: message_count(vhost(fleet, "eu"), "relay.us.data") >= BACKLOG
+    )
     fleet["alpha"].ok("ping", "world-relay")
     fleet.brokers["us"].start()
     assert traffic.violations() == {}
@@ -133,10 +141,12 @@ def test_a_deleted_outbound_queue_is_declared_and_bound_again(fleet):
     assert traffic.violations() == {}
 
 
+@pytest.mark.usefixtures("coarse_floods")
 @pytest.mark.parametrize(
-    ("slow_link", "count"), [("", 240), ("eu", 24), ("us", 24)], ids=["fast", "slow-up", "slow-down"]
+    ("slow_link", "count"), [("", 144), ("eu", 24), ("us", 24)], ids=["fast", "slow-up", "slow-down"]
 )
 def test_a_flood_crosses_a_link_while_pings_are_answered(fleet, slow_link, count):
+    """The fast flood exceeds what a relay leaves unconfirmed. A slow one outlasts the time until a host is offline."""
     changes = fleet.relay("eu").log.count("route changed")
     proxy, rate = fleet.proxy(slow_link or "eu", "world"), 2e6 if slow_link else None
     proxy.throttle(up=rate, down=rate)

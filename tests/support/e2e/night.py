@@ -21,7 +21,8 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.attention import items, manage
 
 ROLE = "worker"
-TASKS = range(1, 41)
+TASKS = range(1, 21)
+"""Enough that some are still queued after the last fault of `run_night`, by when up to 17 have begun."""
 PATIENCE_S = 300
 """Long enough for a limit to be reset, and for a client to notice that."""
 
@@ -131,6 +132,8 @@ def wait_held(*members):
 
 def wait_unavailable(host, member, reason):
     def is_listed():
+        if not host.agent(member.address).unavailable:
+            return False
         (agent,) = (one for one in host.ok("list", "--json").json()["agents"] if one["address"] == member.address)
         outage = agent["unavailable"] or {}
         until = (outage.get("until") or 0) / 1_000  # Codex names only the minute

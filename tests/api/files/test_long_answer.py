@@ -4,14 +4,16 @@ import os
 import sys
 
 from fleettrio._util.answers import has_omission
-from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.calls import attach, call, inbox
+from tests.support.in_process import InProcessFleet
 
 TALKER = [sys.executable, "-P", "-m", "fleettrio.testing.agents.talker", "--log", os.devnull]
 
 
 def test_the_beginning_arrives_with_a_warning_and_lists_no_file():
-    with Fleet(None, "solo", more="[limits]\nbody_bytes = 2000\n[files]\nmessage_bytes = 2048\n") as fleet:
+    with InProcessFleet(
+        "solo", standalone=True, more="[limits]\nbody_bytes = 2000\n[files]\nmessage_bytes = 2048\n"
+    ) as fleet:
         host = fleet["solo"]
         attach(host, "worker", command=[*TALKER, "--answer", "x" * 3_000], stream=True)
         done = host.ok("send", "worker", "report", "--wait")

@@ -6,9 +6,9 @@ import sys
 import pytest
 
 from fleettrio.client.connection import CallFailed
-from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.calls import attach, call, take, wait_state
 from tests.support.e2e.files import MIB, digest_of, send_file, take_digests
+from tests.support.in_process import InProcessFleet
 
 QUOTA = f"[files]\nstore_bytes = {4 * MIB}\n"
 
@@ -20,8 +20,8 @@ def follow(hint, host):
     return listed["count"]
 
 
-def test_the_recipients_quota_is_freed(broker):
-    with Fleet(broker, "alpha", "beta", more=QUOTA) as fleet:
+def test_the_recipients_quota_is_freed():
+    with InProcessFleet("alpha", "beta", more=QUOTA) as fleet:
         alpha, beta = fleet
         token = attach(beta, "reader", seen_from=alpha)
         for _ in range(2):
@@ -38,7 +38,7 @@ def test_the_recipients_quota_is_freed(broker):
 
 
 def test_the_senders_quota_is_freed_and_open_messages_and_tasks_keep_their_files():
-    with Fleet(None, "alpha", more=QUOTA) as fleet:
+    with InProcessFleet("alpha", standalone=True, more=QUOTA) as fleet:
         (host,) = fleet
         token = attach(host, "reader", role="pool")
         call(
