@@ -1,9 +1,10 @@
 """Hosts with an empty home, for tests that build a fleet with `up --with-broker`, `invite` and `join`."""
 
+import atexit
 import contextlib
 import shutil
 import signal
-import socket
+import sys
 import tempfile
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from fleettrio._util.processes import descendants_of
 from fleettrio.cli.admin.managed_broker import broker_pid
 from fleettrio.config.paths import resolve_paths
 from fleettrio.testing.hosts import Host
+from fleettrio.testing.ports import held_port
 from tests.support.service_manager import end_processes
 
 
@@ -47,8 +49,13 @@ def move_home(host, folder):
 
 
 def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
+    """Return a port that stays reserved, so that no other test is assigned it while its server is down."""
+    held = held_port()
+    port = held.getsockname()[1]
+    atexit.register(held.close)
+    if sys.platform != "linux":  # Other systems do not let a server bind a reserved port.
+        held.close()
+    return port
 
 
 def invite(owner, name, *options):
