@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import dataclasses
+import functools
 import re
 import struct
 
@@ -29,11 +30,11 @@ class Published:
     content_header: bytes
     body: bytes
 
-    @property
+    @functools.cached_property
     def headers(self):
         return read_content_header(self.content_header).headers
 
-    @property
+    @functools.cached_property
     def envelope(self):
         """The envelope on the wire, or None if there is none, as for a fleet file."""
         return self.headers.fleet and decode_envelope(self.headers.fleet)
@@ -50,6 +51,7 @@ class TappedBroker:
         self._broker = broker
         self._proxy = Proxy(broker.port, self._record)
         self._streams = []
+        self._parsers = []
         self.port = self._proxy.port
 
     def __getattr__(self, name):
@@ -64,12 +66,14 @@ class TappedBroker:
 
     def _record(self, to_broker):
         stream = bytearray()
-        self._streams.append((to_broker, stream))
+        self._streams.append(stream)
+        if to_broker:
+            self._parsers.append(_publishes(stream))
         return stream.extend
 
     def published(self, **fields):
         """Return the publishes so far, or only those whose envelopes have these attributes."""
-        found = [item for to_broker, stream in list(self._streams) if to_broker for item in _publishes(bytes(stream))]
+        found = [item for parser in list(self._parsers) for item in next(parser)]
         return [item for item in found if all(getattr(item.envelope, name, None) == fields[name] for name in fields)]
 
     def wait_published(self, **fields):
@@ -77,18 +81,24 @@ class TappedBroker:
 
     def readable(self):
         """Return all traffic in both directions, and each body without the frame headers that interrupt it."""
-        streams = [bytes(stream) for _, stream in list(self._streams)]
+        streams = [bytes(stream) for stream in list(self._streams)]
         return decoded(b"\0".join([*streams, *(item.body for item in self.published())]))
 
 
 def _publishes(stream):
-    """Yield the complete publishes in what a client has sent."""
-    at, pending = _PROTOCOL_HEADER, {}
-    while at + _FRAME_HEADER <= len(stream):
-        kind, channel, size = struct.unpack_from(">BHI", stream, at)
-        payload, at = stream[at + _FRAME_HEADER : at + _FRAME_HEADER + size], at + _FRAME_HEADER + size + 1
-        if at > len(stream):
-            return
+    """Parse what a client has sent so far and yield all its complete publishes, again and again as `stream` grows."""
+    at = _PROTOCOL_HEADER
+    pending = {}
+    found = []
+    while True:
+        start = at + _FRAME_HEADER
+        while start > len(stream):
+            yield found
+        kind, channel, size = struct.unpack(">BHI", stream[at:start])
+        at = start + size + 1
+        while at > len(stream):
+            yield found
+        payload = bytes(stream[start : start + size])
         if kind == _METHOD and payload.startswith(_PUBLISH):
             end = 7 + payload[6]
             pending[channel] = [payload[7:end].decode(), payload[end + 1 : end + 1 + payload[end]].decode()]
@@ -96,7 +106,7 @@ def _publishes(stream):
             pending[channel].append(payload)
             exchange, key, header, *parts = pending[channel]
             if sum(map(len, parts)) == read_content_header(header).body_size:
-                yield Published(exchange, key, header, b"".join(parts))
+                found.append(Published(exchange, key, header, b"".join(parts)))
 
 
 def decoded(data):
