@@ -12,9 +12,7 @@ import sys
 import time
 from pathlib import Path
 
-from reviewer import review
-
-from fleettrio.testing.hosts import COMMAND
+from reviewer import COMMAND, review
 
 REQUEST = "Review the uncommitted changes. One line per finding."
 HOME = Path.home()

@@ -93,14 +93,16 @@ class Node(Machine):
         own, found = os.readlink(f"/proc/{self.init}/ns/pid"), []
         for process in psutil.process_iter():
             with contextlib.suppress(OSError, psutil.Error):
+                if os.readlink(f"/proc/{process.pid}/ns/pid") != own:
+                    continue
                 is_system = self.init in (process.pid, process.ppid()) and process.name() in ("bash", "cat", "sshd")
-                if (
-                    os.readlink(f"/proc/{process.pid}/ns/pid") == own
-                    and not is_system
-                    and text in " ".join(process.cmdline())
-                ):
+                if not is_system and text in " ".join(process.cmdline()):
                     found.append(process)
         return found
+
+    def probe(self, *words: str) -> Outcome:
+        """Examine a machine of this network with `probe.py`."""
+        return self.sh(shlex.join([sys.executable, "-P", str(Path(__file__).with_name("probe.py")), *words]))
 
     def signal_all(self, how: signal.Signals) -> None:
         signal_each(self.processes(), how)
@@ -205,7 +207,7 @@ def _expose_installation(staging: Path) -> list[str]:
 
     An empty file system covers that directory on the machine, and only the needed subdirectories are mounted in it.
     """
-    needed = {Path(path).resolve() for path in (sys.base_prefix, sys.prefix, SOURCE, Path(__file__).parent)}
+    needed = {Path(path).resolve() for path in (sys.base_prefix, sys.prefix, SOURCE, Path(__file__).parents[1])}
     needed |= {MIRROR} if MIRROR.is_dir() else set()
     before, covers, after = [], set(), []
     for number, path in enumerate(sorted(needed)):

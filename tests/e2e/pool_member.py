@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from fleettrio.testing.hosts import COMMAND
+from reviewer import COMMAND
 
 
 def answer(prompt):

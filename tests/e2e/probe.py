@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import socket
 import ssl
 import sys
@@ -11,14 +12,17 @@ from pamqp import commands, frame, header
 
 def open_ports(host: str) -> list[int]:
     """Return the TCP ports of `host` that accept a connection."""
-    address, found = socket.gethostbyname(host), []
+    address = socket.gethostbyname(host)
+    found = []
+    connection = socket.socket()
     for port in range(1, 65_536):
-        with socket.socket() as connection:
-            try:
-                connection.connect((address, port))
-            except ConnectionRefusedError:
-                continue
+        error = connection.connect_ex((address, port))
+        if error != errno.ECONNREFUSED:  # on Linux, a refused socket can connect again
+            assert not error, errno.errorcode[error]
             found.append(port)
+            connection.close()
+            connection = socket.socket()
+    connection.close()
     return found
 
 

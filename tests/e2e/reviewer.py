@@ -8,8 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from fleettrio.testing.hosts import COMMAND
-
+COMMAND = (sys.executable, "-P", "-m", "fleettrio")
 RULES = (
     (r"except\s*:", "bare except hides every error, even Ctrl-C; catch a specific one"),
     (r"def .*=\s*(\[\]|\{\})", "mutable default is shared between calls; create it inside"),

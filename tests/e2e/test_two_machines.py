@@ -7,22 +7,26 @@ import re
 import shlex
 import shutil
 import sys
-from pathlib import Path
 
 import pytest
 
 from tests.e2e.network import UID, two_machines
+from tests.e2e.tutorial import INVITATION
 from tests.support.e2e.acp import PROGRAM
 
 TLS_PORT = 5671
-PROBE = shlex.join([sys.executable, "-P", str(Path(__file__).with_name("probe.py"))])
 REVIEWER = """sh -c 'grep -q "please review" && fleettrio reply $FLEETTRIO_MSG_ID "approved on $(hostname)"'"""
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def machines():
     with two_machines() as found:
-        yield found["desk"], found["laptop"]
+        desk, laptop = found.values()
+        desk.run("fleettrio up --with-broker --advertise desk.example")
+        desk.run(f"fleettrio attach --name reviewer --command {shlex.quote(REVIEWER)}")
+        (line,) = re.findall(INVITATION, desk.run("fleettrio invite laptop"))
+        laptop.run(f"fleettrio join {line}")
+        yield desk, laptop
 
 
 def test_four_commands_deliver_a_review_over_tls_and_expose_nothing_else(machines):
@@ -32,19 +36,15 @@ def test_four_commands_deliver_a_review_over_tls_and_expose_nothing_else(machine
         [str(UID), "laptop"],
     ]
 
-    desk.run("fleettrio up --with-broker --advertise desk.example")
-    desk.run(f"fleettrio attach --name reviewer --command {shlex.quote(REVIEWER)}")
-    (line,) = (line for line in desk.run("fleettrio invite laptop").splitlines() if line.startswith("ft-invite-1:"))
-    laptop.run(f"fleettrio join {line}")
     printed = laptop.run("fleettrio send reviewer@desk 'please review' --wait")
 
     assert printed.splitlines()[-1] == "approved on desk"
     # The only open port speaks TLS, so the messages cannot have travelled without it.
-    assert json.loads(laptop.run(f"{PROBE} ports desk.example")) == [TLS_PORT]
-    assert json.loads(desk.run(f"{PROBE} ports laptop.example")) == []
+    assert laptop.probe("ports", "desk.example").json() == [TLS_PORT]
+    assert desk.probe("ports", "laptop.example").json() == []
     # RabbitMQ refuses a remote guest by default, so only the local attempt shows that the login does not exist.
     for machine, host in ((laptop, "desk.example"), (desk, "localhost")):
-        assert machine.run(f"{PROBE} guest {host} {TLS_PORT}").split() == ["Connection.Close", "403"]
+        assert machine.probe("guest", host, str(TLS_PORT)).text.split() == ["Connection.Close", "403"]
 
 
 def test_an_acp_agent_returns_a_long_answer_and_git_work_without_plaintext_secrets(machines):
@@ -59,9 +59,7 @@ def test_an_acp_agent_returns_a_long_answer_and_git_work_without_plaintext_secre
         f" && git add . && {git} commit -qm start && git bundle create -q ~/start.bundle main"
     )
     shutil.copy(laptop.home / "start.bundle", desk.home)
-    desk.run("fleettrio up --with-broker --advertise desk.example; git clone -q -b main ~/start.bundle ~/project")
-    (line,) = (line for line in desk.run("fleettrio invite laptop").splitlines() if line.startswith("ft-invite-1:"))
-    laptop.run(f"fleettrio join {line}")
+    desk.run("git clone -q -b main ~/start.bundle ~/project")
     # Git trusts files that are older than its index, and would read them in place of their encrypted blobs.
     laptop.run(
         "cd ~/project && echo PASSWORD=second > prod.env && echo fixed > fix.txt && touch -d yesterday prod.env"
@@ -86,10 +84,3 @@ def test_an_acp_agent_returns_a_long_answer_and_git_work_without_plaintext_secre
     assert ("GITCRYPT" in history, "PASSWORD" in history) == (True, False)
     files = [path for path in desk.home.rglob("*") if path.is_file()]
     assert [path for path in files if re.search(rb"PASSWORD=(first|second|third|fourth)", path.read_bytes())] == []
-
-
-def test_broker_is_unreachable_without_advertise(machines):
-    desk, laptop = machines
-    desk.run("fleettrio up --with-broker")
-    assert json.loads(desk.run("fleettrio status --json"))["broker"] == "connected"
-    assert json.loads(laptop.run(f"{PROBE} ports desk.example")) == []

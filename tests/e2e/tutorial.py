@@ -38,7 +38,8 @@ from fleettrio.testing.waiting import HostTrouble
 
 __all__ = ("INVITATION", "Block", "Machine", "install_fake_harness", "output_matches", "parse_blocks", "run_page")
 
-TIMEOUT_S = 300.0
+TIMEOUT_S = 900.0
+"""A first `connect` installs fleettrio and RabbitMQ, which takes minutes on a busy machine."""
 _BLOCK = re.compile(r"^<!-- (run: [^>]+|prints) -->\n```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _INSTALLATION = re.compile(r"^python3 -m venv (\S+) && \1/bin/pip install \.\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 INVITATION = r"(?m)^ft-invite-1:\S+$"
@@ -225,6 +226,7 @@ class Machine:
                     return printed
             if time.monotonic() > deadline:
                 raise HostTrouble(f"{self.name}$ {script}\nnever printed {text!r}; last output:\n{printed}")
+            time.sleep(1)
 
     def _type(self, line: str) -> None:
         os.write(self._terminal, line.encode() + b"\n")

@@ -168,6 +168,7 @@ def test_the_list_and_the_report_are_as_the_guide_shows(broker, room, tmp_path):
         coder.wait_turns(1)
         coder.open_dialog()
         coder.wait_status("blocked")
+        wait_until("the laptop knows", lambda: laptop.agent("coder@box").status == "blocked")
         send(box, "human", "Should the old API stay?", token=attach(box, "lead"))
 
         shell = Machine("laptop", tmp_path, laptop.env | {"FLEETTRIO_TOKEN": laptop.operator_token})

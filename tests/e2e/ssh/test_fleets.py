@@ -1,10 +1,14 @@
 """Which machines `connect` admits to which fleet, and with which grants."""
 
+import shlex
 import signal
 
 import pytest
 
-from tests.support.ssh.agents import attach_worker, daemon_pid, give_profile, sees
+from fleettrio import __version__
+from fleettrio.testing.hosts import COMMAND
+from tests.compat.releases import installed
+from tests.support.ssh.agents import answer, attach_worker, daemon_pid, give_profile, sees
 from tests.support.ssh.network import STATE, add_machine, allow_login, network
 
 MESSAGING = ["ask", "broadcast", "reply", "send"]
@@ -12,14 +16,14 @@ MESSAGING = ["ask", "broadcast", "reply", "send"]
 
 @pytest.fixture(scope="module")
 def net():
-    with network("desk", "box", "second", "stranger", "rebuilt", "twin", "member", "new") as found:
+    with network("desk", "box", "second", "stranger", "rebuilt", "twin", "member", "old2", "old3") as found:
         yield found
 
 
 @pytest.fixture(scope="module")
 def desk(net):
     """The broker's host. It had an agent before it founded the fleet."""
-    machine = add_machine(net, "desk")
+    machine = add_machine(net, "desk", forks=True)
     give_profile(machine)
     machine.ok("up")
     attach_worker(machine)
@@ -28,12 +32,19 @@ def desk(net):
 
 @pytest.fixture(scope="module")
 def box(net, desk):
-    machine = add_machine(net, "box")
+    machine = add_machine(net, "box", forks=True)
     machine.ok("up")
     attach_worker(machine)
     allow_login(desk, machine, alias="build-server.lan")
     desk.ok("connect", "build-server.lan", "--name", "box", "--host", "home")
     return machine
+
+
+@pytest.fixture(scope="module")
+def advertised(desk, box):
+    """Let machines reach the broker over the network too."""
+    desk.ok("up", "--with-broker", "--advertise", "desk.example")
+    desk.wait_ping("box")
 
 
 def refusal(machine, *words):
@@ -44,11 +55,6 @@ def refusal(machine, *words):
 
 def grants(owner, host):
     return next(row["grants"] for row in owner.json("host", "list")["hosts"] if row["host"] == host)
-
-
-def answer(sender, address):
-    sees(sender, address)
-    return sender.ok("send", address, "task-1", "--wait").text.strip()
 
 
 def test_agents_of_both_standalone_hosts_are_kept(desk, box):
@@ -71,7 +77,7 @@ def test_control_is_one_way_until_own_is_given_and_the_choice_is_remembered(desk
 
 
 def test_second_laptop_joins_by_connecting_to_the_brokers_host(net, desk, box):
-    second, before = add_machine(net, "second"), daemon_pid(desk)
+    second, before = add_machine(net, "second", forks=True), daemon_pid(desk)
     allow_login(second, desk)
     allow_login(second, box)
 
@@ -97,7 +103,7 @@ def test_host_of_another_fleet_is_refused_and_nothing_changes(net, desk, box):
 
 
 def test_rebuilt_machine_needs_replace(net, desk, box):
-    rebuilt = add_machine(net, "rebuilt")
+    rebuilt = add_machine(net, "rebuilt", forks=True)
     allow_login(desk, rebuilt)
     assert refusal(desk, "rebuilt", "--name", "box") == "id-taken"
     desk.ok("connect", "rebuilt")
@@ -125,9 +131,8 @@ def test_machine_that_shares_a_home_folder_is_refused(net, desk, box):
     assert (desk.link("box")["ssh"], desk.cli("ping", "box").code) == ("build-server.lan", 0)
 
 
-def test_member_that_joined_over_the_network_moves_to_the_link(net, desk, box):
-    member = add_machine(net, "member")
-    desk.ok("up", "--with-broker", "--advertise", "desk.example")
+def test_member_that_joined_over_the_network_moves_to_the_link(net, desk, advertised):
+    member = add_machine(net, "member", forks=True)
     member.ok("join", given=desk.ok("invite", "member").out)
     attach_worker(member)
     keys = (member.home / STATE / "keys/host.json").read_text()
@@ -140,6 +145,26 @@ def test_member_that_joined_over_the_network_moves_to_the_link(net, desk, box):
         keys,
     )
     assert ":5671" not in member.sh("ss -tn").text
+
+
+@pytest.mark.parametrize(("name", "release"), [("old2", "0.2"), ("old3", "0.3")])  # 0.1 has no invitations
+def test_older_member_reaches_a_host_behind_a_link_but_cannot_have_a_link(net, desk, advertised, name, release):
+    old = add_machine(net, name, installed=False)
+    program = f'#!/bin/sh\nPYTHONPATH={installed(release)} exec {shlex.join(COMMAND)} "$@"\n'
+    old.write(".fleettrio/bin/fleettrio", program, 0o700)
+    assert __version__ not in old.ok("--version").text
+    old.ok("join", given=desk.ok("invite", name).out)
+    allow_login(desk, old)
+    sees(old, "worker@box")
+
+    desk.ok("disconnect", "box")
+    waiting = old.popen(old.command("send", "worker@box", "task-1", "--wait", "--timeout", "5m"))
+    reason = refusal(desk, name)
+    desk.ok("connect", "build-server.lan")
+
+    output, _ = waiting.communicate(timeout=120)
+    assert (waiting.returncode, b"task-1 on box" in output) == (0, True)
+    assert (reason, desk.cli("ping", name).code) == ("too-old", 0)
 
 
 def test_agent_can_neither_connect_nor_act_as_the_far_end(desk, box):

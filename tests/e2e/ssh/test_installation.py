@@ -15,10 +15,11 @@ import pytest
 
 from fleettrio.bench import releases
 from fleettrio.testing.waiting import wait_until
+from tests.compat.releases import installed
 from tests.e2e.network import IS_ROOT, UID, USER
 from tests.support.mirror import mirror_variables
 from tests.support.processes import signal_each
-from tests.support.ssh.agents import attach_worker, daemon_pid, sees
+from tests.support.ssh.agents import answer, attach_worker, daemon_pid, sees
 from tests.support.ssh.network import COMPILER, STATE, add_machine, allow_login, network
 
 ROOT = Path(__file__).parents[3]
@@ -37,7 +38,7 @@ SCRIPT = b"import fleettrio; print(fleettrio.connect.__name__, fleettrio.__file_
 
 @pytest.fixture(scope="module")
 def net():
-    with network("laptop", "box", "jump", "third", "small", "dated") as found:
+    with network("laptop", "box", "jump", "third", "dated") as found:
         yield found
 
 
@@ -51,42 +52,53 @@ def laptop(net):
     machine = add_machine(net, "laptop", installed=False, env=variables)
     machine.env["PATH"] = f"{machine.home}/tools/bin:{machine.env['PATH']}"
     machine.sh(f"{sys.executable} -m pip -q install --target tools uv pipx")
-    add_tree(machine, "clone", ROOT)
+    add_clone(machine)
     machine.sh("cd clone; uv tool install .")
     return machine
 
 
 @pytest.fixture(scope="module")
 def box(net, laptop):
-    """A machine with Python and tmux, and two agents."""
+    """A machine with Python and tmux, and two agents. Its installation resumes after a full disk."""
     machine = add_machine(net, "box", installed=False, hide=COMPILER)
     machine.write(".config/fleettrio/fleettrio.toml", PROFILE)
     allow_login(laptop, machine)
+    fail_on_a_full_disk(laptop, machine)
     laptop.ok("connect", "box")
     attach_worker(machine)
     laptop.ok("spawn", "pane@box", "--name", "resident")
     return machine
 
 
-def add_tree(machine, name, root):
-    """Give the machine what a clone of `root` needs for a build."""
+def fail_on_a_full_disk(laptop, box):
+    """Check that the failure leaves nothing behind, and then make room."""
+    box.sh(f"mkdir -p {DATA}")
+    folder = box.home / DATA
+    # `df` reports enough space, and tar runs out of inodes.
+    box.as_root(f"mount -t tmpfs -o size=400m,nr_inodes=200,mode=755,uid={UID if IS_ROOT else 0} none {folder}")
+
+    refused = laptop.cli("connect", "box", "--json")
+
+    assert (refused.code, refused.json()["reason"]) == (3, "disk-full")
+    assert box.sh(f"ls {DATA}; ls .local").text.split() == ["builds.lock", "share"]
+    assert laptop.json("connect")["links"] == []
+    box.as_root(f"cp -a {folder}/builds.lock {box.home}; umount {folder}; mv {box.home}/builds.lock {folder}")
+
+
+def add_clone(machine):
+    """Give the machine what a clone of this repository needs for a build."""
 
     def tracked(member):
         return None if member.name.endswith(("__pycache__", ".egg-info", ".so", "_fast.c")) else member
 
     with tarfile.open(fileobj=(data := io.BytesIO()), mode="w") as tar:
         for each in ("src", *releases.BUILD_FILES):
-            tar.add(root / each, f"{name}/{each}", filter=tracked)
+            tar.add(ROOT / each, f"clone/{each}", filter=tracked)
     machine.sh("tar -xf -", data.getvalue())
 
 
 def build(machine):
     return machine.json("status")["build"]
-
-
-def answer(sender, address):
-    sees(sender, address)
-    return sender.ok("send", address, "task-1", "--wait").text.strip()
 
 
 def shows(viewer, address, text):
@@ -160,46 +172,26 @@ def test_upgrade_keeps_the_agents_and_an_older_release_does_not_undo_it(laptop, 
     laptop.ok("connect", "box")
 
 
-def test_member_whose_copy_was_deleted_is_repaired(net, laptop, box):
+def test_installation_by_pipx_repairs_a_member_whose_copy_was_deleted(laptop, box):
+    pipx = f"PYTHONPATH=~/tools PIPX_BIN_DIR=~/pipx-bin PIPX_DEFAULT_BACKEND=pip {sys._base_executable} -m pipx"
+    laptop.sh(f"cd clone; {pipx} install .")
+    laptop.sh(f"cd clone; {pipx} install --force .")  # the upgrade
     key = (box.home / STATE / "keys/host.json").read_text()
     box.sh(f"rm -r {DATA}")
     signal_each(box.processes("remote tunnel"))
     laptop.wait_link("box", "broken")
 
-    laptop.ok("connect", "box")
+    assert as_operator(laptop, "pipx-bin/fleettrio", "connect", "box").code == 0
 
     assert (answer(laptop, "worker@box"), (box.home / STATE / "keys/host.json").read_text()) == ("task-1 on box", key)
-
-
-def test_installation_by_pipx_resumes_after_a_full_disk(net, laptop, box):
-    pipx = f"PYTHONPATH=~/tools PIPX_BIN_DIR=~/pipx-bin PIPX_DEFAULT_BACKEND=pip {sys._base_executable} -m pipx"
-    laptop.sh(f"cd clone; {pipx} install .; {pipx} install --force .")  # the second is the upgrade
-    small = add_machine(net, "small", installed=False)
-    allow_login(laptop, small)
-    small.sh(f"mkdir -p {DATA}")
-    folder = small.home / DATA
-    # `df` reports enough space, and tar runs out of inodes.
-    small.as_root(f"mount -t tmpfs -o size=400m,nr_inodes=200,mode=755,uid={UID if IS_ROOT else 0} none {folder}")
-
-    refused = as_operator(laptop, "pipx-bin/fleettrio", "connect", "small", "--json")
-
-    assert (refused.code, refused.json()["reason"]) == (3, "disk-full")
-    assert small.sh(f"ls {DATA}; ls .local").text.split() == ["builds.lock", "share"]
-    assert "small" not in [link["host"] for link in laptop.json("connect")["links"]]
-
-    small.as_root(f"mount -o remount,nr_inodes=100000 {folder}")
-    assert as_operator(laptop, "pipx-bin/fleettrio", "connect", "small").code == 0
-
-    assert build(small) == build(laptop)
+    assert box.ok("remote", "describe").json()["build"] == build(box) == build(laptop)
     python = f'"$({pipx} environment --value PIPX_LOCAL_VENVS)/fleettrio/bin/python"'
     assert "/pipx/venvs/" in laptop.sh(f"{python} -", SCRIPT).text
-    laptop.ok("disconnect", "small")
 
 
-def test_users_own_installation_that_is_too_old_is_left_as_it_is(net, laptop, tmp_path):
+def test_users_own_installation_that_is_too_old_is_left_as_it_is(net, laptop):
     dated = add_machine(net, "dated", installed=False, shell="/bin/bash")  # noqa: S604
-    add_tree(dated, "release", releases.unpack(ROOT, "0.3", tmp_path))
-    dated.install("fleettrio", f'PYTHONPATH=~/release/src exec {sys.executable} -BP -m fleettrio "$@"')
+    dated.install("fleettrio", f'PYTHONPATH={installed("0.3")} exec {sys.executable} -BP -m fleettrio "$@"')
     dated.write(".bash_profile", "PATH=~/bin:$PATH\n")
     allow_login(laptop, dated)
     before = sorted(dated.home.rglob("*"))

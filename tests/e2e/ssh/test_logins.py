@@ -20,7 +20,7 @@ def net():
 
 @pytest.fixture(scope="module")
 def laptop(net):
-    machine = add_machine(net, "laptop")
+    machine = add_machine(net, "laptop", forks=True)
     machine.write("askpass", f"#!/bin/sh\necho asked >> ~/prompts; echo {SECRET}\n", 0o700)
     return machine
 
@@ -47,7 +47,7 @@ def connections(machine):
 
 
 def test_passphrase_is_asked_once_and_a_later_agent_is_used(net, laptop, typing):
-    box = add_machine(net, "keyed")
+    box = add_machine(net, "keyed", forks=True)
     allow_login(laptop, box, passphrase=SECRET)
     agent = {"SSH_AUTH_SOCK": f"{laptop.home}/agent"}
     laptop.sh("ssh-agent -a ~/agent > /dev/null")
@@ -69,7 +69,7 @@ def test_passphrase_is_asked_once_and_a_later_agent_is_used(net, laptop, typing)
 
 @pytest.mark.needs_root
 def test_password_is_asked_once_for_each_login(net, laptop, typing):
-    box = add_machine(net, "guarded", sshd="PasswordAuthentication yes\nPubkeyAuthentication no")
+    box = add_machine(net, "guarded", forks=True, sshd="PasswordAuthentication yes\nPubkeyAuthentication no")
     allow_login(laptop, box)
     hashed = subprocess.run(["openssl", "passwd", "-6", SECRET], capture_output=True, text=True, check=True).stdout
     (shadow := net.folder / "shadow").write_text(f"{USER}:{hashed.strip()}:20000:0:99999:7:::\n")
@@ -87,7 +87,7 @@ def test_password_is_asked_once_for_each_login(net, laptop, typing):
 
 @pytest.mark.parametrize(("name", "setting"), [("changed", ""), ("lax", "StrictHostKeyChecking no\nLogLevel QUIET")])
 def test_changed_host_key_stops_the_link(net, laptop, name, setting):
-    box = add_machine(net, name)
+    box = add_machine(net, name, forks=True)
     allow_login(laptop, box, setting)
     laptop.ok("connect", name)
     known = (laptop.home / ".ssh/known_hosts").read_text()

@@ -14,11 +14,12 @@ from tests.support.ssh.network import STATE, add_machine, allow_login, network, 
 @pytest.fixture(scope="module")
 def machines():
     with network("laptop", "box", "other") as net:
-        laptop, box = add_machine(net, "laptop"), add_machine(net, "box")
+        laptop = add_machine(net, "laptop", forks=True)
+        box = add_machine(net, "box", forks=True)
         allow_login(laptop, box)
         laptop.ok("connect", "box")
         for machine in (laptop, box):
-            attach_worker(machine, before="while [ -e ~/hold ]; do sleep 0.1; done")
+            attach_worker(machine, before="while [ -e ~/hold ]; do sleep 0.5; done")
         yield net, laptop, box
 
 
@@ -136,7 +137,7 @@ def test_disconnect_outlasts_a_restart_and_connect_undoes_it(pair):
 
 def test_a_broken_far_end_closes_only_its_own_link(pair):
     net, laptop, _ = pair
-    other = add_machine(net, "other")
+    other = add_machine(net, "other", forks=True)
     allow_login(laptop, other)
     laptop.ok("connect", "other")
     program, sessions = other.home / ".fleettrio/bin/fleettrio", laptop.log.count('"event": "link"')

@@ -1,8 +1,11 @@
-"""Requests, status and notifications on both hosts while their ssh link is down."""
+"""Requests, status and notifications on both hosts while their ssh link is down or slow."""
 
+import contextlib
 import json
+import os
 import shlex
 import sys
+import time
 
 import pytest
 
@@ -20,13 +23,21 @@ with fleettrio.connect(token=(pathlib.Path.home() / "{STATE}/keys/operator.token
 
 
 @pytest.fixture(scope="module")
-def machines():
-    with network("laptop", "box") as net:
-        laptop, box = add_machine(net, "laptop"), add_machine(net, "box")
-        allow_login(laptop, box)
-        for machine in (laptop, box):
-            machine.write(".config/fleettrio/fleettrio.toml", NOTIFY)
-        yield laptop, box
+def net():
+    with network("laptop", "box") as found:
+        yield found
+
+
+@pytest.fixture(scope="module")
+def machines(net):
+    laptop = add_machine(net, "laptop", forks=True)
+    box = add_machine(net, "box", forks=True)
+    allow_login(laptop, box)
+    for machine in (laptop, box):
+        machine.write(".config/fleettrio/fleettrio.toml", NOTIFY)
+    laptop.ok("up", "--with-broker")
+    assert laptop.json("status")["broker"] == "connected"
+    return laptop, box
 
 
 @pytest.fixture
@@ -48,6 +59,11 @@ def received(machine):
 
 def logins(machine):
     return list((machine.home / STATE / "ssh").glob("login-*"))
+
+
+def test_broker_is_unreachable_without_advertise(machines):
+    _, box = machines
+    assert box.probe("ports", "laptop.example").json() == [22]
 
 
 def test_sends_wait_for_the_link_and_other_requests_name_it(hosts):
@@ -94,6 +110,32 @@ def test_a_tool_call_on_box_waits_for_the_link(hosts):
     wait_until("it arrives", lambda: "model@box" in [each["sender"] for each in laptop.json("inbox")["messages"]])
 
 
+def test_pings_pass_attachments_in_both_directions_and_no_session_is_lost(net, hosts):
+    """The link has 1 Mbit/s, and its router has a long queue."""
+    pairs = (hosts, hosts[::-1])
+    sessions = [machine.log.count("session open") for machine in hosts]
+    assert all(sessions)
+    with contextlib.ExitStack() as stack:
+        for machine in hosts:
+            net.on_switch(f"tc qdisc add dev to-{machine.name} root tbf rate 1mbit burst 4k latency 30s")
+            stack.callback(net.on_switch, f"tc qdisc del dev to-{machine.name} root")
+            machine.sh("cat > file.bin", os.urandom(1_500_000))
+        sends = [one.json("send", f"human@{other.name}", "a file", "--attach", "file.bin") for one, other in pairs]
+        saving = []
+        for (_, recipient), sent in zip(pairs, sends, strict=True):
+            msg_id = sent["messages"][0]["msg_id"]
+            wait_until("the message has arrived", lambda: recipient.cli("show", msg_id).code == 0)  # noqa: B023
+            saving.append(stack.enter_context(recipient.popen(recipient.command("files", msg_id, "--to", "saved"))))
+        while any(process.poll() is None for process in saving):
+            for sender, recipient in pairs:
+                sender.ok("ping", recipient.name)
+            time.sleep(1)
+    assert [process.returncode for process in saving] == [0, 0]
+    for sender, recipient in pairs:
+        assert (recipient.home / "saved" / "file.bin").read_bytes() == (sender.home / "file.bin").read_bytes()
+    assert [machine.log.count("session open") for machine in hosts] == sessions
+
+
 def test_lost_login_fails_doctor_and_notifies_only_the_opener(hosts):
     laptop, box = hosts
     keys = box.home / ".ssh/authorized_keys"
@@ -105,6 +147,7 @@ def test_lost_login_fails_doctor_and_notifies_only_the_opener(hosts):
     assert checks(laptop) == {"ssh-needs-login": False}
     assert laptop.cli("status", "--check").code == FAILED
     wait_until("box is offline", lambda: laptop.json("list")["hosts"][1]["status"] == "unknown")
+    wait_until("the user is notified", lambda: laptop.sh("cat notified", check=False).out)
     (notification,) = (laptop.home / "notified").read_text().splitlines()
     assert "fleettrio connect box" in notification
     assert not (box.home / "notified").exists()

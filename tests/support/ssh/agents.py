@@ -7,7 +7,7 @@ import sys
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.acp import PROGRAM
 
-__all__ = ("attach_worker", "daemon_pid", "give_profile", "handled", "sees")
+__all__ = ("answer", "attach_worker", "daemon_pid", "give_profile", "handled", "sees")
 
 
 def attach_worker(machine, name="worker", *options, before=":"):
@@ -29,6 +29,12 @@ def sees(machine, address):
         return any(one["address"] == address and one["status"] != "unknown" for one in machine.json("list")["agents"])
 
     wait_until(f"{machine.name} sees {address}", is_listed)
+
+
+def answer(sender, address):
+    """Return a worker's reply to a task."""
+    sees(sender, address)
+    return sender.ok("send", address, "task-1", "--wait").text.strip()
 
 
 def give_profile(machine):

@@ -9,10 +9,13 @@ with network("laptop", "box") as net:
 import os
 import shlex
 import shutil
+import sys
+from pathlib import Path
 
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 from tests.e2e.network import IS_ROOT, Node, login_variables, network
+from tests.support.plugins.forks import IS_ENABLED
 
 __all__ = (
     "COMPILER",
@@ -30,6 +33,12 @@ __all__ = (
 RABBITMQ = ("/usr/lib/rabbitmq",)  # the programs in /usr/sbin are links into it
 COMPILER = ("/usr/bin/gcc", "/usr/bin/cc")
 STATE = ".local/state/fleettrio"
+_FORK_CLIENT = shlex.join([sys.executable, "-IS", str(Path(__file__).with_name("fork_client.py"))])
+_FORK = f"""case ${{FLEETTRIO_TOKEN+token}}$FLEETTRIO_MSG_ID:$* in
+token:mcp* | "token:remote tunnel"*) ;;
+token:* | ":remote describe") exec {_FORK_CLIENT} "$@"
+esac
+"""
 
 
 class SshMachine(Node):
@@ -63,10 +72,11 @@ class SshMachine(Node):
         return (self.home / STATE / "daemon.log").read_text()
 
 
-def add_machine(net, name, *, installed=True, hide=(), shell="/bin/sh", sshd="", env=None):
+def add_machine(net, name, *, installed=True, forks=False, hide=(), shell="/bin/sh", sshd="", env=None):
     """Start a machine and its sshd, with the extra settings `sshd`. `hide` lists files and folders that it lacks.
 
     If `installed`, `~/.fleettrio/bin/fleettrio` runs the working tree. `env` does not reach logins through ssh.
+    If it `forks`, commands with a token and their daemons cost no imports, but a fork server stays on the machine.
     """
     variables = login_variables(net.folder / name) | (env or {})
     for key in ("PYTHONPATH", "SSH_AUTH_SOCK", "TMUX_TMPDIR"):
@@ -77,7 +87,8 @@ def add_machine(net, name, *, installed=True, hide=(), shell="/bin/sh", sshd="",
     for path in filter(os.path.exists, hide):
         machine.as_root(f"mount {'-t tmpfs none' if os.path.isdir(path) else '--bind /dev/null'} {shlex.quote(path)}")
     if installed:
-        machine.write(".fleettrio/bin/fleettrio", f'#!/bin/sh\nexec {shlex.join(COMMAND)} "$@"\n', 0o700)
+        fork = _FORK if forks and IS_ENABLED else ""
+        machine.write(".fleettrio/bin/fleettrio", f'#!/bin/sh\n{fork}exec {shlex.join(COMMAND)} "$@"\n', 0o700)
     start_sshd(machine, sshd)
     return machine
 
@@ -88,6 +99,7 @@ def start_sshd(node, settings=""):
     folder.mkdir()
     (folder / "config").write_text(
         f"{settings}\nHostKey {folder}/key\nPidFile none\nPasswordAuthentication no\nKbdInteractiveAuthentication no\n"
+        "KexAlgorithms curve25519-sha256\n"  # the default takes far more CPU time
         f"LogLevel VERBOSE\nStrictModes {'yes' if IS_ROOT else 'no'}\n"
     )
     new_host_key(node)
