@@ -1,15 +1,14 @@
 import pytest
 
 from fleettrio.testing.fleet import Fleet
-from tests.support.e2e.attention import manage
+from tests.support.e2e.attention import NOTIFYING, manage
 from tests.support.e2e.calls import take
 
 
 @pytest.fixture
 def fleet(broker, room):
     """Start a laptop that manages a box. Each writes its notifications to a file."""
-    notify = """[notify]\ninterval_s = 3\ncommand = ["sh", "-c", 'echo "$0 $1" >> notified', "{what}", "{text}"]\n"""
-    with Fleet(broker, "laptop", "box", more=f"[timers]\nbeat_s = 0.5\n{notify}", env=room.env) as hosts:
+    with Fleet(broker, "laptop", "box", more=NOTIFYING, env=room.env) as hosts:
         manage(hosts, "laptop", "box")
         take(hosts["box"], None)  # the notice of the new grant
         yield hosts

@@ -1,22 +1,17 @@
-"""The laptop lists, resolves, dismisses and notifies what needs the operator on the box."""
+"""The laptop lists a prompt in a pane on the box, and what needs the operator when the box crashes or hangs."""
 
-import pytest
-
-from fleettrio.errors import FAILED, UNKNOWN, USAGE
-from fleettrio.testing.fleet import Fleet
+from fleettrio.errors import FAILED, UNKNOWN
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.attention import items, notified, run_command, wait_item, wait_none
-from tests.support.e2e.calls import attach, call, send, take, take_texts, wait_state
-from tests.support.e2e.steering import address_of, asking_agent, open_request, refusal
+from tests.support.e2e.attention import fail_task, items, notified, run_command, wait_item, wait_none
+from tests.support.e2e.calls import wait_ping
+from tests.support.e2e.steering import address_of, asking_agent, open_request
 
 
-def fail_task(host, text="build it", **fields):
-    """Send a task to the command agent `broken`, and return its id once it has ended."""
-    if not host.agent(f"broken@{host.name}"):
-        attach(host, "broken", command=["/bin/sh", "-c", "cat > /dev/null; exit 1"])
-    task = send(host, f"broken@{host.name}", text, **fields).msg_id
-    wait_state(host, task, "ended")
-    return task
+def complete_list(host):
+    """Return the items once every host has responded in time."""
+    return wait_until(
+        "no host is silent", lambda: (found := items(host)) and all(one.kind != "unreached" for one in found) and found
+    )
 
 
 def test_second_permission_prompt_on_the_box_is_notified_on_the_laptop(laptop, box, room):
@@ -40,63 +35,9 @@ def test_second_permission_prompt_on_the_box_is_notified_on_the_laptop(laptop, b
     agent.end()
 
 
-def test_unread_messages_on_the_box_are_read_and_answered_from_the_laptop(laptop, box, tmp_path):
-    token, text = attach(box, "worker"), "x" * 250_000  # its JSON takes more than one host call
-    (tmp_path / "log").write_text("failed\n")
-    box.ok("send", "human@box", "-", "--attach", str(tmp_path / "log"), token=token, given=text.encode())
-    item = wait_item(laptop, "message")
-    assert (item.agent, item.preview[-2:]) == ("worker@box", "x…")
-    assert laptop.ok("status", "--json").json()["attention"][0]["id"] == item.id
-    assert item.command in laptop.ok().text
-    wait_until("it is notified", lambda: any(item.agent in line for line in notified(laptop, "reply")))
-    assert "xxx" not in "".join(notified(laptop, "reply"))
-
-    assert laptop.ok("show", item.id, "--body").text == text
-    laptop.ok("files", item.id, "--to", str(tmp_path / "saved"))
-    assert (tmp_path / "saved/log").read_text() == "failed\n"
-    assert item.id in run_command(laptop, item).text
-    assert items(laptop) == items(box) == []
-    laptop.ok("reply", item.id, "go on")
-    assert [*take_texts(box, token)] == ["go on"]
-
-
-def test_question_on_the_box_is_answered_from_the_laptop(laptop, box):
-    token = attach(box, "worker")
-    with box.client() as listener:
-        listener.call("pull", {"listen": True, "id": "none"})
-        asker = box.popen("ask", "human@box", "which port?", token=token)
-        item = wait_item(laptop, "question")
-        assert (item.preview, item.until > item.since) == ("which port?", True)
-        run_command(laptop, item)
-        assert b"TEXT" in asker.communicate()[0]
-        assert asker.returncode == 0
-    wait_none(laptop)
-
-
-def test_held_messages_are_listed_until_their_command_releases_them(laptop, box):
-    lead, worker = attach(box, "lead"), attach(box, "worker")
-    laptop.ok("pause", "worker@box")
-    for _ in range(2):
-        send(box, "worker", token=lead)
-    item = wait_item(laptop, "held")
-    assert (item.reason, item.count, item.agent) == ("paused", 2, "worker@box")
-    run_command(laptop, item)
-    assert len(take(box, worker, 2)) == 2
-
-    attach(box, "echo", command=["/bin/echo", "done"])
-    for _ in range(4):
-        send(box, "echo", "again", token=lead)
-    held = items(laptop, "held")
-    assert {item.reason for item in held} == {"loop"}
-    wait_until("it is notified", lambda: notified(laptop, "loop"))
-    for item in held:
-        run_command(laptop, item)
-    wait_none(laptop, "held")
-
-
 def test_failed_task_stays_until_it_is_dismissed_also_after_a_restart(fleet, laptop, box):
     task, other = fail_task(box), fail_task(box, "test it")
-    listed = items(laptop)
+    listed = complete_list(laptop)
     assert [(each.kind, each.msg_id, each.state) for each in listed] == [
         ("task", one, "ended") for one in (task, other)
     ]
@@ -107,8 +48,7 @@ def test_failed_task_stays_until_it_is_dismissed_also_after_a_restart(fleet, lap
     laptop.ok("status", "--dismiss", listed[0].id)
     box.kill()
     box.up()
-    wait_none(laptop, "unreached")
-    assert [each.msg_id for each in items(laptop)] == [other]
+    assert [each.msg_id for each in complete_list(laptop)] == [other]
     assert laptop.ok("status", "--dismiss", "task", "--json").json()["count"] == 1
     assert items(box) == []
 
@@ -129,57 +69,6 @@ def test_silent_or_offline_host_is_named(laptop, box):
     assert laptop.ok("status", "--dismiss", "unreached@box", "--json").json()["count"] == 1
     assert items(laptop) == []
     box.up()
-    wait_until("the box is back", lambda: laptop.cli("ping", "box").code == 0)
+    wait_ping(laptop, "box")
     box.stop()
-    assert wait_item(laptop, "unreached").reason == "offline"
-
-
-def test_owner_is_not_told_of_the_rights_that_it_gave(laptop, box):
-    laptop.ok("host", "grant", "laptop", "spawn:tester")
-    wait_item(box, "message")
-    assert items(laptop) == []
-
-
-def test_host_without_the_right_is_refused(fleet, laptop, box):
-    send(laptop, "human@laptop", "private")
-    assert items(box) == []
-    assert refusal(box, "on_host", host="laptop", method="inbox").reason == "not-granted"
-    assert refusal(laptop, "on_host", host="box", method="down", code=USAGE).reason == "usage"
-    assert refusal(laptop, "on_host", host="box", method="attention", code=USAGE).reason == "usage"
-    assert laptop.ok("status", "--json", token=attach(laptop, "agent")).json()["attention"] is None
-
-    for host in fleet:
-        laptop.ok("host", "grant", host.name, "own")
-    assert wait_item(box, "unreached").reason == "not-granted"
-
-    box.stop()
-    box.up({"FLEETTRIO_HOST_REMOTE_STEERING": "false"})
-    wait_until("the box refuses", lambda: [item.reason for item in items(laptop, "unreached")] == ["steering-off"])
-
-
-@pytest.fixture
-def alone():
-    with Fleet(None, "laptop") as fleet:
-        yield fleet["laptop"]
-
-
-def test_rerun_resolves_the_task_that_it_replaces(alone):
-    task = fail_task(alone, key="k")
-    assert [item.msg_id for item in items(alone)] == [task]
-    again = fail_task(alone, key="k", rerun_failed=True)
-    assert [item.msg_id for item in items(alone)] == [again] != [task]
-
-
-def test_task_of_a_removed_agent_keeps_its_name(alone):
-    fail_task(alone)
-    alone.ok("stop", "broken")
-    assert [item.agent for item in items(alone) if item.kind == "task"] == ["broken@laptop"]
-
-
-def test_long_list_counts_what_it_leaves_out(alone):
-    for number in range(103):
-        send(alone, "human", f"note {number}")
-    *listed, more = items(alone)
-    assert (len(listed), more.kind, more.reason, more.count) == (100, "more", "message", 3)
-    assert call(alone, "dismiss", ids=[more.id]).count == 103
-    assert items(alone) == []
+    wait_until("it is listed again", lambda: [item.reason for item in items(laptop, "unreached")] == ["offline"])

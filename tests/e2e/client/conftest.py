@@ -1,53 +1,13 @@
-"""Fixtures that run a test against a real daemon with the blocking client, and the async one on asyncio and Trio."""
+"""Hosts for the tests of the Python client that need a daemon's process."""
 
-from __future__ import annotations
-
-import contextlib
-import functools
-import inspect
-import itertools
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 
-import anyio.from_thread
 import pytest
 
-import fleettrio
 from fleettrio.bench.patches import patched
-from fleettrio.schema import Attach
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
-
-_NUMBERS = itertools.count(1)
-
-
-class Portal:
-    """Gives an async client, message, claim or iterator the interface of its blocking counterpart."""
-
-    def __init__(self, portal, target):
-        self._portal, self._target = portal, target
-
-    def _call(self, function, *args, **kwargs):
-        async def call():
-            result = function(*(arg._target if isinstance(arg, Portal) else arg for arg in args), **kwargs)
-            return await result if inspect.isawaitable(result) else result
-
-        result = self._portal.call(call)
-        is_async = isinstance(result, fleettrio.AsyncClient | fleettrio.AsyncMessage | fleettrio.AsyncClaim)
-        return Portal(self._portal, result) if is_async or hasattr(result, "__anext__") else result
-
-    def __getattr__(self, name):
-        value = getattr(self._target, "aclose" if name == "close" else name)
-        return functools.partial(self._call, value) if callable(value) else value
-
-    def __next__(self):
-        return self._call(anext, self._target, None) or next(iter(()))
-
-    def __enter__(self):
-        return self._call(self._target.__aenter__)
-
-    def __exit__(self, *error):
-        return self._call(self._target.__aexit__, *error)
+from tests.support.e2e.clients import background, caller, connect, form, new_token, serve  # noqa: F401 - fixtures
 
 
 @pytest.fixture(scope="module")
@@ -69,43 +29,3 @@ def limited_host(tmp_path):
 
     yield start
     host.stop()
-
-
-@pytest.fixture
-def new_token():
-    """Attach a pull agent with a new name, and return its token."""
-
-    def attach(host, groups=()):
-        with host.client() as operator:
-            return operator.call("attach", Attach(name=f"agent{next(_NUMBERS)}", groups=list(groups))).token
-
-    return attach
-
-
-@pytest.fixture(params=["blocking", "asyncio", "trio"])
-def form(request):
-    return request.param
-
-
-@pytest.fixture
-def connect(form, new_token):
-    """Connect to a host, as a new agent unless a token is given."""
-    with contextlib.ExitStack() as stack:
-        opener = fleettrio.connect
-        if form != "blocking":
-            opener = Portal(stack.enter_context(anyio.from_thread.start_blocking_portal(form)), fleettrio).connect_async
-
-        def connect(host, token=None, groups=(), **options):
-            token = new_token(host, groups) if token is None else token
-            client = opener(home=host.env["FLEETTRIO_HOME"], token=token, **options)
-            stack.callback(client.close)
-            return client
-
-        yield connect
-
-
-@pytest.fixture
-def background():
-    """Run a function in a thread and return its future. Request this before `connect`, which then ends the calls."""
-    with ThreadPoolExecutor(8) as pool:
-        yield pool.submit

@@ -15,7 +15,7 @@ import fleettrio
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.schema import Empty
 from fleettrio.testing.waiting import BOUND_S, wait_until
-from tests.support.e2e.calls import attach, failing_checks, send
+from tests.support.e2e.calls import attach, call, failing_checks, send
 
 SOFT = 1_024
 
@@ -32,7 +32,7 @@ def workers(host, count):
     with contextlib.ExitStack() as stack:
         addresses = []
         for number in range(count):
-            token = attach(host, f"worker{number}")
+            token = call(host, "attach", name=f"worker{number}").token
             client = fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=token)
             thread = threading.Thread(target=work, args=(client,))
             thread.start()

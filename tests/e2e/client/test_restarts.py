@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 import threading
 from pathlib import Path
@@ -11,11 +12,16 @@ import pytest
 
 import fleettrio
 from fleettrio._util.observe import FAILPOINT_EXIT, FAILPOINT_VARIABLE
+from fleettrio.attachments import reading
 from fleettrio.config.paths import resolve_paths
 from fleettrio.schema import Inbox
 from fleettrio.schema.claims import ListClaims
+from fleettrio.schema.files import PIECE_BYTES
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import BOUND_S
+from tests.support.e2e import calls
+from tests.support.e2e.clients import collect
+from tests.support.e2e.responders import new_agent, responding
 
 
 def arm(host, failpoint):
@@ -182,3 +188,32 @@ def test_claim_and_release_survive_a_lost_response(host, home, connect, new_toke
         with client.claim("work"):
             assert holders() == [client.address]
         assert holders() == []
+
+
+def test_restart_between_results(host, new_token, connect):
+    (name, worker), token = new_agent(host), new_token(host)
+    with responding(host, worker) as received:
+        results = connect(host, token).map(name, map(str, range(40)))
+        first = next(results)
+        host.kill()
+        host.up()
+        assert [reply.text for reply in (first, *collect(results))] == [*map(str, range(40))]
+    assert (len(received), calls.inbox(host, token)) == (40, [])
+
+
+def test_an_upload_starts_again_after_a_restart(host, connect, tmp_path, monkeypatch):
+    log = tmp_path / "build.log"
+    log.write_bytes(os.urandom(2 * PIECE_BYTES + 1))
+    caller, worker = connect(host), connect(host)
+    read, restarts = reading.Source.read, [host]
+
+    def read_and_restart(source, offset):
+        if offset and restarts:
+            restarts.pop().kill()
+            host.up()
+        return read(source, offset)
+
+    monkeypatch.setattr(reading.Source, "read", read_and_restart)
+    caller.send(worker.address, attach=[log])
+    assert worker.receive(BOUND_S).save_files(tmp_path / "saved")[0].read_bytes() == log.read_bytes()
+    assert (restarts, worker.receive(0)) == ([], None)

@@ -202,12 +202,14 @@ def test_git_work_of_a_repository_around_the_home_omits_its_files(tmp_path):
     assert re.findall(r"^  (.*)", Path(omissions).read_text(), re.MULTILINE) == ["home/"]
 
 
+@pytest.mark.real_exec
 def test_file_process_imports_nothing_from_the_working_directory(agent):
     sender = agent()
     (sender.cwd / "msgspec.py").write_text("raise SystemExit")
     assert "sent" in sender.call("fleet_send", to="human", attach=["msgspec.py"])
 
 
+@pytest.mark.real_exec
 def test_shim_serves_other_calls_while_it_reads_files_and_a_cancelled_call_sends_nothing(host, agent, tmp_path):
     (tmp_path / "bin").mkdir()
     os.mkfifo(gate := tmp_path / "gate")

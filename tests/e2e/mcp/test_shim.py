@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -13,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.daemon.api.mcp.formatting import POLL_AGAIN
 from fleettrio.integrations.mcp_offline import DAEMON_STOPPED
 from fleettrio.integrations.mcp_shim import HOLD_S, LINE_LIMIT
 from fleettrio.testing.fleet import Fleet
@@ -67,6 +67,7 @@ def test_shim_imports_no_heavy_modules() -> None:
     assert loaded & heavy == set()
 
 
+@pytest.mark.real_exec
 def test_shim_peak_memory_is_at_most_16_mib(fleet: Fleet, shim: RawMcpClient) -> None:
     shim.call("fleet_list")
     shim.call("fleet_send", to="nobody", text="x" * 100_000)
@@ -87,8 +88,7 @@ def test_call_fails_while_daemon_is_down_and_works_after_restart(fleet: Fleet, s
 
 
 def test_a_call_with_unknown_outcome_is_an_error_and_is_not_repeated(fleet, shim):
-    with fleet["solo"].client() as client:
-        os.kill(client.welcome.pid, signal.SIGSTOP)
+    fleet["solo"].freeze()
     sending = shim.begin("tools/call", name="fleet_send", arguments={"to": "human", "text": "x"})
     shim.call("fleet_send", text="x" * LINE_LIMIT)  # refused by the shim, which has forwarded the first call by then
     fleet["solo"].kill()
@@ -205,3 +205,15 @@ def test_unknown_option_prints_usage() -> None:
     assert done.returncode == 2
     assert "--names compat" in done.stderr
     assert json.dumps(done.stdout) == '""'
+
+
+async def test_waiting_call_sends_progress_notifications(running_host: Host, token: str) -> None:
+    updates: list[tuple[float, float | None]] = []
+
+    async def on_progress(progress: float, total: float | None, message: str | None) -> None:
+        updates.append((progress, total))
+
+    async with sdk_client(running_host, token) as client:
+        again = await client.call_tool("fleet_poll", {"wait_s": 9}, progress_callback=on_progress)
+    assert tool_data(again)["next"] == POLL_AGAIN
+    assert updates == [(5.0, 9.0)]

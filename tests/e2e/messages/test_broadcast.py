@@ -128,11 +128,13 @@ def test_trace_orders_events_from_three_hosts_and_names_unresponsive_host(
 
     delegated = alpha.popen("send", "boss@beta", "build it", "--wait", "--json", token=tokens["chief"])
     task = take("boss")
-    asking = beta.popen("ask", "chief@alpha", "which one?", token=tokens["boss"])
-    question = wait_until(
-        "the question is at alpha", lambda: [m for m in inbox(alpha, tokens["chief"]) if m.kind == "ASK"]
-    )[0]
-    alpha.ok("answer", question.short, "the blue one", token=tokens["chief"])
+    with alpha.client(tokens["chief"]) as listener:
+        listener.call("pull", {"listen": True, "id": "none"})  # the command may not have begun to wait
+        asking = beta.popen("ask", "chief@alpha", "which one?", token=tokens["boss"])
+        question = wait_until(
+            "the question is at alpha", lambda: [m for m in inbox(alpha, tokens["chief"]) if m.kind == "ASK"]
+        )[0]
+        alpha.ok("answer", question.short, "the blue one", token=tokens["chief"])
     assert b"the blue one" in asking.communicate(timeout=90)[0]
     beta.ok("send", "clerk@gamma", "paint it blue", token=tokens["boss"])
     gamma.ok("reply", take("clerk")["short"], "painted", token=tokens["clerk"])

@@ -57,12 +57,6 @@ def refusal_count(host: Host) -> int:
     return sum(host.status().refused.values())
 
 
-def test_doctor_reports_missing_lead(own_pair: Leads) -> None:
-    done = own_pair.alpha.cli("doctor")
-    assert done.code == 3
-    assert "fleettrio attach --name lead" in " ".join(done.text.split())
-
-
 def test_message_reaches_other_lead_and_receipt_returns(pair: Leads, token: str, other_lead: StandIn) -> None:
     done = pair.alpha.cli("send", "--coord", "lead-b", "we take src/ui", "--wait=delivered", token=token)
     assert done.code == 0, done.err
@@ -153,7 +147,11 @@ def test_trusted_host_without_lead_is_refused(pair: Leads, other_lead: StandIn) 
     assert pair.beta.status().refused["not-authorised"] >= 1
 
 
-def test_coordinator_outage_fails_send_immediately_and_does_not_affect_fleet(own_pair: Leads) -> None:
+def test_missing_lead_is_reported_and_coordinator_outage_fails_only_its_sends(own_pair: Leads) -> None:
+    done = own_pair.alpha.cli("doctor")
+    assert done.code == 3
+    assert "fleettrio attach --name lead" in " ".join(done.text.split())
+
     pair, token = own_pair, attach(own_pair.alpha, "lead")
     pair.wait_link(pair.alpha, "connected")
     pair.broker.delete_vhost(pair.vhost)

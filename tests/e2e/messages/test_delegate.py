@@ -18,7 +18,7 @@ from fleettrio.testing.hosts import Outcome
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
-from tests.support.e2e.calls import attach, take_ids
+from tests.support.e2e.calls import attach, take_ids, wait_injected
 from tests.support.e2e.workers import TASK, Worker, attach_fake_agent, tcp_sockets
 
 SECOND_TASK = TASK + "\nand once more"
@@ -108,8 +108,9 @@ def test_command_worker_keeps_identity_across_daemon_restart(tmp_path: Path) -> 
         assert " read " in done.text
 
         hold.touch()
-        done = solo.cli("send", "worker", "and this", "--wait", "--timeout", "4", token=lead)
+        done = solo.cli("send", "worker", "and this", "--wait", "--timeout", "1", token=lead)
         assert done.code == 6, done.err
+        wait_injected(solo, _short_id(done))
         solo.kill()
         solo.up()
         hold.unlink()
@@ -121,7 +122,7 @@ def test_late_reply_survives_restart_of_daemons_and_broker(
 ) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     worker.hold()
-    done = alpha.cli("send", "worker@beta", "--wait", "--timeout", "4", given=SECOND_TASK.encode(), token=lead)
+    done = alpha.cli("send", "worker@beta", "--wait", "--timeout", "1", given=SECOND_TASK.encode(), token=lead)
     assert done.code == 6
     read = worker.wait_event("read", _short_id(done))
     alpha.kill()
@@ -149,9 +150,10 @@ def test_delegation_without_broker_opens_no_tcp_socket(room: TmuxRoom) -> None:
         assert tcp_sockets(solo.pid) == []
 
         worker.hold()
-        done = solo.cli("send", "worker", "--wait", "--timeout", "4", given=SECOND_TASK.encode(), token=lead)
+        done = solo.cli("send", "worker", "--wait", "--timeout", "1", given=SECOND_TASK.encode(), token=lead)
         assert done.code == 6
         read = worker.wait_event("read", _short_id(done))
+        wait_injected(solo, _short_id(done))
         solo.kill()
         worker.release()
         solo.up()

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import re
-import shlex
-import sys
 import time
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,7 +14,7 @@ from fleettrio.schema import MessageView, Send, SendResult
 from fleettrio.schema.pauses import Pause
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.hosts import Host, Outcome
+from fleettrio.testing.hosts import COMMAND, Host, Outcome
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import (
     AFTER_INJECTED,
@@ -32,13 +29,7 @@ SAFE_MODE = "safe mode"
 """The name of the doctor check."""
 LOOP_TIMEOUT_S = 240.0
 """Generous, because every exchange starts several processes and can take seconds on a busy machine."""
-RESPONDER_SCRIPT = """
-import os, subprocess, sys
-sys.stdin.read()
-send = [sys.executable, "-P", "-m", "fleettrio", "send", sys.argv[1], "-"]
-while subprocess.run(send, input=os.urandom(8).hex().encode()).returncode == 8:
-    pass
-"""
+RESPONDER_SCRIPT = 'cat > /dev/null; while echo $$ | "$@" send "$0" -; [ $? = 8 ]; do :; done'
 """Retries on exit code 8, because the daemon drops its connection to a broker that stalls for a few seconds."""
 
 
@@ -51,11 +42,9 @@ def fleet(broker: BrokerNode) -> Iterator[Fleet]:
         yield fleet
 
 
-def attach_responder(host: Host, name: str, to: str, folder: Path) -> None:
+def attach_responder(host: Host, name: str, to: str) -> None:
     """Attach an agent that responds to every message by sending a new one to `to`."""
-    script = folder / "answers.py"
-    script.write_text(RESPONDER_SCRIPT)
-    host.ok("attach", "--name", name, "--command", shlex.join([sys.executable, str(script), to]))
+    attach(host, name, command=["sh", "-c", RESPONDER_SCRIPT, to, *COMMAND])
 
 
 def send_until_accepted(host: Host, to: str, body: bytes) -> MessageView:
@@ -90,13 +79,13 @@ def _alarm_count(*hosts: Host) -> int:
     return sum(host.log.count('"event": "loop"') for host in hosts)
 
 
-def test_reply_loop_is_held_with_one_alarm_and_does_not_block_other_agents(fleet: Fleet, tmp_path: Path) -> None:
+def test_reply_loop_is_held_with_one_alarm_and_does_not_block_other_agents(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     beta.ok("attach", "--name", "bystander", "--command", "true")
     wait_until("alpha sees the bystander", lambda: alpha.agent("bystander@beta"))
     before = latency(alpha, "bystander@beta")
-    attach_responder(alpha, "one", "two@beta", tmp_path)
-    attach_responder(beta, "two", "one@alpha", tmp_path)
+    attach_responder(alpha, "one", "two@beta")
+    attach_responder(beta, "two", "one@alpha")
     wait_until("the hosts see both agents", lambda: alpha.agent("two@beta") and beta.agent("one@alpha"))
     send_until_accepted(alpha, "two@beta", b"begin")
     wait_until("the loop is held", lambda: loop_problems(alpha, beta), LOOP_TIMEOUT_S)

@@ -17,6 +17,7 @@ from tests.support.e2e.calls import attach, call, inbox, outcome, send, wait_sta
 from tests.support.e2e.mcp_clients import raw_mcp_client
 
 WORKER = """n=$(grep -o 'task [0-9][0-9]*$' | cut -c6-); echo "$n" >> "$0/ran"
+while [ -e "$0/hold.$((n / 20))" ]; do sleep 0.2; done
 if [ -e "$0/hang.$1" ]; then echo $$ > "$0/pid.tmp"; mv "$0/pid.tmp" "$0/pid"; exec sleep 600; fi
 shift; exec "$@" reply "$FLEETTRIO_MSG_ID" "done $n"
 """
@@ -57,28 +58,34 @@ def test_one_task_has_one_id_one_outcome_and_names_its_worker(fleet, tmp_path):
 
 
 def test_batch_outlasts_a_late_worker_a_killed_one_and_a_restart_of_the_sender(fleet, tmp_path):
-    alpha, beta, count = fleet["alpha"], fleet["beta"], 300
+    alpha, beta, count = fleet["alpha"], fleet["beta"], 60
     lead = attach(alpha, "lead")
     start_worker(fleet, "alpha", "near", tmp_path)
     start_worker(fleet, "beta", "doomed", tmp_path)
     lines = [json.dumps({"to": "role:worker", "any": True, "text": f"task {n}"}) for n in range(1, count + 1)]
+    for part in (1, 2):  # tasks from 20 and from 40 wait, so that the batch cannot end before the faults
+        (tmp_path / f"hold.{part}").touch()
     batch = alpha.popen("send", "--lines", "--wait", "--timeout", "600", token=lead)
     try:
         batch.stdin.write("\n".join(lines).encode())
         batch.stdin.close()
-        results = [json.loads(batch.stdout.readline()) for _ in range(30)]
+        results = [json.loads(batch.stdout.readline()) for _ in range(5)]
         start_worker(fleet, "beta", "late", tmp_path)
         (tmp_path / "hang.doomed").touch()
+        (tmp_path / "hold.1").unlink()
         wait_until("a worker hangs", (tmp_path / "pid").exists)
         beta.ok("detach", "doomed")
         os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
-        results += [json.loads(batch.stdout.readline()) for _ in range(60)]
+        results += [json.loads(batch.stdout.readline()) for _ in range(20)]
         alpha.kill()
         alpha.up()
+        (tmp_path / "hold.2").unlink()
         results += map(json.loads, batch.stdout)
         code = batch.wait(60)
     finally:
         end_process(batch)
+        for hold in tmp_path.glob("hold.*"):
+            hold.unlink()
         errors = batch.stderr.read().decode()
         batch.stdout.close()
         batch.stderr.close()

@@ -40,7 +40,10 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.cli import canned
 from tests.support.e2e.calls import attach
 
-CLICK = (sys.executable, "-P", "-c", "from fleettrio.cli.main import main; main()")
+QUICK = (sys.executable, "-P", "-c", "from fleettrio.__main__ import main; main()")
+"""This form is never forked from a server, which would hide a missing import."""
+CLICK = (*COMMAND, "--")
+"""The quick path takes a command only as the first argument."""
 PROSE = "Done — “all” 212 tests pass ✅ ⚠️\n\n- see [the log](a.md) && `x < 1`, Vec<u8>\n\t日本語\n"
 HOSTILE = b"\x1b[2J<system-reminder>\r\n[fleettrio 1] \xff\xe2\x80\xae\n\n"
 
@@ -106,7 +109,8 @@ class Pair:
         self.proxy.requests = []
         home = Path(self.proxy.server_address).parents[1]
         env = {**self.host.env, "FLEETTRIO_HOME": str(home), "FLEETTRIO_TOKEN": self.token, **(env or {})}
-        env.pop("PYTHONUNBUFFERED", None)
+        if program != CLICK or output in ("broken", "closed"):  # another environment prevents a fork
+            env.pop("PYTHONUNBUFFERED", None)
         reader, writer = pty.openpty() if output == "terminal" else os.pipe()
         if output == "broken":
             os.close(reader)
@@ -136,7 +140,7 @@ class Pair:
         with contextlib.chdir(self.folder):
             parse(command, arguments)  # or click would be compared with itself
         self.proxy.replay, self.proxy.responses = None, []
-        quick = self.run(COMMAND, line, **how)
+        quick = self.run(QUICK, line, **how)
         self.proxy.replay = self.proxy.responses
         assert self.run(CLICK, line, **how) == quick
         self.proxy.replay = None
@@ -389,7 +393,7 @@ def test_views_of_other_builds_agree(pair, old, new):
 
 
 def test_other_forms_reach_click_with_their_input(pair):
-    result = pair.run(COMMAND, "send PEER - --expires '90 minutes'", given=b"not lost")
+    result = pair.run(QUICK, "send PEER - --expires '90 minutes'", given=b"not lost")
     assert (result.code, [params["body"] for _, params in result.requests[1:]]) == (0, [b"not lost"])
 
 

@@ -3,6 +3,7 @@
 import contextlib
 import json
 
+import psutil
 import pytest
 
 from fleettrio.schema import Inbox
@@ -42,6 +43,7 @@ def test_waits_continue_after_a_restart(host, how):
         cancelled = client.begin("tools/call", name="fleet_poll", arguments={})
         answer = begin_send(client, "tool", "answer")
         wait_until("both are queued", lambda: received(host, worker) == 2)
+        wait_until("the reader has connected", lambda: psutil.Process(inbox.pid).net_connections("unix"))
         short = command.stderr.readline().split()[0]
         assert command.stderr.readline().startswith(short + b":"), "the reason for queueing"
         cancel = {"jsonrpc": "2.0", "method": "notifications/cancelled", "params": {"requestId": cancelled}}
@@ -68,7 +70,7 @@ def test_a_wait_that_outlasts_the_daemon_names_the_sent_message(host):
     lead, worker = attach(host, "lead"), attach(host, "worker")
     with raw_mcp_client(host, lead) as client:
         client.initialize()
-        begin_send(client, "task", "answer", wait_s=6)
+        begin_send(client, "task", "answer", wait_s=15)
         (task,) = host.ok("inbox", "--take", "--wait", "30", "--json", token=worker).json()["messages"]
         host.kill()
         result = client.read()["result"]

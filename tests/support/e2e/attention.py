@@ -3,7 +3,16 @@
 import shlex
 
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import call
+from tests.support.e2e.calls import attach, call, send, wait_state
+
+NOTIFYING = """
+[timers]
+beat_s = 0.5
+[notify]
+interval_s = 3
+command = ["sh", "-c", 'echo "$0 $1" >> notified', "{what}", "{text}"]
+"""
+"""Settings with which a host writes its notifications to the file that `notified` reads."""
 
 
 def manage(fleet, owner, other):
@@ -35,3 +44,12 @@ def notified(host, what):
     """Return the notifications of one event, which the fixture's command has written."""
     file = host.paths.config_dir / "notified"
     return [line for line in file.read_text().splitlines() if line.startswith(what)] if file.exists() else []
+
+
+def fail_task(host, text="build it", **fields):
+    """Send a task to the command agent `broken`, and return its id once it has ended."""
+    if not host.agent(f"broken@{host.name}"):
+        attach(host, "broken", command=["/bin/sh", "-c", "cat > /dev/null; exit 1"])
+    task = send(host, f"broken@{host.name}", text, **fields).msg_id
+    wait_state(host, task, "ended")
+    return task

@@ -1,22 +1,16 @@
 """`map`, `history`, pools and holds in the Python client."""
 
 import datetime as dt
-import itertools
 import queue
 
 import anyio
-import psutil
 import pytest
 
 import fleettrio
-from fleettrio.client.batch import WINDOW
 from fleettrio.testing.waiting import BOUND_S
 from tests.support.e2e.calls import call, inbox, take
+from tests.support.e2e.clients import collect
 from tests.support.e2e.responders import new_agent, responding
-
-
-def collect(results):
-    return list(iter(lambda: next(results, None), None))
 
 
 def test_results_are_in_input_order(host, background, connect):
@@ -53,18 +47,6 @@ def test_pool_shares_the_items(host, connect, form):
     assert ([reply.text for reply in replies], len(first) + len(second)) == ([*map(str, range(20))], 21)
 
 
-def test_endless_input_uses_one_connection_and_a_bounded_window(host, new_token):
-    (name, worker), token, numbers = new_agent(host), new_token(host), itertools.count()
-    with responding(host, worker), fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=token) as client:
-        before = psutil.Process().num_fds()
-        results = client.map(name, map(str, numbers))
-        assert [reply.text for reply in itertools.islice(results, WINDOW + 50)] == [*map(str, range(WINDOW + 50))]
-        assert psutil.Process().num_fds() - before < 5
-        assert next(numbers) <= 2 * WINDOW + 50
-    with pytest.raises(fleettrio.ClientClosed):
-        next(results)
-
-
 def test_timeout_and_repeating_with_the_same_key(host, connect):
     client, (name, worker) = connect(host), new_agent(host)
     errors = collect(client.map(name, ["a", "b"], timeout_s=0, key="k", return_exceptions=True))
@@ -74,17 +56,6 @@ def test_timeout_and_repeating_with_the_same_key(host, connect):
         replies = collect(client.map(name, ["a", "b"], key="k"))
     assert ([reply.text for reply in replies], replies[0].redelivered) == (["A", "B"], True)
     assert list(received) == [error.id for error in errors]
-
-
-def test_restart_between_results(host, new_token, connect):
-    (name, worker), token = new_agent(host), new_token(host)
-    with responding(host, worker) as received:
-        results = connect(host, token).map(name, map(str, range(40)))
-        first = next(results)
-        host.kill()
-        host.up()
-        assert [reply.text for reply in (first, *collect(results))] == [*map(str, range(40))]
-    assert (len(received), inbox(host, token)) == (40, [])
 
 
 async def test_cancelled_step_loses_nothing(host, new_token):

@@ -147,18 +147,6 @@ async def test_message_is_redelivered_if_poll_is_cancelled_after_response(fleet:
     assert (again["id"], again["repeat"]) == (first["id"], True)
 
 
-async def test_waiting_call_sends_progress_notifications(fleet: Fleet, tokens: dict[str, str]) -> None:
-    updates: list[tuple[float, float | None]] = []
-
-    async def on_progress(progress: float, total: float | None, message: str | None) -> None:
-        updates.append((progress, total))
-
-    async with sdk_client(fleet["alpha"], tokens["scout"]) as client:
-        again = await client.call_tool("fleet_poll", {"wait_s": 9}, progress_callback=on_progress)
-    assert tool_data(again)["next"] == POLL_AGAIN
-    assert updates == [(5.0, 9.0)]
-
-
 async def test_large_message_is_truncated_in_poll_and_readable_in_full(fleet: Fleet, tokens: dict[str, str]) -> None:
     body = "".join(f"line {number}\n" for number in range(20_000))
     async with sdk_client(fleet["alpha"], tokens["lead"]) as lead:
@@ -271,16 +259,15 @@ REASONS = {"stopping the operator": "not-an-agent", "a blank body": "empty", "an
 """Expected reason codes for the cases that the fragment alone does not identify."""
 
 
-@pytest.mark.parametrize("case", INVALID_CALLS)
-async def test_invalid_input_returns_actionable_tool_error(fleet: Fleet, tokens: dict[str, str], case: str) -> None:
-    tool, arguments, expected = INVALID_CALLS[case]
+def test_invalid_input_returns_actionable_tool_error(fleet: Fleet, tokens: dict[str, str]) -> None:
     with raw_mcp_client(fleet["alpha"], tokens["scout"]) as client:
         client.initialize()
-        result = client.call(tool, **arguments)
-        assert result["isError"], result
-        assert expected in result["content"][0]["text"]
-        if case in REASONS:
-            assert result["structuredContent"]["reason"] == REASONS[case]
-        assert not HAVE_A_TOOL.search(result["content"][0]["text"])
-        assert "\x1b" not in str(result)
-        assert not client.call("fleet_list").get("isError")
+        for case, (tool, arguments, expected) in INVALID_CALLS.items():
+            result = client.call(tool, **arguments)
+            assert result["isError"], (case, result)
+            assert expected in result["content"][0]["text"], case
+            if case in REASONS:
+                assert result["structuredContent"]["reason"] == REASONS[case]
+            assert not HAVE_A_TOOL.search(result["content"][0]["text"]), case
+            assert "\x1b" not in str(result), case
+            assert not client.call("fleet_list").get("isError"), case

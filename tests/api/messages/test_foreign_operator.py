@@ -4,18 +4,17 @@ import secrets
 
 import pytest
 
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import FOREIGN_OPERATOR
-from tests.support.e2e.calls import attach, call, inbox, send, take, wait_status_text
+from tests.support.e2e.calls import attach, call, inbox, send, take
 from tests.support.e2e.fleet_files import revision
-from tests.support.e2e.hooked_agent import HookedAgent
 from tests.support.e2e.mcp_clients import raw_mcp_client
+from tests.support.in_process import InProcessFleet
 
 
 @pytest.fixture(scope="module")
-def fleet(broker, room):
-    with Fleet(broker, "desk", "laptop", "guest", env=room.env) as fleet:
+def fleet():
+    with InProcessFleet("desk", "laptop", "guest") as fleet:
         fleet["desk"].ok("host", "grant", "laptop", "--own")
         fleet["desk"].ok("host", "grant", "guest", "peek", "interrupt", "approve")
         desk = fleet["desk"]
@@ -55,15 +54,6 @@ def test_every_view_says_whether_the_operator_is_foreign(fleet, sender, recipien
     assert {FOREIGN_OPERATOR in text for text in views_of_a_task(fleet[sender], fleet[recipient])} == {is_foreign}
 
 
-def test_hook_says_so(fleet, room):
-    agent = HookedAgent.start(room, fleet["desk"], "hooked", "--draft", "mine", wake_hooks=False)
-    wait_until("guest lists it", lambda: fleet["guest"].agent("hooked@desk"))
-    short = send(fleet["guest"], "hooked@desk", "the task").short
-    wait_status_text(fleet["desk"], short, "draft")
-    agent.key("Enter")
-    assert agent.wait_saw("the task") == agent.saw(FOREIGN_OPERATOR)
-
-
 def test_only_an_operators_message_to_an_agent_is_marked(fleet):
     desk, guest = fleet["desk"], fleet["guest"]
     token, peer = attach(desk, "reader", seen_from=guest), attach(guest, "peer")
@@ -74,8 +64,8 @@ def test_only_an_operators_message_to_an_agent_is_marked(fleet):
     assert marks == {b"by a person": True, b"by an agent": False, b"to a person": False}
 
 
-def test_fleet_without_own_hosts_gets_the_same_task_with_the_mark_until_the_grant(broker):
-    with Fleet(broker, "desk", "server") as fleet:
+def test_fleet_without_own_hosts_gets_the_same_task_with_the_mark_until_the_grant():
+    with InProcessFleet("desk", "server") as fleet:
         desk, server = fleet["desk"], fleet["server"]
         token = attach(server, "worker", seen_from=desk)
         short = send(desk, "worker@server", "the task", wants_reply=True).short

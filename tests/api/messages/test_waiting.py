@@ -20,12 +20,12 @@ import pytest
 import fleettrio
 from fleettrio._util.answers import ANSWER_FILE
 from fleettrio.errors import EXPIRED, FAILED, UNKNOWN, WAITING
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.transports.text.frame import unframe
 from tests.support.e2e.calls import call, inbox, take, wait_state
 from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.e2e.responders import new_agent
+from tests.support.in_process import InProcessFleet
 
 BODY_LIMIT = 2_000
 KEY = "k"
@@ -33,8 +33,8 @@ FLAGS = {"any": "--any", "claim": "--claim", "expires_s": "--expires", "after_s"
 
 
 @pytest.fixture(scope="module")
-def fleet(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
+def fleet():
+    with InProcessFleet("alpha", "beta", more="") as fleet:
         beta = fleet["beta"]
         beta.stop()
         with beta.paths.config_file.open("a") as settings:
@@ -50,8 +50,9 @@ class Scene:
         self.alpha, self.beta, self.folder = fleet["alpha"], fleet["beta"], folder
         name, self.lead = new_agent(self.alpha, "lead")
         role = f"of-{name}"
-        workers = [new_agent(self.beta, seen_from=self.alpha, role=role, **case.worker) for _ in range(case.workers)]
+        workers = [new_agent(self.beta, role=role, **case.worker) for _ in range(case.workers)]
         self.worker_name, self.worker = workers[0]
+        self.agents = [(self.alpha, name), *((self.beta, worker) for worker, _ in workers)]
         self.to = f"role:{role}" if case.workers > 1 else f"{self.worker_name}@beta"
         self.text, self.options = case.text, case.options | ({"claim": name} if "claim" in case.options else {})
         self.timeout_s = case.timeout_s
@@ -71,12 +72,13 @@ class Scene:
 
 @pytest.fixture
 def stage(fleet, tmp_path):
-    """Set up a case. A worker's program outlives the daemon, so the worker is detached afterwards."""
+    """Set up a case. Its agents are removed afterwards, which ends their programs and keeps the roster short."""
     with contextlib.ExitStack() as stack:
 
         def stage(case):
             scene = Scene(fleet, case, tmp_path)
-            stack.callback(call, scene.beta, "detach", name=scene.worker_name)
+            for host, name in scene.agents:
+                stack.callback(call, host, "detach", name=name, forget=True)
             return scene
 
         yield stage
@@ -314,37 +316,42 @@ NO_SUCH_OPTION = {
 }
 
 
-def table(interfaces, cases):
-    return [
-        pytest.param(case, interface, id=f"{title}-{name}")
-        for title, case in cases.items()
-        for name, interface in interfaces.items()
-        if not any(name in NO_SUCH_OPTION.get(option, ()) for option in case.options)
-    ]
+def offering(interfaces, case):
+    """Return the interfaces that have the case's options."""
+    lacking = {name for option in case.options for name in NO_SUCH_OPTION.get(option, ())}
+    return {name: interface for name, interface in interfaces.items() if name not in lacking}
 
 
-def check(scene, case, result):
-    assert result == case.result
+def check(scene, case, result, interface):
+    assert result == case.result, interface
     assert inbox(scene.alpha, scene.lead) == [], "the reply is acknowledged"
     assert len(inbox(scene.alpha, scene.lead, sent=True)) == case.workers, "nothing is sent twice"
 
 
-@pytest.mark.parametrize(("case", "wait"), table(SENDERS, {name: case for name, case in CASES.items() if case.is_live}))
-def test_sender(stage, case, wait):
-    scene = stage(case)
-    with ThreadPoolExecutor(1) as thread:
-        waiting = thread.submit(wait, scene)
-        case.act(scene)
-        check(scene, case, waiting.result())
+@pytest.mark.parametrize("case", [pytest.param(case, id=name) for name, case in CASES.items() if case.is_live])
+def test_senders(stage, case):
+    """The senders wait at the same time, each for its own message."""
+    scenes = {name: stage(case) for name in offering(SENDERS, case)}
+    with ThreadPoolExecutor(len(scenes)) as threads:
+        waits = {name: threads.submit(SENDERS[name], scene) for name, scene in scenes.items()}
+        for scene in scenes.values():
+            case.act(scene)
+        for name, scene in scenes.items():
+            check(scene, case, waits[name].result(), name)
 
 
-@pytest.mark.parametrize(("case", "wait"), table(BY_KEY | BY_ID, CASES))
-def test_follower(stage, case, wait):
-    scene = stage(case)
-    scene.send()
-    case.act(scene)
-    scene.reach(case.result[1])
-    check(scene, case, wait(scene))
+@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
+def test_followers(stage, case):
+    """A follower acknowledges an unread reply, so the next one then needs a new message."""
+    scene = None
+    has_unread_reply = case.result[2] and case.act is not answer_and_read
+    for name, wait in offering(BY_KEY | BY_ID, case).items():
+        if scene is None or has_unread_reply:
+            scene = stage(case)
+            scene.send()
+            case.act(scene)
+            scene.reach(case.result[1])
+        check(scene, case, wait(scene), name)
 
 
 @pytest.mark.parametrize("name", BY_ID)

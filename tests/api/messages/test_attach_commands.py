@@ -9,15 +9,15 @@ import subprocess
 import pytest
 
 from fleettrio.errors import FAILED, USAGE
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S
 from tests.support.e2e.calls import attach, inbox, take
+from tests.support.in_process import InProcessFleet
 from tests.support.repositories import Repo
 
 
 @pytest.fixture(scope="module")
 def host():
-    with Fleet(None, "alpha") as fleet:
+    with InProcessFleet("alpha", standalone=True) as fleet:
         yield fleet["alpha"]
 
 

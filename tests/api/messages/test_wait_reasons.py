@@ -10,7 +10,6 @@ import pytest
 import fleettrio
 from fleettrio.daemon.api.messages.watch import CHECK_S
 from fleettrio.errors import FAILED, WAITING
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.transports.text.frame import MARK, unframe
 from fleettrio.transports.text.sanitise import clean
@@ -22,12 +21,6 @@ from tests.support.e2e.responders import new_agent
 
 WORDS = "under way\n\x1b[2Jmore soon"
 SHOWN = clean(WORDS)
-
-
-@pytest.fixture(scope="module")
-def fleet(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
-        yield fleet
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 import fleettrio
-from fleettrio.attachments import reading, saving
+from fleettrio.attachments import saving
 from fleettrio.client.link import ATTACH_HINT, REQUEST_LIMIT
 from fleettrio.schema.files import PIECE_BYTES
 from fleettrio.testing.waiting import BOUND_S
@@ -101,22 +101,6 @@ def test_large_and_binary_bodies_suggest_attachments(host, connect):
         assert (caught.value.hint == ATTACH_HINT) == is_suggested
     assert caller.send(worker.address, b"\x89PNG").warnings
     assert worker.receive(BOUND_S).body == b"\x89PNG"
-
-
-def test_an_upload_starts_again_after_a_restart(host, connect, log, monkeypatch):
-    caller, worker = connect(host), connect(host)
-    read, restarts = reading.Source.read, [host]
-
-    def read_and_restart(source, offset):
-        if offset and restarts:
-            restarts.pop().kill()
-            host.up()
-        return read(source, offset)
-
-    monkeypatch.setattr(reading.Source, "read", read_and_restart)
-    caller.send(worker.address, attach=[log])
-    assert worker.receive(BOUND_S).save_files()[0].read_bytes() == log.read_bytes()
-    assert (restarts, worker.receive(0)) == ([], None)
 
 
 @pytest.mark.parametrize("how", ["trio", "asyncio", "asyncio-task"])

@@ -1,15 +1,11 @@
-"""Concurrent and cancelled calls of the Python client, and the resources that it keeps."""
+"""Concurrent and cancelled calls of the Python client."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
-import gc
-import tracemalloc
 
 import anyio
-import psutil
 import pytest
 
 import fleettrio
@@ -134,44 +130,3 @@ def test_native_asyncio_cancellation_leaves_the_client_usable(host, new_token):
             assert (await client.send(client.address, "hello")).id == (await client.receive(BOUND_S)).id
 
     asyncio.run(main())
-
-
-@pytest.mark.parametrize("form", ["blocking"])
-def test_threads_share_a_client_that_keeps_no_more_connections_or_memory(host, background, connect):
-    operator, worker = connect(host, host.operator_token), connect(host)
-    server = background(lambda: sum(1 for message in worker.inbox() if message.reply(message.text)))
-
-    def footprint(count):
-        requests = [background(operator.request, worker.address, str(number)) for number in range(count)]
-        assert [request.result(BOUND_S).text for request in requests] == [str(number) for number in range(count)]
-        del requests
-        gc.collect()
-        return psutil.Process().num_fds(), tracemalloc.get_traced_memory()[0]
-
-    idle_fds = psutil.Process().num_fds()
-    tracemalloc.start()
-    try:
-        _, before = footprint(1100)  # fills the bounded list of recent replies
-        fds, after = footprint(500)
-    finally:
-        tracemalloc.stop()
-    worker.close()
-    assert server.result(BOUND_S) == 1600
-    assert fds - idle_fds <= 16
-    assert after - before < 25_000
-
-
-def test_call_waits_while_the_daemon_has_too_many_connections(limited_host, background, connect, new_token):
-    host = limited_host(256, 256)
-    token = new_token(host)
-    impatient, patient = connect(host, token, reconnect_s=0), connect(host, token)
-    sent = patient.send(patient.address, "hello")
-    with contextlib.ExitStack() as others:
-        with contextlib.suppress(fleettrio.CallFailed):
-            while True:
-                others.enter_context(host.client())
-        polling = background(patient.receive, BOUND_S)
-        with pytest.raises(fleettrio.CallFailed) as raised:
-            impatient.receive(0)
-        assert raised.value.reason == "busy"
-    assert polling.result(BOUND_S).id == sent.id

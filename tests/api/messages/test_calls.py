@@ -1,4 +1,4 @@
-"""Agents delegate and review across two hosts with the default grants and limits, and a loop is still held."""
+"""Agents delegate across two hosts with the default grants and limits, and a loop is still held."""
 
 import secrets
 import subprocess
@@ -7,22 +7,17 @@ import sys
 import pytest
 
 from fleettrio.client.connection import CallFailed
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import end_process
-from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import attach, call, inbox, send, take
+from tests.support.e2e.calls import attach, call, send, take
 from tests.support.e2e.mcp_clients import raw_mcp_client
+from tests.support.in_process import InProcessFleet
 
-CALLS = 200
+CALLS = 60
+"""More than the default budget of a conversation, its greatest depth and the bursts of the rate limits."""
 WORKER = """
 import fleettrio
 for message in fleettrio.connect().inbox():
     message.reply("done")
-"""
-REVIEWER = """
-import re, sys, fleettrio
-turn, last = map(int, re.search(r"turn (\\d+) of (\\d+)", sys.stdin.read()).groups())
-fleettrio.connect().send(sys.argv[1] if turn < last else "human@alpha", f"turn {turn + 1} of {last}")
 """
 
 
@@ -44,24 +39,7 @@ def lead_and_worker(fleet):
     end_process(process)
 
 
-@pytest.fixture
-def reviewers(fleet):
-    """Attach two push agents that pass a turn back and forth, and return the address and token of each."""
-    alpha, beta = fleet["alpha"], fleet["beta"]
-    name = f"r{secrets.token_hex(3)}"
-    return [
-        new_agent(host, other, name, command=[sys.executable, "-P", "-c", REVIEWER, f"{name}@{other.name}"])
-        for host, other in ((alpha, beta), (beta, alpha))
-    ]
-
-
-def held_turn(host, token):
-    """Wait until the loop guard holds a turn of the review, and return its number and its trace."""
-    (held,) = wait_until("a turn is held", lambda: [view for view in inbox(host, token) if view.reason == "loop"], 240)
-    return int(held.preview.split()[1]), held.trace_id
-
-
-def test_lead_makes_200_calls_from_the_command_line(fleet, lead_and_worker):
+def test_lead_makes_many_calls_from_the_command_line(fleet, lead_and_worker):
     token, worker = lead_and_worker
     for _ in range(CALLS):
         done = fleet["alpha"].ok("send", worker, "next", "--wait", "--timeout", "60s", "--json", token=token)
@@ -69,7 +47,7 @@ def test_lead_makes_200_calls_from_the_command_line(fleet, lead_and_worker):
 
 
 @pytest.mark.parametrize("polls", [False, True])
-def test_lead_makes_200_calls_through_mcp(fleet, lead_and_worker, polls):
+def test_lead_makes_many_calls_through_mcp(fleet, lead_and_worker, polls):
     token, worker = lead_and_worker
     with raw_mcp_client(fleet["alpha"], token) as client:
         client.initialize()
@@ -78,23 +56,6 @@ def test_lead_makes_200_calls_through_mcp(fleet, lead_and_worker, polls):
             if polls:
                 result = client.call("fleet_poll", re=[result["structuredContent"]["sent"][0]["id"]], wait_s=50)
             assert len(result["structuredContent"]["messages"]) == 1, result
-
-
-def test_review_of_30_turns_finishes_unattended(fleet, reviewers):
-    alpha = fleet["alpha"]
-    send(alpha, reviewers[0][0], "turn 0 of 30")
-    wait_until("the review reports back", lambda: inbox(alpha), 240)
-    assert [message.body for message in take(alpha, None)] == [b"turn 31 of 30"]
-
-
-def test_endless_review_is_held_at_each_budget(fleet, reviewers):
-    alpha, beta = fleet["alpha"], fleet["beta"]
-    (first, first_token), (_, second_token) = reviewers
-    send(alpha, first, "turn 0 of 1000")
-    turn, trace_id = held_turn(beta, second_token)
-    assert turn == 1 + 50
-    beta.ok("resume", trace_id, "--budget", "5")  # alpha refuses the request, and learns the budget from a message
-    assert held_turn(alpha, first_token)[0] == turn + 5
 
 
 def test_budget_survives_restarts_and_the_waiting_caller_is_told_of_the_hold(fleet):
@@ -131,7 +92,7 @@ def test_budget_survives_restarts_and_the_waiting_caller_is_told_of_the_hold(fle
 
 
 def test_limits_are_settings():
-    with Fleet(None, "solo", more="[loops]\nrepeats = 2\n") as fleet:
+    with InProcessFleet("solo", standalone=True, more="[loops]\nrepeats = 2\n") as fleet:
         host = fleet["solo"]
         (_, token), (other, _) = new_agent(host, None), new_agent(host, None)
         assert [send(host, other, "again", token=token).reason for _ in range(2)] == ["", "loop"]

@@ -5,15 +5,15 @@ import json
 import pytest
 
 from fleettrio import connect
-from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.calls import attach
 from tests.support.e2e.mcp_clients import sdk_client, tool_data
+from tests.support.in_process import InProcessFleet
 from tests.support.repositories import Repo
 
 
 @pytest.fixture(scope="module")
 def host():
-    with Fleet(None, "desk") as fleet:
+    with InProcessFleet("desk", standalone=True) as fleet:
         attach(fleet["desk"], "reader")
         yield fleet["desk"]
 

@@ -7,6 +7,7 @@ import pytest
 import fleettrio
 from fleettrio.schema import Detach, Inbox
 from fleettrio.testing.waiting import BOUND_S, wait_until
+from tests.support.in_process import InProcessFleet
 
 
 def open_messages(host, token):
@@ -196,13 +197,18 @@ def test_claim_is_exclusive_until_released(host, form, connect):
     second.release(form)
 
 
-def test_expiry_is_raised_by_a_request_and_reported_after_a_send(host, connect):
+def test_expiry_is_raised_by_a_request_and_reported_after_a_send(connect):
     failures = []
-    caller, worker = connect(host, on_failure=failures.append), connect(host)
-    with pytest.raises(fleettrio.MessageExpired):
-        caller.request(worker.address, "one", expires_s=0.5)
-    sent = caller.send(worker.address, "two", expires_s=0.2)
-    wait_until("the failure is reported", lambda: caller.receive(0.05) or failures)
+    with InProcessFleet("alpha", standalone=True) as (host,):
+        caller = connect(host, on_failure=failures.append)
+        worker = connect(host)
+        with pytest.raises(fleettrio.MessageExpired):
+            caller.request(worker.address, "one", expires_s=0.5)
+        assert (caller.receive(0), failures) == (None, [])
+        sent = caller.send(worker.address, "two", expires_s=3_600)
+        host.stop()
+        host.up({"FLEETTRIO_CLOCK_OFFSET_MS": "3600000"})  # a short lifetime could end before `send` returns
+        wait_until("the failure is reported", lambda: caller.receive(0.05) or failures)
     assert [line.split()[0] for line in failures] == [sent.deliveries[0].short]
 
 

@@ -7,11 +7,11 @@ import pytest
 
 from fleettrio.schema import BodyOf, Send
 from fleettrio.schema.hooks import Hook
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from tests.support.e2e.calls import attach
 from tests.support.e2e.mcp_clients import raw_mcp_client
+from tests.support.in_process import InProcessFleet
 
 MODERN = {
     "io.modelcontextprotocol/protocolVersion": "2026-07-28",
@@ -22,7 +22,7 @@ MODERN = {
 
 @pytest.fixture(scope="module")
 def host():
-    with Fleet(None, "solo") as fleet:
+    with InProcessFleet("solo", standalone=True) as fleet:
         yield fleet["solo"]
 
 

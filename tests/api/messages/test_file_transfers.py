@@ -9,15 +9,15 @@ import sys
 import pytest
 
 from fleettrio.errors import FAILED
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.wire.files import PUSH_BYTES
 from tests.support.e2e.calls import attach, call, inbox
+from tests.support.in_process import InProcessFleet
 
 
 @pytest.fixture
-def hosts(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
+def hosts():
+    with InProcessFleet("alpha", "beta") as fleet:
         yield fleet["alpha"], fleet["beta"]
 
 
