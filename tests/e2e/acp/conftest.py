@@ -6,7 +6,7 @@ from fleettrio.client.connection import CallFailed
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.acp import AcpAgent
-from tests.support.e2e.calls import call
+from tests.support.e2e.calls import call, take
 
 
 @pytest.fixture(scope="module")
@@ -29,3 +29,20 @@ def make(host, tmp_path):
         with contextlib.suppress(CallFailed):
             call(host, "detach", name=agent.name, forget=True)
     wait_until("its processes end", lambda: not any(agent.processes() for agent in agents))
+
+
+@pytest.fixture(scope="module")
+def shared_agent(host, tmp_path_factory):
+    """One agent for the tests that neither end its program nor read its history."""
+    agent = AcpAgent(host, tmp_path_factory.mktemp("agent")).started()
+    yield agent
+    call(host, "detach", name=agent.name, forget=True)
+    wait_until("its processes end", lambda: not agent.processes())
+
+
+@pytest.fixture
+def agent(host, shared_agent):
+    """The shared agent, without the decisions and the requests of earlier tests."""
+    (shared_agent.folder / "decisions").unlink(missing_ok=True)
+    take(host, None, 0)
+    return shared_agent

@@ -11,21 +11,21 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, call, failing_checks, take, view, wait_status_text
 
 
-@pytest.mark.parametrize(
-    ("features", "command", "cause"),
-    [
-        ((), ["cat"], "handshake"),
-        ((), ["sh", "-c", "echo usage: x >&2; exit 2"], "code 2"),
-        (("version-2",), None, "version 2"),
-    ],
-)
-def test_a_program_that_does_not_speak_acp_is_reported_and_keeps_its_messages(make, host, features, command, cause):
-    agent = make(*features, command=command)
-    assert agent.start().code == FAILED
-    agent.wait_status("away")
-    assert cause in agent.view().problem
-    result = agent.task("say hello")
-    wait_status_text(host, result.msg_id, cause)
+def test_a_program_that_does_not_speak_acp_is_reported_and_keeps_its_messages(make, host):
+    agent = make()
+    commands = {
+        "handshake": ["cat"],
+        "code 2": ["sh", "-c", "echo usage: x >&2; exit 2"],
+        "version 2": make("version-2").command,
+    }
+    result = None
+    for cause, command in commands.items():
+        agent.command = command
+        assert agent.start().code == FAILED
+        agent.wait_status("away")
+        assert cause in agent.view().problem
+        result = result or agent.task("say hello")
+        wait_status_text(host, result.msg_id, cause)
     agent.command = make().command
     agent.started()
     assert result() == (0, "hello")
@@ -47,13 +47,6 @@ def test_without_a_login_the_reason_is_listed_and_the_agent_starts_once_there_is
     assert (agent.view().problem, agent.view().unavailable) == ("", None)
 
 
-@pytest.mark.parametrize("features", [(), ("auth-status",)])
-def test_auth_selects_a_method(make, features):
-    agent = make(*features)
-    (agent.folder / "logged-out").touch()
-    assert agent.started("--auth", "key").ask("say hello") == (0, "hello")
-
-
 def test_a_program_that_disappears_is_reported_until_it_is_back(make, tmp_path):
     script = tmp_path / "agent"
     script.write_text('#!/bin/sh\nexec "$@"\n')
@@ -67,12 +60,13 @@ def test_a_program_that_disappears_is_reported_until_it_is_back(make, tmp_path):
     assert result() == (0, "hello")
 
 
-@pytest.mark.parametrize("features", [(), ("mode-option",)])
-def test_the_mode_is_set_and_reported_and_an_unknown_one_is_refused(make, features):
+@pytest.mark.parametrize("features", [(), ("auth-status", "mode-option")])
+def test_auth_and_mode_are_selected_and_an_unknown_mode_is_refused(make, features):
     agent = make(*features)
     assert agent.start("--mode", "yolo").code == FAILED
     assert "ask, plan" in agent.view().problem
-    assert agent.start("--mode", "plan").json()["about"] == "sdk-agent 1.0, mode plan"
+    (agent.folder / "logged-out").touch()
+    assert agent.start("--auth", "key", "--mode", "plan").json()["about"] == "sdk-agent 1.0, mode plan"
     assert agent.ask("mode") == (0, "plan")
 
 

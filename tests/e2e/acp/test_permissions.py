@@ -35,8 +35,7 @@ def test_approval_runs_the_command_once_even_across_a_daemon_restart(make, host)
     wait_state(host, message, "recalled")
 
 
-def test_a_reply_selects_an_option_by_its_kind(make, host):
-    agent = make().started()
+def test_a_reply_selects_an_option_by_its_kind(agent, host):
     replies = {"1": "allow_once", "Yes.": "allow_once", "2": "reject_once", "3": "allow_always", "why?": "reject_once"}
     for reply, kind in replies.items():
         result = agent.task("run it")
@@ -58,8 +57,8 @@ def test_a_reply_counts_after_a_daemon_restart(make, host):
     assert agent.ask("history") == (0, "run it,history")
 
 
-def test_an_agent_cannot_allow_a_request_and_a_denial_reaches_the_sender(make, host):
-    agent, token = make().started(), attach(host, "bystander")
+def test_an_agent_cannot_allow_a_request_and_a_denial_reaches_the_sender(agent, host):
+    token = attach(host, "bystander")
     result, request = agent.task("imitate rm"), agent.request()
     assert refusal(host, "approve", token, agent=agent.name, request=request.request).reason == "not-a-person"
     with pytest.raises(CallFailed):
@@ -111,8 +110,7 @@ def test_an_approval_after_a_reboot_does_not_reach_the_model(make, host, is_runn
     assert sum(one.re == late for one in inbox(host)) == 1
 
 
-def test_parallel_requests_are_decided_one_by_one(make, host):
-    agent = make().started()
+def test_parallel_requests_are_decided_one_by_one(agent, host):
     result, first = agent.task("both one two"), agent.request()
     call(host, "deny", agent=agent.name, request=first.request)
     call(host, "approve", agent=agent.name, request=agent.request(other_than=first.request).request)
@@ -120,8 +118,7 @@ def test_parallel_requests_are_decided_one_by_one(make, host):
     assert (code, answer.startswith("ran two"), "refused" in answer) == (0, True, True)
 
 
-def test_approve_and_deny_never_add_a_rule(make, host):
-    agent = make().started()
+def test_approve_and_deny_never_add_a_rule(agent, host):
     result, request = agent.task("always it"), agent.request()
     assert refusal(host, "approve", agent=agent.name, request=request.request).reason == "not-decidable"
     call(host, "deny", agent=agent.name, request=request.request)

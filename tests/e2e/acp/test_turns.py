@@ -29,34 +29,36 @@ def test_the_agent_replies_with_a_tool_and_needs_no_permission(make, features):
     assert agent.decisions() == ["fleet_reply allow_once"]
 
 
-@pytest.mark.parametrize(
-    ("task", "cause"),
-    [
-        ("fail overloaded", "overloaded"),
-        ("stop max_tokens", "max_tokens"),
-        ("stop refusal", "refusal"),
-        ("crash", "code 7"),
-        ("write malformed", "malformed"),
-        ("write huge", "32 MiB"),
-    ],
-)
-def test_a_failed_turn_gives_its_cause_and_the_queued_task_succeeds(make, task, cause):
-    agent = make("resume").started()
+def check_failure(agent, task, cause, history):
     failing, queued = agent.task(task), agent.task("history")
     code, detail = failing()
     assert (code, detail.startswith(END_DETAILS["error"]), cause in detail) == (FAILED, True, True), detail
-    assert queued() == (0, f"{task},history")
+    assert queued() == (0, history)
     assert (agent.view().problem, len(agent.processes())) == ("", 2)
 
 
-def test_a_long_answer_arrives_byte_for_byte(make):
-    agent, text = make().started(), "".join(f"  {number} é\r\n" for number in range(20_000))
+@pytest.mark.parametrize(
+    ("task", "cause"), [("crash", "code 7"), ("write malformed", "malformed"), ("write huge", "32 MiB")]
+)
+def test_a_failed_program_gives_its_cause_and_the_queued_task_succeeds(make, task, cause):
+    check_failure(make("resume").started(), task, cause, f"{task},history")
+
+
+def test_a_failed_turn_gives_its_cause_and_the_queued_task_succeeds(make):
+    agent = make("resume").started()
+    history = []
+    for task in ("fail overloaded", "stop max_tokens", "stop refusal"):
+        history += [task, "history"]
+        check_failure(agent, task, task.split()[1], ",".join(history))
+
+
+def test_a_long_answer_arrives_byte_for_byte(agent):
+    text = "".join(f"  {number} é\r\n" for number in range(20_000))
     (agent.folder / "report").write_bytes(text.encode())
     assert agent.ask("quote report") == (0, text)
 
 
-def test_a_batch_has_the_exact_bytes_of_an_answer(make, host):
-    agent = make().started()
+def test_a_batch_has_the_exact_bytes_of_an_answer(agent, host):
     (agent.folder / "report").write_bytes(b"a patch\r\n")
     line = json.dumps({"to": agent.name, "text": "quote report"}).encode()
     (reply,) = host.ok("send", "--lines", "--wait", given=line).json()["replies"]
@@ -65,8 +67,7 @@ def test_a_batch_has_the_exact_bytes_of_an_answer(make, host):
 
 @pytest.mark.parametrize("options", [["quote report"], ["quote report", "--json"], []], ids=["text", "json", "batch"])
 @pytest.mark.parametrize(("size", "is_cut"), [(300_000, False), (1_100_000, True)])
-def test_a_long_answer_is_whole_or_else_marked_and_warned_of(make, host, options, size, is_cut):
-    agent = make().started()
+def test_a_long_answer_is_whole_or_else_marked_and_warned_of(agent, host, options, size, is_cut):
     (agent.folder / "report").write_text("x" * size)
     line = json.dumps({"to": agent.name, "text": "quote report"}).encode()
     done = host.ok("send", "--wait", *([agent.name, *options] if options else ["--lines"]), given=line)
@@ -74,18 +75,18 @@ def test_a_long_answer_is_whole_or_else_marked_and_warned_of(make, host, options
     assert ("[incomplete: " in done.text, "incomplete" in done.err) == (is_cut, is_cut)
 
 
-def test_a_turn_that_stops_at_a_limit_gives_its_text_so_far(make):
-    code, detail = make().started().ask("stop max_tokens")
+def test_a_turn_that_stops_at_a_limit_gives_its_text_so_far(agent):
+    code, detail = agent.ask("stop max_tokens")
     assert (code, "max_tokens" in detail, "a partial answer" in detail) == (FAILED, True, True)
 
 
-@pytest.mark.parametrize("verb", ["title", "finish"])
-def test_neither_a_terminal_code_nor_an_immediate_exit_loses_the_answer(make, verb):
-    assert make().started().ask(f"{verb} all of it") == (0, "all of it")
-
-
-def test_output_that_is_not_a_message_is_only_shown(make):
+def test_neither_a_terminal_code_nor_an_immediate_exit_loses_the_answer(make):
     agent = make().started()
+    for verb in ("title", "finish"):
+        assert agent.ask(f"{verb} all of it") == (0, "all of it")
+
+
+def test_output_that_is_not_a_message_is_only_shown(agent):
     assert agent.ask("write banner") == (0, "written")
     assert "Update available!" in agent.peek().output
 

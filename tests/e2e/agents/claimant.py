@@ -22,12 +22,6 @@ from fleettrio.schema.claims import Claim, Claimed, Release
 _POLL_S = 0.05
 
 
-def _wait_for_daemon(socket: Path) -> None:
-    deadline = time.monotonic() + 60
-    while time.monotonic() < deadline and not socket.exists():
-        time.sleep(_POLL_S)
-
-
 class Claimant:
     """A client that retries its calls across daemon restarts."""
 
@@ -49,7 +43,7 @@ class Claimant:
                 raise
             except (ConnectionLost, DaemonMissing, OSError):
                 self._client = None
-                _wait_for_daemon(self._socket)
+                time.sleep(_POLL_S)
             else:
                 return answer if isinstance(answer, Claimed) else None
 

@@ -7,12 +7,20 @@ import secrets
 import shlex
 from pathlib import Path
 
+import pytest
+
 from fleettrio.testing.agents.room import StandIn, TmuxRoom, composer
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import send, view, wait_state
 from tests.support.e2e.workers import attach_fake_agent
+
+
+@pytest.fixture(scope="module")
+def fleet(room):
+    with Fleet(None, "beta", env=room.env) as fleet:
+        yield fleet
 
 
 def _is_away(host: Host, address: str) -> bool:

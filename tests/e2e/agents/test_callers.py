@@ -127,10 +127,23 @@ def free_port():
         return probe.getsockname()[1]
 
 
-@pytest.fixture
-def ssh(station):
+@pytest.fixture(scope="module")
+def desk(room):
+    """A station that the tests share, because they start no agent in its panes."""
+    with Station(room) as desk:
+        desk.host.up()
+        yield desk
+
+
+@pytest.fixture(scope="module")
+def token(desk):
+    return attach(desk.host, "box")
+
+
+@pytest.fixture(scope="module")
+def ssh(desk):
     """Start an sshd on loopback for the current user. Yield the start of a command that logs in."""
-    folder, port = station.folder, free_port()
+    folder, port = desk.folder, free_port()
     for name in ("host-key", "user-key"):
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / name], check=True)
     (folder / "known").write_text(f"[127.0.0.1]:{port} {(folder / 'host-key.pub').read_text()}")
@@ -188,26 +201,27 @@ RELAYS = {
 
 
 @pytest.mark.parametrize("relay", RELAYS)
-def test_forwarded_socket_needs_a_token(station, ssh, relay):
-    far, port, script, pane = str(station.folder / "far"), free_port(), station.folder / "relay.py", station.terminal()
+def test_forwarded_socket_needs_a_token(desk, ssh, token, home, relay):
+    far = str(home / "far")
+    port = free_port()
+    script = home / "relay.py"
+    pane = desk.terminal()
     script.write_text(PYTHON_RELAY)
-    near, token = station.host.paths.socket, attach(station.host, "box")
-    station.type(
-        pane, RELAYS[relay].format(ssh=ssh, far=far, near=near, port=port, python=sys.executable, script=script)
-    )
+    near = desk.host.paths.socket
+    desk.type(pane, RELAYS[relay].format(ssh=ssh, far=far, near=near, port=port, python=sys.executable, script=script))
     address = ("127.0.0.1", port) if "{port}" in RELAYS[relay] else far
     try:
         welcome = wait_until("the relay answers", lambda: connect(address, ""))
         assert (welcome["caller"], welcome["is_person"]) == (UNIDENTIFIED, False)
         assert connect(address, token)["caller"] == "box"
-        assert connect(address, station.host.operator_token)["is_person"]
+        assert connect(address, desk.host.operator_token)["is_person"]
     finally:
-        station.close(pane)
+        desk.close(pane)
 
 
 @pytest.mark.parametrize("how", ["bundled", "raw"])
-def test_persons_script_is_the_operator_at_a_terminal_and_over_ssh(station, ssh, how):
-    pane = station.terminal()
-    assert station.who_through(pane, "{}", how) == OPERATOR
-    source = shlex.quote(station.host.env["PYTHONPATH"])
-    assert station.who_through(pane, f"{ssh} -t 127.0.0.1 PYTHONPATH={source} {{}}", how) == OPERATOR
+def test_persons_script_is_the_operator_at_a_terminal_and_over_ssh(desk, ssh, how):
+    pane = desk.terminal()
+    assert desk.who_through(pane, "{}", how) == OPERATOR
+    source = shlex.quote(desk.host.env["PYTHONPATH"])
+    assert desk.who_through(pane, f"{ssh} -t 127.0.0.1 PYTHONPATH={source} {{}}", how) == OPERATOR

@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, end_process
 from fleettrio.testing.waiting import wait_until
@@ -36,7 +35,7 @@ def _lines(log: Path) -> list[dict[str, Any]]:
 
 
 def _wait_claims(logs: list[Path], wanted: int) -> None:
-    wait_until(f"{wanted} claims", lambda: sum(len(_lines(log)) for log in logs) >= wanted, TIMEOUT_S)
+    wait_until(f"{wanted} claims", lambda: sum(log.read_text().count("\n") for log in logs) >= wanted, TIMEOUT_S)
 
 
 def test_concurrent_claims_stay_exclusive_across_two_daemon_crashes(solo: Host, tmp_path: Path) -> None:
@@ -91,11 +90,12 @@ def test_agents_on_two_hosts_share_one_arbiter(fleet: Fleet) -> None:
     assert (unknown.code, "'gamma'" in unknown.err) == (2, True)
 
 
-def test_claim_fails_if_arbiter_is_unresponsive(broker: BrokerNode) -> None:
-    with Fleet(broker, "alpha", "beta") as pair:
-        lead = attach(pair["alpha"], "lead")
-        pair["alpha"].ok("claim", "beta:issue-1", token=lead)
-        pair["beta"].kill()
-        failed = pair["alpha"].cli("claim", "beta:issue-2", token=lead)
-        assert failed.code == 8, failed.err
-        assert "beta" in failed.err
+def test_claim_fails_if_arbiter_is_unresponsive(fleet: Fleet) -> None:
+    alpha, beta = fleet
+    lead = attach(alpha, "lead")
+    alpha.ok("claim", "beta:issue-1", token=lead)
+    beta.kill()
+    failed = alpha.cli("claim", "beta:issue-2", token=lead)
+    beta.up()
+    assert failed.code == 8, failed.err
+    assert "beta" in failed.err

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.testing.hosts import COMMAND
+from fleettrio.testing.settling import statuses
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.user_terminal import Workstation
 
@@ -18,6 +19,7 @@ def station(room):
         yield station
 
 
+@pytest.mark.real_exec
 def test_environment_of_command_that_starts_the_daemon_is_not_inherited(station):
     host, first = station.host, station.folder / "first-only"
     first.mkdir()
@@ -108,7 +110,7 @@ def test_an_unreadable_login_shell_is_reported_by_up_doctor_and_the_log(station,
         command = [*COMMAND, "up", "--foreground", "--login-env"]
         with host.paths.log_file.open("ab") as log:
             service = subprocess.Popen(command, env=host.env, stderr=log)
-        wait_until("the daemon is up", lambda: host.cli("status").code == 0)
+        wait_until("the daemon is up", lambda: statuses([host]))
     assert "login shell" in host.ok("up").err
     assert "login-shell" in failing_reasons(host)
     assert "login-shell" in host.paths.log_file.read_text()

@@ -15,6 +15,7 @@ from fleettrio.client.errors import CallFailed
 from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.errors import FAILED, NO_DAEMON, USAGE
 from fleettrio.identity.private_files import write_private
+from fleettrio.testing.settling import statuses
 from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import SCHEMAS, unpack
 from tests.integration.launch.conftest import git
@@ -225,7 +226,8 @@ def test_each_failure_is_reported_and_the_other_agents_start(station):
     assert (done.code, a["outcome"], b["reason"]) == (FAILED, "resumed", "died")
     assert "not logged in" in b["detail"]
     (station.bin / "removed").rename(station.bin / "codex")
-    assert station.host.cli("relaunch", "--fresh").code == USAGE
+    for options in (["--fresh"], ["--accept=X"], ["--with=-x"], ["a", "b", "--with=-x"], ["a", "--with='"]):
+        assert station.host.cli("relaunch", *options).code == USAGE
     assert relaunch(station, "b", "--fresh") == (0, {"b": "fresh"})
 
 
@@ -360,11 +362,6 @@ def test_agent_stays_away_until_what_was_not_saved_is_supplied_or_accepted(stati
     assert refused(station, env=secret) == ["--agents"]
 
 
-def test_supplying_or_accepting_needs_a_name(station):
-    for options in (["--accept=X"], ["--with=-x"], ["a", "b", "--with=-x"], ["a", "--with='"]):
-        assert station.host.cli("relaunch", *options).code == USAGE
-
-
 def test_unattended_relaunch_starts_an_ordinary_agent_and_reports_the_other(station):
     terminal = {"TERM_PROGRAM": "x", "VIRTUAL_ENV": "/gone", "OTHER_TOKEN": "x", "ANTHROPIC_API_KEY": "old"}
     agents = [start(station, "plain", env=terminal), start(station, "gated", env={"ANTHROPIC_AUTH_TOKEN": "x"})]
@@ -446,7 +443,7 @@ def test_service_relaunches_agents_at_boot_in_a_scope_of_their_own(station):
             end()
             systemd.boot()
             for index, old in enumerate(before):
-                wait_until("the daemon is up", lambda: station.host.cli("status").code != NO_DAEMON)
+                wait_until("the daemon is up", lambda: statuses([station.host]))
                 before[index] = agent = station.wait_agent(old.name, where=lambda new, old=old: new.pid != old.pid)
                 assert converse(station, agent.name).session == old.session
                 assert environment_of(agent.pid)["ANTHROPIC_API_KEY"] == "login"

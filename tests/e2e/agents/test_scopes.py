@@ -25,7 +25,6 @@ SCRIPT = 'echo $$ > "$0/stream.pid"; while read -r line; do :; done'
 TEXT = ["${HOME}", "$HOME", "$$", "%h 100%", ";", "\\n"]
 # Each imitates a version of systemd-run with the installed one.
 VERSIONS = {
-    "installed": "",
     "rejects the policy": 'case "$*" in *OOMPolicy*) exit 1;; esac',
     "expands by default": """
 case "$*" in *--expand-environment=no*) literal=1;; esac
@@ -68,6 +67,8 @@ def test_agents_outlive_the_daemon_and_a_logout(desk, systemd, lingers):
     desk.ok("up")
     pids = start_agents(desk, systemd)
     assert [unit_of(pid) != SESSION for pid in pids] == [lingers, lingers]
+    assert len({SESSION, *map(unit_of, pids)}) == (3 if lingers else 1)
+    assert arguments_of(pids[1])[2:] == [SCRIPT, str(systemd.home), *TEXT]
     desk.ok("down")
     systemd.log_out()
     assert all(map(is_running, pids))

@@ -20,6 +20,12 @@ def station(room: TmuxRoom) -> Iterator[Workstation]:
         yield station
 
 
+@pytest.fixture
+def daemon(station: Workstation) -> None:
+    """Start the daemon, which costs less than the automatic start from a pane."""
+    station.host.up()
+
+
 def command_line(pid: int) -> list[str]:
     return Path(f"/proc/{pid}/cmdline").read_bytes().decode().rstrip("\0").split("\0")
 
@@ -42,6 +48,7 @@ def test_two_commands_start_two_agents_that_can_message_each_other(station: Work
     assert written <= {(".claude", "sessions"), (".claude", "projects")}, "only the harness's own files are written"
 
 
+@pytest.mark.usefixtures("daemon")
 def test_session_id_is_an_address_and_clear_keeps_the_gid(station: Workstation) -> None:
     pane = station.terminal()
     station.start(pane, "claude --name a")
@@ -86,6 +93,7 @@ def test_six_identical_starts_get_distinct_identities_that_survive_restarts(stat
     assert start_six() == first
 
 
+@pytest.mark.usefixtures("daemon")
 def test_exit_marks_agent_away_and_returns_exit_code_and_terminal(station: Workstation) -> None:
     pane = station.terminal()
     station.start(pane, 'opencode --name o; echo "code $?"')
@@ -101,6 +109,7 @@ def test_exit_marks_agent_away_and_returns_exit_code_and_terminal(station: Works
     assert "human@alpha" in station.saw(a, "from my prompt")[0]["text"]
 
 
+@pytest.mark.usefixtures("daemon")
 def test_message_sent_while_away_is_delivered_on_next_start(station: Workstation) -> None:
     pane = station.terminal()
     station.start(pane, 'claude --name a; echo "code $?"')
@@ -116,6 +125,7 @@ def test_message_sent_while_away_is_delivered_on_next_start(station: Workstation
     station.wait_saw(after, "for later")
 
 
+@pytest.mark.usefixtures("daemon")
 def test_name_held_by_live_session_requires_take(station: Workstation) -> None:
     panes = station.terminal(), station.terminal()
     station.start(panes[0], "claude --name a")
@@ -128,6 +138,7 @@ def test_name_held_by_live_session_requires_take(station: Workstation) -> None:
     assert taken.gid == held.gid
 
 
+@pytest.mark.usefixtures("daemon")
 def test_start_outside_tmux_opens_a_session_that_survives_detaching(station: Workstation) -> None:
     pane = station.terminal()
     station.type(pane, f"env -u TMUX -u TMUX_PANE {FLEETTRIO} opencode --name o; echo code $?")
@@ -191,6 +202,7 @@ def test_start_without_a_terminal_suggests_detach(station: Workstation) -> None:
     assert "--detach" in done.err
 
 
+@pytest.mark.real_exec
 def test_script_without_terminal_or_token_can_start_detached_agent(station: Workstation) -> None:
     started = station.host.ok("claude", "--name", "s", "--detach", "--json", token="", cwd=station.work).json()
     assert station.wait_agent("s").pid == started["pid"]

@@ -65,5 +65,6 @@ def test_unknown_dialog_that_keeps_a_task_waiting_blocks_the_agent_until_it_is_i
         wait_until("the operator is notified", lambda: notified.exists() and "blocked" in notified.read_text())
         assert host.agent("new@alpha").status == "blocked"
         host.ok("interrupt", "new")
+        wait_until("the key is read", program.with_suffix(".typed").exists)
         assert program.with_suffix(".key").read_bytes() == b"\x1b"
         wait_until("the task is typed", program.with_suffix(".typed").read_bytes)

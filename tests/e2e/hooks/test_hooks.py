@@ -14,7 +14,8 @@ from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import attach, inbox, send, view, wait_injected, wait_state, wait_status_text
+from fleettrio.transports.text.frame import FOREIGN_OPERATOR
+from tests.support.e2e.calls import attach, call, inbox, send, view, wait_injected, wait_state, wait_status_text
 from tests.support.e2e.hooked_agent import HookedAgent, wait_unanswered
 
 
@@ -28,6 +29,15 @@ def host(room: TmuxRoom) -> Iterator[Host]:
 def lead(host: Host) -> str:
     """Attach the pull agent that sends the tasks, and return its token."""
     return attach(host, "lead")
+
+
+@pytest.fixture(autouse=True)
+def _detach_agents(host: Host) -> Iterator[None]:
+    """Detach the test's agents, whose panes the daemon would otherwise keep polling."""
+    yield
+    for agent in host.status().fleet.agents:
+        if agent.wakes:
+            call(host, "detach", name=agent.name)
 
 
 def replies(host: Host, lead: str, short: str) -> list[MessageView]:
@@ -127,6 +137,15 @@ def test_unexpected_fields_from_newer_harness_are_ignored(host: Host, room: Tmux
     short = send(host, "newer", "go on", token=lead).short
     assert len(wait_until("the agent has replied", lambda: replies(host, lead, short))) == 1
     assert len(agent.saw("go on")) == 1
+
+
+def test_hook_marks_a_foreign_operator(fleet, room):
+    alpha, beta = fleet
+    agent = HookedAgent.start(room, alpha, "hooked", "--draft", "mine", wake_hooks=False)
+    short = send(beta, "hooked@alpha", "the task").short
+    wait_status_text(alpha, short, "draft")
+    agent.key("Enter")
+    assert agent.wait_saw("the task") == agent.saw(FOREIGN_OPERATOR)
 
 
 # --- automatic replies

@@ -4,7 +4,7 @@ import pytest
 
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import attach
+from tests.support.e2e.calls import attach, call
 from tests.support.e2e.hooked_agent import HookedAgent
 
 both = pytest.mark.parametrize("kind", ["claude", "codex"])
@@ -23,13 +23,14 @@ def blocked(room, host, name, kind="claude"):
     agent.wait_turns(1)
     agent.open_dialog()
     agent.wait_status("blocked")
-    dialog = wait_until("it is shown", lambda: (found := dialog_of(agent)) and found["request"] and found)
+    wait_until("it is shown", lambda: (found := dialog_of(agent)) and found.request)
+    dialog = host.ok("peek", name, "--json").json()["dialog"]
     assert "rm -r build" in dialog["text"]
     return agent, dialog["request"]
 
 
 def dialog_of(agent):
-    return agent.host.ok("peek", agent.name, "--json").json().get("dialog")
+    return call(agent.host, "peek", agent=agent.name).dialog
 
 
 @both
@@ -82,4 +83,4 @@ def test_an_agent_can_neither_see_nor_end_the_request_of_another(room, host):
     for verb, *options in (("peek",), ("peek", "-f"), ("interrupt",), ("approve", *named), ("deny", *named)):
         refused = host.cli(verb, agent.name, *options, token=token)
         assert (refused.code, refused.text) == (3, "")
-    assert dialog_of(agent)["request"] == request
+    assert dialog_of(agent).request == request

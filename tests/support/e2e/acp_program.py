@@ -6,6 +6,7 @@ message's body. These files in FOLDER control its start: `hold` delays it, and `
 """
 
 import asyncio
+import gc
 import json
 import os
 import re
@@ -14,8 +15,14 @@ import sys
 import uuid
 from pathlib import Path
 
-import acp
-from acp import schema
+import pydantic
+
+# Building the SDK's unused models, and collecting garbage meanwhile, would be much of the start-up time.
+pydantic.BaseModel.model_config["defer_build"] = True
+gc.disable()
+
+import acp  # noqa: E402
+from acp import schema  # noqa: E402
 
 FOLDER, FEATURES = Path(sys.argv[1]), sys.argv[2:]
 MODES = ("ask", "plan")
