@@ -28,10 +28,19 @@ def desk(fleet):
     return fleet["alpha"]
 
 
-@pytest.fixture
-def agent(fleet, desk, tmp_path):
-    with acp_agent(fleet["beta"], tmp_path, desk) as agent:
+@pytest.fixture(scope="module")
+def shared_agent(fleet, tmp_path_factory):
+    with acp_agent(fleet["beta"], tmp_path_factory.mktemp("agent"), fleet["alpha"]) as agent:
         yield agent
+
+
+@pytest.fixture
+def agent(shared_agent):
+    (shared_agent.folder / "decisions").unlink(missing_ok=True)
+    yield shared_agent
+    if dialog := shared_agent.peek().dialog:
+        call(shared_agent.host, "deny", agent=shared_agent.name, request=dialog.request)
+    shared_agent.wait_status("idle")
 
 
 def followed(host, agent):

@@ -20,7 +20,7 @@ class Routes(RegionFleet):
 
     def __init__(self, broker, env):
         regions = Region("east", ["alpha", "far"]), Region("west", ["gamma"], "east")
-        super().__init__(broker, *regions, proxied=False, env=env)
+        super().__init__(broker, *regions, proxied=False, env=env, more="", settings={"probe_s": 2.0})
 
     def _join(self):
         super()._join()

@@ -25,9 +25,9 @@ def host():
         yield fleet["alpha"]
 
 
-@pytest.fixture
-def agent(host, tmp_path):
-    with acp_agent(host, tmp_path, host) as agent:
+@pytest.fixture(scope="module")
+def agent(host, tmp_path_factory):
+    with acp_agent(host, tmp_path_factory.mktemp("agent"), host) as agent:
         yield agent
 
 

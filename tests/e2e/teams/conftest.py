@@ -5,7 +5,7 @@ from tests.support.e2e.teams import new_project, team_fleet
 
 @pytest.fixture(scope="module")
 def fleet(broker):
-    with team_fleet(broker, "guest") as fleet:
+    with team_fleet(broker) as fleet:
         yield fleet
 
 

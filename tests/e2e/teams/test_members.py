@@ -9,7 +9,13 @@ from fleettrio.errors import FAILED, USAGE
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, call, send, wait_state
 from tests.support.e2e.mcp_clients import raw_mcp_client
-from tests.support.e2e.teams import grant, new_project, spawn_here, worktree_of
+from tests.support.e2e.teams import grant, new_project, spawn_here, team_fleet, worktree_of
+
+
+@pytest.fixture(scope="module")
+def fleet(broker):
+    with team_fleet(broker, "guest") as fleet:
+        yield fleet
 
 
 @pytest.fixture

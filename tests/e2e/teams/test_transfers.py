@@ -26,7 +26,7 @@ def fleet(broker, proxy):
 
 def cut_while(proxy, command, has_begun):
     """Cut every connection once the command has begun its transfer, and return its exit code."""
-    proxy.throttle(up=4e6, down=4e6)
+    proxy.throttle(up=1e6, down=1e6)
     process = command()
     wait_until("the transfer has begun", has_begun)
     assert process.poll() is None
@@ -62,7 +62,7 @@ def test_a_fetch_that_is_killed_leaves_the_work_unfetched(proxy, laptop, box, re
     [agent] = spawn_here(laptop, repo, "--name", "killed")
     tree = worktree_of(box, agent)
     (tree.folder / "large").write_bytes(os.urandom(3_000_000))
-    proxy.throttle(up=4e6, down=4e6)
+    proxy.throttle(up=1e6, down=1e6)
     with laptop.popen("fetch", agent, cwd=repo.folder) as process:
         wait_until("the transfer has begun", lambda: any(box.paths.packs_dir.glob("out/*")))
         process.kill()

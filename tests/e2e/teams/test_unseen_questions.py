@@ -42,6 +42,7 @@ def test_the_outcome_is_what_the_caller_can_know(fleet, host, caller, profile, o
     token = attach(fleet[host], caller) if caller else None
     (result,) = fleet[host].ok("spawn", f"{profile}@box", "--count", "1", "--json", token=token).json()["agents"]
     assert result["outcome"] == outcome
+    wait_until("it is listed", lambda: fleet[host].agent(result["agent"]))
     status = "idle" if outcome == "ready" else "blocked"
     wait_until(f"it is listed as {status}", lambda: fleet[host].agent(result["agent"]).status == status)
 
