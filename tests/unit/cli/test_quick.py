@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import inspect
 import io
 import shlex
@@ -92,14 +93,18 @@ def test_completion_the_token_socket_and_other_hosts_are_left_to_click(monkeypat
         quick.parse(command, arguments)
 
 
+@functools.cache
+def defaults_of(command, *positional):
+    return parse_with_click(command, ["--", *positional])[0]
+
+
 def check_arguments(command, arguments):
     try:
         positional, options = quick.parse(command, arguments)
     except ValueError:
         return
     params, warnings = parse_with_click(command, arguments)
-    defaults, _ = parse_with_click(command, ["--", *positional])
-    assert (params, warnings) == (defaults | options, "")
+    assert (params, warnings) == (defaults_of(command, *positional) | options, "")
 
 
 @pytest.mark.parametrize(

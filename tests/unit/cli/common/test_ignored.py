@@ -107,6 +107,7 @@ def test_no_option_is_silently_ignored_beside_another(cli, answering, name, tmp_
     Repo.new(tmp_path / "repo", a_txt="old").write(0, a_txt="new")
     monkeypatch.chdir(tmp_path / "repo")
     monkeypatch.setattr("fleettrio.cli.messages.attaching.read_optional_body", read_body)  # `select` needs a real file
+    monkeypatch.setattr("fleettrio.cli.agents.spawn._ANNOUNCE_S", 0)  # this daemon never lists the new agent
 
     def outcome(*options):
         answering.calls.clear()

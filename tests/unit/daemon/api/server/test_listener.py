@@ -458,8 +458,9 @@ async def test_client_that_stops_reading_is_dropped_without_blocking_others(path
         connected(path) as stuck,
         connected(path) as other,
     ):
-        for number in range(20):
-            await stuck.ask("body", {"id": "x"}, request_id=number)
+        with contextlib.suppress(trio.BrokenResourceError):  # it may be dropped before its last request
+            for number in range(20):
+                await stuck.ask("body", {"id": "x"}, request_id=number)
         await other.ask("down")
         assert "result" in await other.answer()
         with trio.fail_after(TIMEOUT_S):
