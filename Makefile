@@ -5,15 +5,19 @@ BIN := .venv/bin
 READY := .venv/.ready
 PURE := .venv-pure
 FAST := src/fleettrio/_fast.pyx $(wildcard src/fleettrio/_fast_parts/*.pxi)
-# One worker per core, and one more that runs while others wait for real timers.
-WORKERS := $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
-PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -n $(WORKERS) --maxprocesses 4 --dist loadfile --no-loadscope-reorder
+# More workers than cores, because tests wait for real timers. In the slow folders, each worker has its own broker.
+CORES := $(shell getconf _NPROCESSORS_ONLN)
+QUICK_WORKERS := $(shell expr $(CORES) + 1)
+WORKERS := $(shell expr $(CORES) + 3)
+RESUME :=
+PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -p tests.support.plugins.journal --journal $@ \
+	$(if $(RESUME),--resume) --maxprocesses 8 --dist loadfile --no-loadscope-reorder -m 'not timing'
 
 # The tests start hundreds of Python processes, which must not each compile the package again.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help dev test-tools mirror demo test test-all test-promises test-reversed test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
+.PHONY: help dev test-tools mirror demo test test-slow test-all test-reversed test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 17
@@ -34,35 +38,21 @@ mirror: dev ## download the wheels and conda-forge packages that the tests insta
 demo: dev ## run a demo fleet on this machine
 	@$(BIN)/fleettrio demo
 
-test: test-tools ## run the quick tests, with a real broker and tmux
-	FLEETTRIO_TEST_SAMPLE=1 $(PYTEST) -m 'not slow and not timing' tests
+QUICK := tests/api tests/unit/core tests/unit/wire
+test: test-tools ## run tests/api, tests/unit/core and tests/unit/wire
+	$(PYTEST) -n $(QUICK_WORKERS) $(QUICK)
+
+test-slow: test-tools mirror ## run the other folders, with real processes, RabbitMQ, tmux and ssh; RESUME=1 continues a run
+	$(PYTEST) -n $(WORKERS) $(addprefix --ignore=,$(QUICK) tests/architecture) tests
 
 COMMIT :=
-RESUME :=
-JOURNAL = -p tests.support.plugins.journal --journal $@ $(if $(RESUME),--resume)
 ifeq ($(COMMIT),)
 test-all: test-tools mirror ## run the quick and the slow tests; COMMIT=HEAD tests a copy of a commit, RESUME=1 continues a run
-	$(PYTEST) $(JOURNAL) -m 'not timing' tests
+	$(PYTEST) -n $(WORKERS) tests
 else
 test-all:
 	@bash scripts/test-commit.sh '$(COMMIT)' $@
 endif
-
-FAIL_POINT_TESTS := tests/faults/test_kill_rounds.py tests/faults/test_workers.py tests/e2e/client/test_restarts.py \
-	tests/e2e/agents/test_spawn.py::test_crash_at_any_spawn_step_reports_outcome_and_leaves_no_orphan \
-	tests/e2e/client/test_two_hosts.py::test_sender_crash_delivers_exactly_once \
-	tests/e2e/messages/test_batches.py::test_batch_outlives_the_daemon \
-	tests/e2e/messages/test_bridge.py::test_killed_daemon_delivers_exactly_once \
-	tests/e2e/messages/test_dead_letters.py::test_reporter_crash_between_report_and_move_does_not_duplicate_report
-# The mutants test the checker, and each may search a thousand seeds.
-SIM_TESTS := tests/sim --ignore tests/sim/test_mutants.py
-MANUAL_TESTS := tests/e2e/manual tests/e2e/test_tutorial.py tests/e2e/test_operations.py tests/e2e/test_containers.py tests/e2e/test_two_machines.py tests/e2e/client/test_examples.py
-NIGHT_TESTS := tests/faults/test_night.py
-# `make test` runs only a sample of these folders; see tests/slow.txt.
-SAMPLED_TESTS := $(addprefix tests/integration/,downloads git launch panes transports) $(addprefix tests/unit/,bridge cli daemon)
-test-promises: test-tools ## run the slow tests of compatibility, fail points, overnight batches, the simulation, the manual's commands and the sampled folders
-	@$(BIN)/python scripts/mirror.py wheels
-	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat $(FAIL_POINT_TESTS) $(NIGHT_TESTS) $(SIM_TESTS) $(MANUAL_TESTS) $(SAMPLED_TESTS)
 
 test-reversed: test-tools ## run the modules whose tests share a fleet, in reverse order; ARGS=path selects some
 	$(BIN)/python -m pytest -p tests.support.plugins.reverse -n $(WORKERS) --maxprocesses 4 --dist loadfile -m 'not timing' $(ARGS)
@@ -104,8 +94,9 @@ real: dev ## install the real clients from npm and test them offline; CLIENT='pi
 		$(addprefix --client=,$(CLIENT)) $(ARGS)
 
 SEEDS := 20000
-sim: dev ## run the simulation with many seeds: make sim SEEDS=20000
-	$(BIN)/python -m tests.sim $(SEEDS)
+FIRST :=
+sim: dev ## run the simulation with SEEDS seeds; the first differs each day unless FIRST is given
+	$(BIN)/python -m tests.sim $(SEEDS) $(if $(FIRST),--seed $(FIRST))
 
 mutants: dev ## check that the simulation detects each deliberate protocol bug
 	$(BIN)/python -m tests.sim.mutants
@@ -121,7 +112,7 @@ gate: test-tools ## check counts against benchmarks/gates.toml; UPDATE=1 rewrite
 	$(BIN)/python -m fleettrio.bench.gate $(if $(PLANT),--plant $(PLANT)) $(if $(UPDATE),--update)
 
 timing: test-tools ## run the tests that measure time, one by one; needs an idle machine
-	$(BIN)/python -m pytest -q -m timing tests
+	$(BIN)/python -m pytest -q -m timing $$(grep -rl --include='test_*.py' --exclude-dir=real 'mark\.timing' tests | sort)
 
 peers: dev ## install the AMQP clients and the task queue that the benchmarks compare with
 	$(BIN)/python -m pip install --quiet 'celery>=5.7,<6' 'matplotlib>=3.9' 'pika>=1.3,<2' 'py-spy>=0.4' 'uvloop>=0.21'

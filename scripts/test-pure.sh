@@ -51,6 +51,6 @@ assert _accel.IMPLEMENTATION == "pure", _accel.IMPLEMENTATION
 print(f"pure-Python installation in {folder}")
 PYTHON
 export FLEETTRIO_EXPECT=pure
-"$pure/bin/python" -m pytest -p tests.support.plugins.suites -n 2 --dist loadfile -m 'not slow and not timing' \
+"$pure/bin/python" -m pytest -p tests.support.plugins.suites -n 2 --dist loadfile -m 'not timing' \
     tests/unit/accel tests/unit/wire tests/integration/broker/amqp/test_{fast_path,headers,publish}.py \
     tests/e2e/messages/test_delegate.py::test_send_wait_prints_worker_reply

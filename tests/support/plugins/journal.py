@@ -12,8 +12,8 @@ from collections import Counter, defaultdict
 import pytest
 
 DURATIONS = "fleettrio/durations"
-SLOW_S = 3.0
-"""The assumed duration of a slow test that has not run here."""
+LONGEST_FIRST = ("demo", "e2e/ssh", "faults", "compat", "e2e", "bench", "sim", "integration", "api")
+"""The order of the modules that have not run here, by their folder below `tests`. Other folders come last."""
 
 
 def pytest_addoption(parser):
@@ -102,12 +102,13 @@ class Planner:
         durations, remaining_s = self._config.cache.get(DURATIONS, {}), Counter()
         for item in items:
             if item.nodeid not in self._finished:
-                remaining_s[item.path] += durations.get(item.nodeid, SLOW_S if item.get_closest_marker("slow") else 0)
+                remaining_s[item.path] += durations.get(item.nodeid, 0)
         # A replay tears no fixture down, so finished modules come first, as do the finished tests of a module.
         items.sort(
             key=lambda item: (
                 item.path in remaining_s,
                 -remaining_s[item.path],
+                [not item.nodeid.startswith(f"tests/{folder}/") for folder in LONGEST_FIRST],
                 item.path,
                 item.nodeid not in self._finished,
             )

@@ -1,4 +1,4 @@
-"""pytest plugin that counts tests per suite, and fails the run if a suite ran no test or a test was skipped.
+"""pytest plugin that counts and times the tests of each suite. A run fails if a suite ran none, or a test was skipped.
 
 A suite is a folder one or two levels below `tests`.
 """
@@ -22,16 +22,6 @@ MAY_SKIP: frozenset[str] = frozenset()
 """Ids of further tests that may be skipped on this system."""
 if sys.platform != "linux":
     MAY_SKIP |= {"tests/unit/daemon/store/test_file.py::test_filesystem_of"}  # reads Linux's table of mounts
-SLOW_SUITES = (
-    "architecture",
-    "e2e/encryption",
-    "e2e/files",
-    "e2e/ssh",
-    "e2e/steering",
-    "integration/downloads",
-    "integration/managed",
-)
-"""Suites that run no test unless the slow tests are selected."""
 IS_PURE = os.environ.get("FLEETTRIO_EXPECT") == "pure"
 NO_CASES = "[NOTSET]"
 """The id suffix of a test without parameter sets, such as a test of the extension in a pure-Python build."""
@@ -46,6 +36,7 @@ class Suites:
 
     def __init__(self, selected: Iterable[Path], ignored: Iterable[Path]) -> None:
         self.ran: Counter[str] = Counter()
+        self.seconds: Counter[str] = Counter()
         self.skipped: list[str] = []
         suites = {suite_of(file.relative_to(TESTS.parent)) for file in TESTS.glob("*/**/test_*.py")}
         self.expected = {
@@ -57,6 +48,7 @@ class Suites:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         suite = suite_of(Path(report.nodeid.split("::", 1)[0]))
+        self.seconds[suite] += report.duration
         if report.skipped:
             may_skip = report.nodeid in MAY_SKIP or ("needs_root" in report.keywords and not IS_LINUX_ROOT)
             if not may_skip and not (IS_PURE and report.nodeid.endswith(NO_CASES)):
@@ -79,9 +71,9 @@ class Suites:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        terminalreporter.section("tests per suite")
+        terminalreporter.section("tests per suite, and their minutes on all workers")
         for suite in sorted(self.expected | set(self.ran)):
-            terminalreporter.line(f"{self.ran[suite]:6}  {suite}")
+            terminalreporter.line(f"{self.ran[suite]:6} {self.seconds[suite] / 60:6.1f}  {suite}")
         for suite in self.empty:
             terminalreporter.line(f"FAILED: suite {suite} ran no test", red=True)
         for nodeid in self.skipped:
@@ -99,6 +91,4 @@ def pytest_configure(config: pytest.Config) -> None:
     selected = [Path(config.invocation_params.dir, argument).resolve() for argument in config.args]
     ignored = [Path(config.invocation_params.dir, path).resolve() for path in config.getoption("ignore") or ()]
     ignored.append(TESTS / "real")  # only `make real` runs it
-    if "not slow" in config.getoption("markexpr"):
-        ignored.extend(TESTS / suite for suite in SLOW_SUITES)
     config.pluginmanager.register(Suites(selected, ignored), "fleettrio-suites")
