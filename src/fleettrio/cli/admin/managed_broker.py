@@ -25,7 +25,7 @@ from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.deploy.broker import running
 from fleettrio.deploy.broker.data_folder import check_version
-from fleettrio.deploy.broker.installation import BrokerNodeError, find_installation, installed_version, server_folder
+from fleettrio.deploy.broker.installation import BrokerNodeError, find_installation, selected_version
 from fleettrio.deploy.broker.settings import BrokerFiles, Settings, advertised_name, files_of
 from fleettrio.errors import BrokerUnavailable, ConfigError, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder, read_private, write_private
@@ -43,7 +43,7 @@ __all__ = (
 _START_LIMIT_S = 180.0
 _LAUNCH_LIMIT_S = 20.0
 """The timeout for a service manager to start the supervisor."""
-_POLL_S = 0.05
+_POLL_S = 0.25
 
 
 @click.command(epilog="\b\nExample:\n  fleettrio broker run")
@@ -268,7 +268,7 @@ def start_broker(paths: Paths) -> None:
 def check_data(files: BrokerFiles) -> None:
     """Raise `BrokerUnavailable` if the installed RabbitMQ is known to be unable to open the broker's data."""
     try:
-        check_version(files, installed_version(server_folder(files.require_settings().server_folder)))
+        check_version(files, selected_version(files.require_settings().server_folder))
     except BrokerNodeError as error:
         raise BrokerUnavailable(str(error), hint=error.hint) from None
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from fleettrio.config.paths import Paths
 from fleettrio.deploy.broker import running
 from fleettrio.deploy.broker.data_folder import DataRefused, check_version
-from fleettrio.deploy.broker.installation import installed_version, server_folder
+from fleettrio.deploy.broker.installation import selected_version
 from fleettrio.deploy.broker.open_files import count_if_short
 from fleettrio.deploy.broker.settings import BrokerFiles, Settings, files_of
 from fleettrio.errors import FleetTrioError
@@ -32,7 +32,7 @@ def check_managed_broker(paths: Paths) -> Iterator[Check]:
 
 
 def _check_node(files: BrokerFiles, settings: Settings) -> Iterator[Check]:
-    version, record = installed_version(server_folder(settings.server_folder)), running.read_record(files)
+    version, record = selected_version(settings.server_folder), running.read_record(files)
     if record is not None and running.is_ready(files):
         reach = f"advertised as {', '.join(settings.advertise)}" if settings.advertise else "not advertised"
         yield Check(_NAME, ok=True, detail=f"running on port {settings.port}, {reach}")

@@ -20,6 +20,7 @@ __all__ = (
     "install_command",
     "installed_version",
     "own_prefix",
+    "selected_version",
     "server_folder",
 )
 
@@ -96,6 +97,11 @@ def installed_version(server: str) -> str:
     found = (re.fullmatch(r"rabbit-([0-9].*?)(\.ez)?", entry.name) for entry in home.glob("plugins/rabbit-*"))
     versions = {each[1] for each in found if each}
     return versions.pop() if len(versions) == 1 else ""
+
+
+def selected_version(preferred: str) -> str:
+    """Return the `installed_version` of the RabbitMQ that a start would select. May raise `BrokerNodeError`."""
+    return installed_version(_behind_shim(server_folder(preferred)))
 
 
 def _behind_shim(server: str) -> str:
