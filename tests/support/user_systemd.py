@@ -106,6 +106,24 @@ class UserSystemd:
             shutil.rmtree(self.runtime / "systemd", ignore_errors=True)
         self._manager = None
 
+    def reset(self, spared):
+        """Stop the manager and the session's processes except the pid `spared`, and empty the home."""
+        self.lose_power()
+
+        def is_empty():
+            pids = {*map(int, (self._cgroup / SESSION / "cgroup.procs").read_text().split())}
+            others = pids - {self._namespace.pid, spared}
+            for pid in others:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            return not others
+
+        wait_until("the session's processes have ended", is_empty)
+        for file in (self.lingering, self.refuses_lingering):
+            file.unlink(missing_ok=True)
+        shutil.rmtree(self.home)
+        self.home.mkdir(mode=0o700)
+
     def _kill(self, cgroup):
         def is_empty():
             for group, _, _ in os.walk(cgroup):

@@ -38,15 +38,16 @@ def new(tmp_path):
 def shell(desk, new, tmp_path):
     """Run a command line in an empty folder. `desk` and `new` are the command on those hosts."""
 
-    def run(line, **streams):
+    def run(line):
         functions = "".join(
             f"{name}() {{ FLEETTRIO_HOME={shlex.quote(host.env['FLEETTRIO_HOME'])} "
             f'FLEETTRIO_TOKEN={host.operator_token} {FLEETTRIO} "$@"; }}; '
             for name, host in (("desk", desk), ("new", new))
         )
         command = ["bash", "-o", "pipefail", "-c", functions + line]
-        streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE, **streams}
-        return subprocess.run(command, env=desk.env, cwd=tmp_path, timeout=2 * BOUND_S, umask=0o022, **streams)
+        return subprocess.run(
+            command, env=desk.env, cwd=tmp_path, timeout=2 * BOUND_S, umask=0o022, input=b"", capture_output=True
+        )
 
     return run
 
@@ -90,15 +91,16 @@ def test_other_names_of_a_pipe_work(desk, new, shell, tmp_path, line):
 
 @pytest.mark.parametrize("line", ["desk backup - > ./-", "desk backup /dev/stdout > ./-", "desk backup ./-"])
 def test_redirected_backup_is_private_and_holds_no_message(new, shell, tmp_path, line):
-    assert shell(f"{line} && new restore ./-").returncode == 0
+    assert shell(line).returncode == 0
+    new.ok("restore", "./-", cwd=tmp_path)
     assert stat.S_IMODE((tmp_path / "-").stat().st_mode) == 0o600
     assert (tmp_path / "-").stat().st_size % 512 == 0
 
 
-def test_store_only_pipe_has_no_key_and_a_partial_one_is_refused(desk, new, shell):
+def test_store_only_pipe_has_no_key_and_a_partial_one_is_refused(desk, new):
     data = desk.ok("backup", "-", "--store-only").out
     assert read_host_key(desk.paths).seed.encode() not in data
-    assert shell("desk backup - | new restore -").returncode == 0
+    new.ok("restore", "-", given=desk.ok("backup", "-").out)
     before = new.paths.store.read_bytes()
     for partial in (b"", b"not a backup", data[: len(data) // 2], data[:-1]):
         refused = new.cli("restore", "-", given=partial)
@@ -128,13 +130,14 @@ def test_failure_is_reported_and_leaves_nothing(desk, shell, tmp_path, line, cod
     assert files_with_key(desk, tmp_path) == []
 
 
-@pytest.mark.parametrize(
-    "line", ["desk backup -", "desk backup /dev/stdout", "new restore -", "new restore /dev/stdin"]
-)
-def test_terminal_is_refused(shell, line):
+@pytest.mark.parametrize("line", ["backup -", "backup /dev/stdout", "restore -", "restore /dev/stdin"])
+def test_terminal_is_refused(desk, new, line):
+    host = desk if line.startswith("backup") else new
+    env = host.env | {"FLEETTRIO_TOKEN": host.operator_token}
     controller, terminal = pty.openpty()
     with open(controller, "rb", buffering=0) as screen, open(terminal, "wb") as stream:
-        assert shell(line, stdin=stream, stdout=stream).returncode == USAGE
+        done = subprocess.run([*COMMAND, *line.split()], env=env, stdin=stream, stdout=stream, timeout=2 * BOUND_S)
+        assert done.returncode == USAGE
         os.set_blocking(controller, False)
         assert screen.read(1) is None
 

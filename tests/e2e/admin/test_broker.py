@@ -20,6 +20,7 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.broker_admin import apply_permissions
 
 PASSWORD = "not guessed"
 
@@ -42,7 +43,7 @@ class Site:
 def site(broker: BrokerNode) -> Iterator[Site]:
     vhost = "tools"
     broker.add_vhost(vhost)
-    broker.rabbitmqctl("add_user", "beta", PASSWORD)
+    broker.add_user("beta", PASSWORD, vhost)
     with tempfile.TemporaryDirectory(prefix="ft-") as folder:
         host = Host("beta", Path(folder) / "beta")
         host.configure(f"amqp://127.0.0.1:{broker.port}/{vhost}", "beta", PASSWORD)
@@ -53,7 +54,7 @@ def site(broker: BrokerNode) -> Iterator[Site]:
         finally:
             host.kill()
             broker.delete_vhost(vhost)
-            broker.rabbitmqctl("delete_user", "beta")
+            broker.evaluate('rabbit_auth_backend_internal:delete_user(<<"beta">>, <<"tests">>).')
 
 
 def _resource_states(site: Site, *options: str) -> dict[str, str]:
@@ -62,8 +63,7 @@ def _resource_states(site: Site, *options: str) -> dict[str, str]:
 
 
 def _grant_permissions(site: Site, *options: str) -> None:
-    for line in site.host.ok("broker", "permissions", "beta", *options).text.splitlines():
-        site.broker.rabbitmqctl(*shlex.split(line)[1:])
+    apply_permissions(site.broker, site.host.ok("broker", "permissions", "beta", *options).text)
 
 
 def test_plan_lists_queues_bindings_and_arguments_without_broker_access(site: Site) -> None:
@@ -108,7 +108,8 @@ def test_printed_permissions_run_a_gateway_and_allow_nothing_more(site: Site) ->
             ],
         }
     )
-    _grant_permissions(site)
+    for line in site.host.ok("broker", "permissions", "beta").text.splitlines():
+        site.broker.rabbitmqctl(*shlex.split(line)[1:])
     site.host.ok("init")
     site.host.up(broker=("connected",))
     try:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
-import shlex
 import subprocess
 import sys
 import tempfile
@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+import fleettrio
 from fleettrio.testing.hosts import Host
 
 WORKS = [
@@ -45,14 +46,27 @@ def host():
             host.stop()
 
 
-def run(host, line, directory=None):
-    """Run a command in `directory`, or else in a deleted one."""
-    enter = f"cd {shlex.quote(str(directory))}" if directory else 'cd "$(mktemp -d)" && rmdir "$PWD"'
+def run_python(host, *arguments, directory=None):
+    """Run Python in `directory`, or else in a deleted one."""
     env = host.env | {"FLEETTRIO_TOKEN": host.operator_token}
-    command = ["sh", "-c", f'{enter} && exec "$0" -m fleettrio {line}', sys.executable]
-    done = subprocess.run(command, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120)
+    command = [sys.executable, *arguments]
+    with tempfile.TemporaryDirectory() as deleted, contextlib.chdir(deleted):
+        os.rmdir(deleted)
+        done = subprocess.run(command, env=env, cwd=directory, input="", capture_output=True, text=True, timeout=120)
     assert "Traceback" not in done.stderr
     return done
+
+
+def run(host, line, directory=None):
+    return run_python(host, "-m", "fleettrio", *line.split(), directory=directory)
+
+
+def test_no_import_needs_the_directory(host):
+    """The commands of the tables are forked after their imports."""
+    root = Path(fleettrio.__file__).parent
+    files = [file.relative_to(root.parent) for file in (root / "cli").rglob("[!_]*.py")]
+    names = [".".join(file.with_suffix("").parts) for file in files]
+    assert run_python(host, "-c", f"import {', '.join(names)}").returncode == 0
 
 
 @pytest.mark.parametrize("line", WORKS)
@@ -68,6 +82,7 @@ def test_command_names_the_deleted_directory(host, line):
     assert (done.returncode in (2, 3), done.stderr.count("error: "), "deleted" in done.stderr) == (True, 1, True)
 
 
+@pytest.mark.real_exec
 def test_daemon_stops_and_starts(host):
     host.stop()
     try:

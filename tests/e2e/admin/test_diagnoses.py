@@ -11,11 +11,12 @@ import pytest
 from fleettrio.testing.certificates import make_certificates
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
-from fleettrio.testing.ports import held_port
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.broker_admin import apply_permissions
 from tests.support.e2e.calls import failing_checks
 from tests.support.e2e.diagnoses import problems, reasons
+from tests.support.e2e.machines import free_port
 
 
 @pytest.fixture
@@ -42,8 +43,11 @@ def tls_uri(fleet: Fleet, port: int = 0, host: str = "localhost") -> str:
 
 
 def closed_port(fleet):
-    with held_port() as port:
-        connect(fleet, fleet.uri(port.getsockname()[1]))
+    connect(fleet, fleet.uri(free_port()))
+
+
+def permit(fleet, vhost, rules):
+    apply_permissions(fleet.broker, f"rabbitmqctl set_permissions -p {vhost} {fleet.logins['alpha'][0]} {rules}")
 
 
 def other_authority(fleet):
@@ -52,12 +56,12 @@ def other_authority(fleet):
 
 
 def no_permissions(fleet):
-    fleet.broker.rabbitmqctl("set_permissions", "-p", fleet.vhost, fleet.logins["alpha"][0], "^$", "^$", "^$")
+    permit(fleet, fleet.vhost, "^$ ^$ ^$")
 
 
 def no_topology(fleet):
     fleet.broker.add_vhost(f"{fleet.vhost}-new")
-    fleet.broker.rabbitmqctl("set_permissions", "-p", f"{fleet.vhost}-new", fleet.logins["alpha"][0], "^$", ".*", ".*")
+    permit(fleet, f"{fleet.vhost}-new", "^$ .* .*")
     connect(fleet, f"{fleet.uri()}-new")
 
 

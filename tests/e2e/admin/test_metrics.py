@@ -51,7 +51,7 @@ def new_address():
 @contextlib.contextmanager
 def prometheus(folder, address, targets):
     """Run Prometheus with the shipped configuration, at a faster pace, and yield a function that queries it."""
-    config = (EXAMPLES / "prometheus.yml").read_text().replace("15s", "500ms")
+    config = (EXAMPLES / "prometheus.yml").read_text().replace("15s", "2s")
     (folder / "prometheus.yml").write_text(config.replace('["127.0.0.1:9464"]', json.dumps(targets)))
     shutil.copy(ALERTS, folder)
 
@@ -100,8 +100,10 @@ def test_prometheus_shows_an_overflow_and_a_dead_letter(broker, tmp_path, new_ad
 
         with prometheus(tmp_path, new_address(), [reporter, sender]) as query:
             wait_until("both are scraped", lambda: query("up") == {reporter: 1, sender: 1})
-            assert query("fleettrio_broker_state{state='connected'}") == {reporter: 1, sender: 1}
-            assert query("fleettrio_peer_online{peer='gamma'}") == {reporter: 0, sender: 0}
+            connected = "fleettrio_broker_state{state='connected'}"  # a scrape that times out hides every series
+            wait_until("both are connected", lambda: query(connected) == {reporter: 1, sender: 1})
+            online = "fleettrio_peer_online{peer='gamma'}"
+            wait_until("both miss gamma", lambda: query(online) == {reporter: 0, sender: 0})
             assert query("ALERTS{alertstate='firing'}") == {}
 
             assert limit_queue("reject-publish") == [0, 3]
@@ -109,7 +111,9 @@ def test_prometheus_shows_an_overflow_and_a_dead_letter(broker, tmp_path, new_ad
 
             outcomes = f"fleettrio_sent_outcomes_total{{instance='{sender}'}} > 0"
             wait_until("both overflows", lambda: query(outcomes, "reason") == {"nacked": 1, "overflow": 1})
-            wait_until("the dead letter", lambda: query("fleettrio_dead_letters_total{reason='maxlen'}")[reporter] == 1)
+            wait_until(
+                "the dead letter", lambda: query("fleettrio_dead_letters_total{reason='maxlen'}").get(reporter) == 1
+            )
             firing = "count by (alertname) (ALERTS{alertstate='firing'})"
             expected = {"FleettrioOverflow": 2, "FleettrioDeadLetters": 1}
             wait_until("the alerts fire", lambda: query(firing, "alertname") == expected)

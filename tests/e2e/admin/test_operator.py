@@ -215,17 +215,14 @@ def test_nudges_keep_their_schedule_across_daemon_restarts(room: TmuxRoom, host:
     assert len(nudges(agent)) == seen
 
 
-@pytest.mark.parametrize("options", [("--mode", "working"), ("--mode", "dialog"), ("--draft", "half a sentence")])
-def test_nudge_is_not_typed_while_agent_is_busy_or_has_a_draft(
-    room: TmuxRoom, host: Host, options: tuple[str, str]
-) -> None:
-    agent = pull_agent(room, host, "lead", *options)
-    host.ok("send", "lead", "do it")
+def test_nudge_is_not_typed_while_agent_is_busy_or_has_a_draft(room: TmuxRoom, host: Host) -> None:
+    busy = [pull_agent(room, host, mode, "--mode", mode) for mode in ("working", "dialog")]
+    drafting = pull_agent(room, host, "drafting", "--draft", "half a sentence")
+    host.ok("send", "working,dialog,drafting", "do it")
     restart(host, after_s=100)
     wait_for_due_nudges(room, host)
-    assert agent.raw() == b""
-    if options[0] == "--draft":
-        return
-    agent.finish()
-    wait_until("the idle agent is nudged", agent.turns)
-    assert nudges(agent) == [(1, "1 from human@laptop")]
+    assert [agent.raw() for agent in (*busy, drafting)] == [b""] * 3
+    for agent in busy:
+        agent.finish()
+        wait_until("the idle agent is nudged", agent.turns)
+        assert nudges(agent) == [(1, "1 from human@laptop")]

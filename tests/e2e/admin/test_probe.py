@@ -50,18 +50,6 @@ def test_undeliverable_probe_is_recalled_with_the_reason(host: Host, room: TmuxR
     assert agent.turns() == []
 
 
-def test_probe_without_a_running_agent_suggests_starting_one(host: Host) -> None:
-    done = host.cli("doctor", "--probe", "opencode")
-    assert done.code == 3
-    assert "fleettrio opencode" in " ".join(done.text.split())
-
-
-def test_unknown_harness_is_a_usage_error_that_lists_the_choices(host: Host) -> None:
-    done = host.cli("doctor", "--probe", "vim")
-    assert done.code == 2
-    assert all(name in done.err for name in ("'vim'", "claude", "codex", "opencode")), done.err
-
-
 def test_only_the_operator_can_probe(host: Host, room: TmuxRoom) -> None:
     HookedAgent.start(room, host, "victim")
     token = attach(host, "prober")

@@ -12,7 +12,7 @@ from fleettrio.schema import Send
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import delete_queue, message_count, queue_exists, replace_queue
-from tests.support.e2e.calls import attach
+from tests.support.e2e.calls import attach, wait_state
 
 
 @pytest.fixture
@@ -64,11 +64,12 @@ def test_expired_messages_are_reported_and_always_listed_oldest_first(fleet, bro
     alpha = fleet["alpha"]
     attach_worker(fleet)
     fleet["beta"].stop()
-    broker.rabbitmqctl("set_policy", "-p", fleet.vhost, "short", r"^agent\..*beta$", '{"message-ttl": 100}')
+    policy = {"vhost": fleet.vhost, "name": "short", "pattern": r"^agent\..*beta$", "apply-to": "queues"}
+    broker.import_definitions({"policies": [{**policy, "priority": 1, "definition": {"message-ttl": 100}}]})
     with alpha.client() as client:
         sent = [client.call("send", Send(to=["worker@beta"], body=b"%d" % n)).messages[0].msg_id for n in range(40)]
     wait_until("all are reported", lambda: message_count(fleet, REPORTED_DEAD_LETTERS) == len(sent))
-    assert alpha.cli("show", sent[0], "--json").json()["messages"][0]["state"] == "expired"
+    wait_state(alpha, sent[0], "expired")
     for limit in (35, 5, 40):
         letters = alpha.ok("dlq", "list", "--limit", str(limit), "--json").json()["letters"]
         assert [letter["msg_id"] for letter in letters] == sent[:limit]

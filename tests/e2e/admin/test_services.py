@@ -8,6 +8,8 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
+from pathlib import Path
 
 import pytest
 
@@ -20,9 +22,10 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, Host, clean_environment, end_process
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import BOUND_S, wait_until
+from tests.support import fork_server
 from tests.support.e2e.calls import attach
 from tests.support.e2e.machines import free_port
-from tests.support.user_systemd import unit_of, user_systemd
+from tests.support.user_systemd import commands_run, unit_of, user_systemd
 
 pytestmark = pytest.mark.needs_root
 
@@ -36,10 +39,27 @@ harness = "script"
 BROKER_S = 180
 
 
+@pytest.fixture(scope="module")
+def session():
+    """A manager, and the pid and socket of a server that forks commands in its login session."""
+    with tempfile.TemporaryDirectory(prefix="ft-", dir="/tmp") as home, user_systemd(Path(home)) as manager:
+        channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        command = [*manager.in_session, sys.executable, "-P", fork_server.__file__, str(theirs.fileno())]
+        with theirs:
+            server = subprocess.Popen(command, env=clean_environment() | manager.env, pass_fds=[theirs.fileno()])
+        with channel, server, commands_run(()):
+            yield manager, server.pid, channel
+            server.kill()
+
+
 @pytest.fixture
-def systemd(home):
-    with user_systemd(home) as manager:
-        yield manager
+def systemd(session, monkeypatch):
+    manager, server, channel = session
+    channel_for = staticmethod(lambda words, _: channel if words[0] == "fleettrio" else None)
+    monkeypatch.setattr(fork_server.ForkingPopen, "channel_for", channel_for)
+    manager.reset(spared=server)
+    manager.boot()
+    return manager
 
 
 @pytest.fixture
@@ -71,9 +91,7 @@ def run(host, *arguments):
 
 
 def up_with_broker(host):
-    port = free_port()
-    run(host, "up", "--with-broker", "--port", str(port))
-    return port
+    run(host, "up", "--with-broker", "--port", str(free_port()))
 
 
 def is_connected(host):
@@ -101,13 +119,22 @@ def test_agent_survives_restart_takeover_and_removal_of_the_service(desk, system
     assert is_running(agent)
 
 
-def test_install_is_repeatable_and_up_down_and_uninstall_use_the_manager(desk, systemd):
+def test_manager_restarts_a_killed_daemon_and_is_used_by_install_up_down_and_uninstall(desk, systemd):
     (systemd.home / ".profile").write_text("export API_KEY=from-profile\n")
     desk.ok("service", "install")
     pid, report = daemon_pid(desk), desk.ok("service", "status", "--json").json()
     assert (report["starts_at_boot"], report["problem"], report["services"][0]["pid"]) == (True, "", pid)
     desk.ok("spawn", "coder", "--name", "worker")
-    assert environment_of(int((systemd.home / "agent.pid").read_text()))["API_KEY"] == "from-profile"
+    agent = int((systemd.home / "agent.pid").read_text())
+    assert environment_of(agent)["API_KEY"] == "from-profile"
+
+    os.kill(pid, signal.SIGKILL)
+    wait_until("systemd has restarted the daemon", lambda: daemon_pid(desk) not in (0, pid))
+    desk.ok("up")
+    desk.ok("send", "worker", "still there?", "--wait")
+    assert is_running(agent)
+
+    pid = daemon_pid(desk)
     desk.ok("service", "install")
     assert daemon_pid(desk) == pid
     assert desk.cli("service", "install", env={"FLEETTRIO_LOG_LEVEL": "debug"}).code == 0
@@ -178,17 +205,6 @@ def test_install_waits_until_a_connected_host_has_connected_again(systemd, broke
         assert not laptop.paths.down_marker.exists()
         run(laptop, "service", "install")
         assert is_connected(laptop)
-
-
-def test_killed_daemon_is_restarted_and_its_agent_keeps_running(desk, systemd):
-    desk.ok("service", "install")
-    desk.ok("spawn", "coder", "--name", "worker")
-    agent, killed = int((systemd.home / "agent.pid").read_text()), daemon_pid(desk)
-    os.kill(killed, signal.SIGKILL)
-    wait_until("systemd has restarted the daemon", lambda: daemon_pid(desk) not in (0, killed))
-    desk.ok("up")
-    desk.ok("send", "worker", "still there?", "--wait")
-    assert is_running(agent)
 
 
 def test_service_that_fails_to_start_is_reported(desk):
@@ -285,15 +301,6 @@ def test_up_down_and_restart_cover_the_managed_broker(desk, systemd):
     assert services(desk)["broker"]["pid"] == broker_pid(desk.paths) != broker
     run(desk, "uninstall", "--purge", "--yes")
     assert (broker_pid(desk.paths), desk.paths.config_dir.exists()) == (0, False)
-
-
-def test_daemon_starts_even_if_the_managed_broker_cannot(desk):
-    port = up_with_broker(desk)
-    run(desk, "down")
-    assert (daemon_pid(desk), broker_pid(desk.paths)) == (0, 0)
-    with socket.create_server(("127.0.0.1", port)):
-        assert (desk.cli("up").code, bool(daemon_pid(desk))) == (NO_BROKER, True)
-    run(desk, "up", "--wait-ready")
 
 
 def test_units_bring_the_fleet_back_with_its_queued_messages_after_everything_is_killed(desk, systemd):

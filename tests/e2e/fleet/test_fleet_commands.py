@@ -149,6 +149,7 @@ def test_fleet_cannot_be_changed_from_inside_a_harness(alpha: Host, arguments: t
     assert alpha.run("host", "list") == before
 
 
+@pytest.mark.real_exec
 def test_running_daemon_decides_who_may_change_the_fleet(alpha: Host, beta: Host) -> None:
     """An agent that hides its token and harness variables is still identified by its process."""
     line = host_line(beta.run("init", "--host", "beta"))

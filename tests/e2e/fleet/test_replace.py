@@ -10,6 +10,8 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.hostline import host_line
 from tests.support.e2e.calls import attach, failing_checks, outcome, send, take_texts, wait_state
 from tests.support.e2e.machines import free_port, invite, kill_services, machine
+from tests.support.e2e.restored_owner import assert_exchange
+from tests.support.e2e.rotation import progress, wait_progress
 
 LOST = ("unconfirmed", "ledger-lost")
 
@@ -77,6 +79,25 @@ def test_an_interrupted_replacement_in_place_keeps_agents_and_messages(desk, ste
         host.ok("ping", "desk")
         after = send(desk, f"worker@{name}", "after").msg_id
         assert take_texts(host, token, 2) == {"before": before, "after": after}
+
+
+def test_member_with_a_replaced_key_joins_again_and_keeps_its_messages(desk, tmp_path):
+    file = str(tmp_path / "box.db")
+    with machine("box") as box:
+        box.ok("join", invite(desk, "box"))
+        reader = attach(box, "reader")
+        queued = send(box, "reader", "saved").msg_id
+        box.ok("backup", file)
+        progress(box, start=True, force=True)  # the hosts of the other tests are offline
+        wait_progress(box, state="overlap", generation=2)
+        box.ok("down")
+    with machine("box") as box:
+        box.ok("restore", file)
+        box.ok("up")
+        wait_until("doctor reports", lambda: "key-replaced" in [check.reason for check in failing_checks(box)])
+        box.ok("join", invite(desk, "box", "--replace"))
+        assert take_texts(box, reader) == {"saved": queued}
+        assert_exchange(desk, box)
 
 
 def test_only_a_trusted_member_can_be_replaced(desk):

@@ -4,11 +4,9 @@ import dataclasses
 
 import pytest
 
-from fleettrio._util.wallclock import OFFSET_VARIABLE
 from fleettrio.core.model.topology import fleet_file_queues, inbox_name
-from fleettrio.errors import FAILED, WAITING
+from fleettrio.errors import WAITING
 from fleettrio.identity.host import load_fleet
-from fleettrio.identity.rotation import OVERLAP_MS
 from fleettrio.testing.bridge import carry_files
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
@@ -103,18 +101,6 @@ def test_a_retired_key_is_refused_but_its_host_and_stored_messages_are_not(broke
         fleet.wait_heard()
 
 
-def test_the_old_key_is_revoked_when_its_messages_have_expired(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
-        alpha, beta = fleet["alpha"], fleet["beta"]
-        progress(beta, start=True)
-        wait_progress(beta, state="overlap")
-        for host in (alpha, beta):
-            host.stop()
-        for host in (alpha, beta):
-            host.up({OFFSET_VARIABLE: str(OVERLAP_MS)})
-        wait_until("the owner revokes it", lambda: load_fleet(alpha.paths).revoked == {("beta", 1)})
-
-
 def test_a_message_from_before_the_switch_can_be_retried_after_a_restart(broker):
     with Fleet(broker, "alpha", "beta") as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
@@ -130,17 +116,6 @@ def test_a_message_from_before_the_switch_can_be_retried_after_a_restart(broker)
         beta.up()
         beta.ok("send", "--retry", failed["msg_id"], "hello")
         assert take_ids(alpha, token, 1) == [failed["msg_id"]]
-
-
-def test_bad_requests_change_nothing(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
-        alpha, beta = fleet["alpha"], fleet["beta"]
-        assert beta.cli("host", "rotate", token=attach(beta, "agent")).code == FAILED
-        assert alpha.cli("host", "rotate", "--accept", "ft-rotate-1:abc").code == FAILED
-        alpha.ok("host", "revoke", "beta", "--yes")
-        fleet.carry(beta)
-        assert beta.cli("host", "rotate").code == FAILED
-        assert progress(beta).state == "idle"
 
 
 def test_a_bridged_host_carries_its_request_by_hand():

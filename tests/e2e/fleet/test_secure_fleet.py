@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-import shlex
 from collections.abc import Iterator
 
 import pytest
@@ -12,6 +11,7 @@ from fleettrio.identity.private_files import write_private
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.broker_admin import apply_permissions
 from tests.support.e2e.calls import attach, wait_ping
 
 FAST_HEARTBEAT = "[timers]\nbeat_s = 0.5\n"
@@ -31,8 +31,7 @@ class SecureFleet(Fleet):
             user, password = self.logins[name] = (f"{self.vhost}-{name}", secrets.token_urlsafe(12))
             self.broker.add_user(user, password, self.vhost)
             host.configure(self.uri(), user, password, f'ca_file = "{self.broker.ca_file}"\n{FAST_HEARTBEAT}')
-            for line in host.ok("broker", "permissions", name, "--user", user).text.splitlines():
-                self.broker.rabbitmqctl(*shlex.split(line)[1:])
+            apply_permissions(self.broker, host.ok("broker", "permissions", name, "--user", user).text)
         secret = self.folder / "administrator"
         write_private(secret, b"guest\n", replace=True)
         self.hosts["alpha"].ok("broker", "plan", "--apply", "--user", "guest", "--password-file", str(secret))

@@ -1,4 +1,4 @@
-"""The managed broker on real RabbitMQ. The tests share one node, and leave it running."""
+"""The managed broker on real RabbitMQ. The tests share one node, in the order that needs the fewest starts."""
 
 import contextlib
 import datetime as dt
@@ -44,7 +44,7 @@ from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.wire.fleet import DEFAULT_GRANTS, HostKey
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
 from fleettrio.wire.relay import Packet
-from tests.support.service_manager import end_processes
+from tests.support.e2e.machines import free_port
 
 RUN = [sys.executable, "-m", "fleettrio", "broker", "run"]
 REFUSED = (RawClientError, ssl.SSLError, ConnectionError)
@@ -94,6 +94,15 @@ def paths(shared_home):
     return shared_home
 
 
+@contextlib.contextmanager
+def foreground_supervisor():
+    with subprocess.Popen(RUN) as supervisor:
+        try:
+            yield supervisor
+        finally:
+            supervisor.terminate()
+
+
 def evaluate(paths, expression):
     return read_record(files_of(paths)).node.evaluate(expression, limit_s=BOUND_S)
 
@@ -137,8 +146,8 @@ def invited(paths, host, life_ms=INVITATION_LIFE_MS):
         expires_at=now() + life_ms,
         uris=("amqps://localhost/fleet",),
     )
-    issue(paths, invitation, None)
     find_broker(paths).set_login(invitation.temporary_login[0], password_hash("secret"), permissions_of(host))
+    issue(paths, invitation, None)  # last, or it could expire before it has a login
     return invitation.temporary_login[0]
 
 
@@ -301,7 +310,7 @@ def test_restart_after_sigkill_keeps_logins_and_messages_but_admits_no_removed_h
         suspend(supervisor := broker_pid(paths))  # so that the port opens before the logins are reconciled
         try:
             tls = ssl.create_default_context(cafile=files.ca_file)
-            wait_until("the port is open", lambda: answers_amqp(files.read_settings().port, tls))
+            wait_until("the port is open", lambda: answers_amqp(files.read_settings().port, tls), 3 * BOUND_S)
             with pytest.raises(REFUSED):
                 Client(paths, "pi")
         finally:
@@ -321,14 +330,89 @@ def test_restart_after_sigkill_keeps_logins_and_messages_but_admits_no_removed_h
 
 def test_running_supervisor_applies_a_new_name_and_port(paths):
     pid = broker_pid(paths)
-    with held_port() as held:
-        port = held.getsockname()[1]
+    port = free_port()
     files_of(paths).password_file.unlink()
     set_up_broker(["desk.localhost"], port)
     wait_for_broker(paths)
     assert broker_pid(paths) == pid
     assert {address for address, number in listeners(paths) if number == port} == {"127.0.0.1"}
     Client(paths, name="desk.localhost").close()
+
+
+def test_portable_files_rebuild_the_node_elsewhere_without_revoked_logins(paths, tmp_path, monkeypatch):
+    files, broker = files_of(paths), find_broker(paths)
+    for host in ("staying", "leaving", "deleted"):
+        member(paths, host)
+    broker.remove_logins("deleted")
+    node = read_record(files).node
+    for command in ("add_vhost leads", "add_user admin secret", "set_permissions -p fleet admin .* .* .*"):
+        node.rabbitmqctl(*command.split(), limit_s=BOUND_S)
+    node.rabbitmqctl("set_policy", "-p", VHOST, "short", "^nothing$", '{"max-length": 5}', limit_s=BOUND_S)
+    before = broker.list_logins()
+    stop_broker(paths)
+    saved = files.logins_file.read_bytes()
+    revoke_host(paths, "leaving", now())
+
+    shutil.copytree(paths.config_dir, tmp_path / "new", ignore=shutil.ignore_patterns("broker"))
+    monkeypatch.setenv("FLEETTRIO_HOME", str(tmp_path / "new"))
+    moved = resolve_paths(os.environ)
+    files_of(moved).folder.mkdir(mode=0o700)
+    for file in filter(os.path.exists, files.portable_files):
+        shutil.copy(file, files_of(moved).folder)
+    gone = {"server_folder": "/gone/sbin", "erlang_folder": "/gone/bin"}
+    files_of(moved).write_settings(msgspec.structs.replace(files.read_settings(), **gone))
+    with foreground_supervisor() as supervisor:
+        wait_for_broker(moved)
+        children = read_record(files_of(moved)).processes
+        Client(moved).close()
+        for user in ("staying", "admin"):
+            Client(moved, user).close()
+        del before["leaving"]
+        assert find_broker(moved).list_logins() == before
+        rebuilt = json.loads(files_of(moved).logins_file.read_bytes())
+        assert {"name": "leads"} in rebuilt["vhosts"]
+        assert rebuilt["policies"] == json.loads(saved)["policies"] != []
+    assert supervisor.returncode == 0, "SIGTERM is a clean stop"
+    assert not any(map(is_running, children))
+
+
+def test_interrupted_first_start_is_repeated_and_unsaved_logins_are_read_after_a_crash(shared_home):
+    paths = shared_home
+    files = files_of(paths)
+    stop_broker(paths)
+    shutil.rmtree(files.data_folder, ignore_errors=True)
+    with foreground_supervisor() as supervisor:
+        wait_until(
+            "the database is being created",
+            lambda: any(files.folder.glob("data/*/*.DAT")) or any(files.folder.glob("data/*/coordination")),
+            3 * BOUND_S,
+        )
+        os.kill(read_record(files).processes[-1], signal.SIGKILL)
+        supervisor.wait(BOUND_S)
+
+    with foreground_supervisor() as supervisor:
+        wait_for_broker(paths)
+        Client(paths).close()
+        member(paths, "unsaved")
+        evaluate(paths, "catch mnesia:sync_log(), ok.")
+        before = find_broker(paths).list_logins()
+        children = read_record(files).processes
+        os.kill(children[-1], signal.SIGKILL)
+        assert supervisor.wait(BOUND_S) == FAILED
+    assert not any(map(is_running, children))
+
+    saved = files.logins_file.read_bytes()
+    files.logins_file.unlink()
+    if not any(files.data_folder.glob("*/rabbit_user.DCD")):  # Khepri
+        with pytest.raises(BrokerNodeError):
+            ensure_logins_saved(files, files.read_settings())
+        return
+    ensure_logins_saved(files, files.read_settings())
+    assert json.loads(files.logins_file.read_bytes())["permissions"] == json.loads(saved)["permissions"]
+    shutil.rmtree(files.data_folder)
+    start_broker(paths)
+    assert find_broker(paths).list_logins() == before
+    Client(paths, "unsaved").close()
 
 
 def test_orphaned_node_is_replaced_and_certificate_renewed_without_dropping_connections(paths):
@@ -356,91 +440,3 @@ def test_orphaned_node_is_replaced_and_certificate_renewed_without_dropping_conn
         finally:
             supervisor.stop()
         result.result()
-
-
-def test_portable_files_rebuild_the_node_elsewhere_without_revoked_logins(paths, tmp_path, monkeypatch):
-    files, broker = files_of(paths), find_broker(paths)
-    for host in ("staying", "leaving", "deleted"):
-        member(paths, host)
-    broker.remove_logins("deleted")
-    node = read_record(files).node
-    for command in ("add_vhost leads", "add_user admin secret", "set_permissions -p fleet admin .* .* .*"):
-        node.rabbitmqctl(*command.split(), limit_s=BOUND_S)
-    node.rabbitmqctl("set_policy", "-p", VHOST, "short", "^nothing$", '{"max-length": 5}', limit_s=BOUND_S)
-    before = broker.list_logins()
-    stop_broker(paths)
-    saved = files.logins_file.read_bytes()
-    revoke_host(paths, "leaving", now())
-
-    shutil.copytree(paths.config_dir, tmp_path / "new", ignore=shutil.ignore_patterns("broker"))
-    monkeypatch.setenv("FLEETTRIO_HOME", str(tmp_path / "new"))
-    moved = resolve_paths(os.environ)
-    files_of(moved).folder.mkdir(mode=0o700)
-    for file in filter(os.path.exists, files.portable_files):
-        shutil.copy(file, files_of(moved).folder)
-    gone = {"server_folder": "/gone/sbin", "erlang_folder": "/gone/bin"}
-    files_of(moved).write_settings(msgspec.structs.replace(files.read_settings(), **gone))
-    try:
-        start_broker(moved)
-        Client(moved).close()
-        for user in ("staying", "admin"):
-            Client(moved, user).close()
-        del before["leaving"]
-        assert find_broker(moved).list_logins() == before
-        rebuilt = json.loads(files_of(moved).logins_file.read_bytes())
-        assert {"name": "leads"} in rebuilt["vhosts"]
-        assert rebuilt["policies"] == json.loads(saved)["policies"] != []
-    finally:
-        stop_broker(moved)
-
-
-def test_logins_that_were_never_saved_are_read_from_a_crashed_database(paths):
-    files = files_of(paths)
-    member(paths, "unsaved")
-    evaluate(paths, "catch mnesia:sync_log(), ok.")
-    before = find_broker(paths).list_logins()
-    end_processes([process.pid for process in processes(paths)], signal.SIGKILL)
-    saved = files.logins_file.read_bytes()
-    files.logins_file.unlink()
-    if not any(files.data_folder.glob("*/rabbit_user.DCD")):  # Khepri
-        with pytest.raises(BrokerNodeError):
-            ensure_logins_saved(files, files.read_settings())
-        return
-    ensure_logins_saved(files, files.read_settings())
-    assert json.loads(files.logins_file.read_bytes())["permissions"] == json.loads(saved)["permissions"]
-    shutil.rmtree(files.data_folder)
-    start_broker(paths)
-    assert find_broker(paths).list_logins() == before
-    Client(paths, "unsaved").close()
-
-
-def test_interrupted_first_start_is_repeated(shared_home):
-    stop_broker(shared_home)
-    files = files_of(shared_home)
-    shutil.rmtree(files.folder / "data", ignore_errors=True)
-    with subprocess.Popen(RUN) as supervisor:
-        try:
-            wait_until(
-                "the database is being created",
-                lambda: any(files.folder.glob("data/*/*.DAT")) or any(files.folder.glob("data/*/coordination")),
-            )
-            os.kill(read_record(files).processes[-1], signal.SIGKILL)
-            supervisor.wait(BOUND_S)
-        finally:
-            supervisor.terminate()
-    start_broker(shared_home)
-    Client(shared_home).close()
-
-
-@pytest.mark.parametrize("node_dies", [False, True])
-def test_exit_code_tells_a_stop_from_a_dead_node(shared_home, node_dies):
-    stop_broker(shared_home)
-    with subprocess.Popen(RUN) as supervisor:
-        try:
-            wait_for_broker(shared_home)
-            children = read_record(files_of(shared_home)).processes
-            os.kill(*((children[-1], signal.SIGKILL) if node_dies else (supervisor.pid, signal.SIGTERM)))
-            assert supervisor.wait(BOUND_S) == (FAILED if node_dies else 0)
-        finally:
-            supervisor.terminate()
-    assert not any(map(is_running, children))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol, TypeVar
 
@@ -11,6 +12,7 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import Binding, Queue
 from fleettrio.daemon.broker.amqp import open_adapter, open_session
 from fleettrio.daemon.broker.port import BrokerSession
+from fleettrio.deploy.broker.node import binary
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.waiting import BOUND_S
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
@@ -126,3 +128,11 @@ def delete_queue(target: VirtualHost, queue: str) -> None:
         await session.delete_queue(queue, if_empty=False)
 
     run_as_admin(target, action)
+
+
+def apply_permissions(broker: BrokerNode, commands: str) -> None:
+    """Do what the output of `fleettrio broker permissions` does, without a second for each `rabbitmqctl`."""
+    for line in commands.splitlines():
+        _, command, _, vhost, user, *rules = shlex.split(line)
+        arguments = ", ".join(map(binary, (user, vhost, *rules, "tests")))
+        broker.evaluate(f"ok = rabbit_auth_backend_internal:{command}({arguments}).")

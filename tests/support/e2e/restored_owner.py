@@ -1,9 +1,11 @@
 """Put an owner back to an earlier state, and check that a revocation has reached the fleet."""
 
+import secrets
 import shutil
 
 from fleettrio.identity.host import load_fleet
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, send, take_texts, wait_state
 from tests.support.e2e.fleet_files import revision
 
 
@@ -28,3 +30,12 @@ def wait_for_agreement(revoked, owner, *members):
     fleet = load_fleet(owner.paths)
     assert (fleet.is_revoked(revoked), fleet.conflicts) == (True, ())
     return fleet
+
+
+def assert_exchange(one, other):
+    for sender, recipient in ((one, other), (other, one)):
+        wait_until("it is connected", lambda host=sender: host.status().broker == "connected")
+        reader = attach(recipient, name := f"reader-{secrets.token_hex(3)}", seen_from=sender)
+        sent = send(sender, f"{name}@{recipient.name}").msg_id
+        assert take_texts(recipient, reader) == {"hello": sent}
+        wait_state(sender, sent, "drained")

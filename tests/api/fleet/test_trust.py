@@ -7,21 +7,21 @@ from collections.abc import Iterator
 import pytest
 
 from fleettrio.schema import Check
-from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, failing_checks, wait_state
 from tests.support.e2e.fleet_files import resigned
+from tests.support.in_process import InProcessFleet
 
 
 @pytest.fixture
-def one_way(broker: BrokerNode) -> Iterator[Fleet]:
+def one_way() -> Iterator[Fleet]:
     """Start a fleet owned by alpha, in which beta's fleet file does not list gamma.
 
     It has a higher revision than the one that does, and the owner is stopped, so no host sends beta another.
     """
-    with Fleet(broker, "alpha", "beta", later=("gamma",)) as fleet:
+    with InProcessFleet("alpha", "beta", later=("gamma",)) as fleet:
         gamma = fleet["gamma"]
         before = fleet["alpha"].paths.fleet_file.read_bytes()
         fleet["alpha"].stop()
@@ -73,8 +73,8 @@ def test_one_way_trust_is_reported_on_both_hosts_and_retry_succeeds_after_import
     )
 
 
-def test_revoked_host_is_refused_immediately(broker: BrokerNode) -> None:
-    with Fleet(broker, "alpha", "beta", "gamma") as fleet:
+def test_revoked_host_is_refused_immediately() -> None:
+    with InProcessFleet("alpha", "beta", "gamma") as fleet:
         alpha, beta, gamma = fleet
         attach(beta, "reader")
         alpha.ok("host", "revoke", "gamma", "--yes")

@@ -6,12 +6,12 @@ from fleettrio import schema
 from fleettrio.client.connection import CallFailed
 from fleettrio.schema.overview import ShowOverview
 from fleettrio.schema.pauses import Pause
-from fleettrio.testing.fleet import Fleet
+from tests.support.in_process import InProcessFleet
 
 
 @pytest.fixture
 def host():
-    with Fleet(None, "alpha") as fleet:
+    with InProcessFleet("alpha", standalone=True) as fleet:
         yield fleet["alpha"]
 
 

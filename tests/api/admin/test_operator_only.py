@@ -5,8 +5,8 @@ import pytest
 
 from fleettrio.client.connection import CallFailed
 from fleettrio.schema import METHODS
-from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.calls import attach, call
+from tests.support.in_process import InProcessFleet
 
 OPERATOR_ONLY = {
     *("accept_clock", "copy_ended", "leave_safe", "forget_host", "rotate", "reload", "regions_reload", "down"),
@@ -26,7 +26,7 @@ NAME = "other"
 
 @pytest.fixture
 def host():
-    with Fleet(None, "alpha") as fleet:
+    with InProcessFleet("alpha", standalone=True) as fleet:
         attach(fleet["alpha"], NAME)
         yield fleet["alpha"]
 

@@ -9,16 +9,16 @@ from fleettrio import schema
 from fleettrio.client.connection import CallFailed
 from fleettrio.schema.activity import ShowActivity
 from fleettrio.schema.pauses import Pause
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import take
+from tests.support.in_process import InProcessFleet
 
 STAGES = ("queued", "running", "answered", "delivered", "failed", "cancelled")
 
 
 @pytest.fixture
 def host():
-    with Fleet(None, "alpha") as fleet:
+    with InProcessFleet("alpha", standalone=True) as fleet:
         yield fleet["alpha"]
 
 

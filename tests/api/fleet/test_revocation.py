@@ -4,16 +4,16 @@ import pytest
 
 from fleettrio.errors import FAILED, UNKNOWN
 from fleettrio.identity.host import load_fleet
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, failing_checks
 from tests.support.e2e.fleet_files import host_rows
 from tests.support.e2e.restored_owner import lose_revisions, wait_for_agreement
+from tests.support.in_process import InProcessFleet
 
 
 @pytest.fixture
-def fleet(broker):
-    with Fleet(broker, "desk", "box", "lap") as fleet:
+def fleet():
+    with InProcessFleet("desk", "box", "lap") as fleet:
         yield fleet
 
 
