@@ -55,6 +55,7 @@ if [ "${1:-}" = test-tools ]; then
     command -v chromium > /dev/null || missing+=(chromium) # for the dashboard
     command -v promtool > /dev/null || missing+=(prometheus) # for the metrics and alert rules
     if [ -e /etc/debian_version ]; then
+        command -v chromium-headless-shell > /dev/null || missing+=(chromium-headless-shell) # faster than chromium
         command -v systemd-analyze > /dev/null || missing+=(systemd) # for the services
         for shell in zsh fish tcsh; do command -v "$shell" > /dev/null || missing+=("$shell"); done # as login shells
         [ -x /usr/sbin/sshd ] || missing+=(openssh-server openssh-client) # for forwarded sockets

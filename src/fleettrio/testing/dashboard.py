@@ -35,11 +35,14 @@ def running_dashboard(host: Host, port: int = 0) -> Iterator[str]:
 
 
 @contextlib.contextmanager
-def open_browser() -> Iterator[Browser]:
-    """Start a headless Chromium that can reach only loopback. Raise `HostTrouble` if it is not installed."""
+def open_browser(*preferred: str) -> Iterator[Browser]:
+    """Start a headless Chromium that can reach only loopback. Raise `HostTrouble` if it is not installed.
+
+    The `preferred` programs are tried before the full browser.
+    """
     from playwright.sync_api import sync_playwright
 
-    chromium = shutil.which("chromium") or shutil.which("chromium-browser")
+    chromium = next(filter(None, map(shutil.which, (*preferred, "chromium", "chromium-browser"))), None)
     if chromium is None:
         raise HostTrouble("chromium is not on PATH; run: apt-get install chromium")
     if (

@@ -12,7 +12,7 @@ from fleettrio.testing.waiting import BOUND_S
 @pytest.fixture(scope="module")
 def browser():
     expect.set_options(timeout=BOUND_S * 1000)
-    with open_browser() as browser:
+    with open_browser("chromium-headless-shell") as browser:  # it draws no window, which is most of a page's cost
         yield browser
 
 

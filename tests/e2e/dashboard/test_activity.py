@@ -1,5 +1,6 @@
-"""The charts and the progress of pools and batches in Chromium, against two real hosts."""
+"""The charts and the progress of pools, batches and tasks in Chromium, against two real hosts."""
 
+import contextlib
 import json
 import re
 
@@ -9,6 +10,7 @@ from playwright.sync_api import expect
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import end_process
 from tests.support.e2e.calls import attach, call, send, take, wait_state
+from tests.support.e2e.delegator import Delegator
 
 MARKUP = "<img src=x onerror=window.owned=1>"
 
@@ -78,3 +80,23 @@ def test_interrupted_task_that_waited_for_a_local_pool_is_listed_as_ended(fleet,
         wait_state(alpha, task.msg_id, "injected")
         call(alpha, "interrupt", agent="sleeper")
         expect(page.locator(f"#conversations [data-key='{task.trace_id}'] .badge")).to_have_text("ended")
+
+
+def test_a_waiting_task_shows_its_pending_work_and_progress(fleet, page, tmp_path):
+    host, home = fleet["alpha"], page.url.partition("#")[0]
+    with contextlib.closing(Delegator(host, tmp_path, MARKUP)) as worker:
+        task = send(host, worker.name)
+        worker.suspend()
+        page.goto(f"{home}#/agent/{worker.address}")
+        current = page.locator("#detail article[data-key=task]")
+        expect(current.locator("[data-reason=waits-for]")).to_contain_text(worker.helper)
+        expect(current).to_contain_text(MARKUP)
+
+        current.get_by_role("link", name="conversation").click()
+        entry = page.locator(f"#conversations [data-message='{task.msg_id}']")
+        expect(entry.locator("[data-key=progress]")).to_contain_text(MARKUP)
+        expect(entry.locator(".status")).to_contain_text(worker.helper)
+
+        send(host, worker.name, "another job")
+        page.goto(f"{home}#/agent/{worker.address}")
+        expect(page.locator(f"#detail article[data-key='waiting {task.msg_id}']")).to_contain_text(MARKUP)

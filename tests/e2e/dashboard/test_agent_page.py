@@ -87,6 +87,11 @@ def replace_request(agent):
     return ask(agent)
 
 
+def stop_clock(page):
+    """Let the next request count as a replacement, however long it takes to open."""
+    page.evaluate("() => { const now = performance.now(); performance.now = () => now }")
+
+
 def decisions(agent):
     return [event["event"] for event in agent.events() if event["event"] in ("allowed", "denied")]
 
@@ -192,6 +197,7 @@ def test_blocked_row_leads_to_the_request_which_is_decided(page, start_asker, ac
 def test_late_approval_leaves_the_next_request_alone(page, start_asker):
     agent = start_asker()
     visit(page, f"{agent.name}@beta")
+    stop_clock(page)
     delay_request(page, "approve", lambda: replace_request(agent))
     button(page, "approve").click()
     expect_toast(page, "failed", "request-changed")
@@ -206,6 +212,7 @@ def test_request_that_replaces_another_does_not_take_its_click(page, start_asker
     visit(page, f"{agent.name}@beta")
     expect(button(page, "approve")).to_be_enabled()
     button(page, "approve").hover()
+    stop_clock(page)
     page.mouse.down()
     second = replace_request(agent)
     expect(button(page, "acknowledge")).to_be_enabled()
@@ -218,13 +225,13 @@ def test_request_that_replaces_another_does_not_take_its_click(page, start_asker
     assert posted == [{"target": f"{agent.name}@beta", "shown": second}]
 
 
-@pytest.mark.parametrize("action", ["interrupt", "approve", "deny"])
-def test_action_without_an_id_is_refused(page, start_asker, action):
+def test_action_without_an_id_is_refused(page, start_asker):
     agent = start_asker(host="alpha")
     before = peek(agent)  # which makes this the request that the daemon decides by default
     script = "([name, target]) => import('./api.js').then(api => api.post(name, {target})).catch(problem => problem)"
-    assert page.evaluate(script, [action, f"{agent.name}@alpha"])["reason"] == "usage"
-    assert (peek(agent).turn, peek(agent).dialog) == (before.turn, before.dialog)
+    for action in ("interrupt", "approve", "deny"):
+        assert page.evaluate(script, [action, f"{agent.name}@alpha"])["reason"] == "usage"
+        assert (peek(agent).turn, peek(agent).dialog) == (before.turn, before.dialog)
 
 
 def test_dialog_without_a_request_points_to_the_terminal(fleet, room, page):

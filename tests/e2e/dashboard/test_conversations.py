@@ -159,13 +159,14 @@ def test_long_conversation_keeps_position_selection_and_draft(fleet, page):
     take(beta, token)
     first = reply(beta, token, task.msg_id, "ready")
     take(alpha, None)
-    notes = [reply(alpha, None, first.msg_id, f"note **{number}**\n\n- a\n- b") for number in range(300)]
+    count = 60  # the page fetches 50 texts at a time
+    notes = [reply(alpha, None, first.msg_id, f"note **{number}**\n\n- a\n- b") for number in range(count)]
     opened(page, task)
-    expect(page.locator(".timeline .markdown")).to_have_count(302)
+    expect(page.locator(".timeline .markdown")).to_have_count(count + 2)
     press(entry(page, first), "compose-reply")
     page.fill("#compose textarea", "my draft")
     page.click("#compose [name=close]")
-    watched = entry(page, notes[150]).locator(".markdown strong")
+    watched = entry(page, notes[30]).locator(".markdown strong")
     watched.evaluate("one => { one.scrollIntoView({block: 'center'}); getSelection().selectAllChildren(one) }")
     top = watched.bounding_box()["y"]
 
@@ -173,7 +174,7 @@ def test_long_conversation_keeps_position_selection_and_draft(fleet, page):
     last = reply(beta, token, notes[0].msg_id, "the last")
     expect(entry(page, last).locator(".markdown")).to_have_text("the last")
     expect(entry(page, notes[1]).locator(".badge[data-value=drained]")).to_have_count(1)
-    assert page.evaluate("String(getSelection())") == "150"
+    assert page.evaluate("String(getSelection())") == "30"
     assert watched.bounding_box()["y"] == pytest.approx(top, abs=45)  # a visible status may have lost a line
 
     press(page, "scroll-to-latest")

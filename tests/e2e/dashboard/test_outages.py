@@ -1,5 +1,6 @@
 """An unavailable agent, as the commands and the dashboard of its own host and of another one show it."""
 
+import itertools
 import json
 import sys
 import time
@@ -113,9 +114,8 @@ def test_a_resting_member_is_shown_until_it_is_resumed(fleet, page, tmp_path):
     assert alpha.agent("bad@alpha").resting is None
 
 
-@pytest.mark.parametrize("status", ["idle", "working"])
-@pytest.mark.parametrize("disconnected", [False, True])
-def test_a_disconnected_client_has_the_state_that_list_shows(fleet, page, status, disconnected):
-    agent = msgspec.structs.replace(fleet["alpha"].agent("human@alpha"), status=status, disconnected=disconnected)
+def test_a_disconnected_client_has_the_state_that_list_shows(fleet, page):
     script = "agent => import('./widgets.js').then(widgets => widgets.agentState(agent))"
-    assert page.evaluate(script, msgspec.to_builtins(agent)) == format_state(agent)
+    for status, disconnected in itertools.product(("idle", "working"), (False, True)):
+        agent = msgspec.structs.replace(fleet["alpha"].agent("human@alpha"), status=status, disconnected=disconnected)
+        assert page.evaluate(script, msgspec.to_builtins(agent)) == format_state(agent)

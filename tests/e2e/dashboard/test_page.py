@@ -131,7 +131,7 @@ def test_mark_read_acknowledges_only_that_message(fleet, page):
     press(unread(page, later), "mark-read")
     wait_until("the sender learns of it", lambda: worker.state_of(later) == "drained")
     expect(unread(page, later)).to_have_count(0)
-    assert worker.state_of(earlier) == "held"
+    wait_until("the other one is still held", lambda: worker.state_of(earlier) == "held")
     press(unread(page, earlier), "mark-read")
     expect(unread(page, earlier)).to_have_count(0)
 

@@ -79,15 +79,21 @@ def fail(sender, host, token, task):
     wait_state(sender, task.msg_id, "ended")
 
 
-def ask(host, token, to):
-    """Ask the operator a question, and return it unless nobody listens."""
+def ask(host, token, other):
+    """Ask the operator of the host `other` a question, and return it unless nobody listens."""
+    to = f"human@{other.name}"
     try:
         [question] = call(host, "ask", token, to=to, body=f"{MARKUP} {'long ' * 60}?".encode(), limit_s=0.5).messages
     except CallFailed as error:
         if error.reason != "no-waiter":
             raise
         return None
-    return None if question.state == "failed" else question
+
+    def is_listed():
+        return any(one.msg_id == question.msg_id for one in items(other, "question"))
+
+    wait_until("it is listed or refused", lambda: is_listed() or view(host, question.msg_id, token).state == "failed")
+    return question if is_listed() else None
 
 
 @pytest.mark.parametrize("sender", ["alpha", "beta"])
@@ -177,7 +183,7 @@ def test_question_is_accepted_only_while_a_page_is_open_and_is_answered(fleet, o
     }"""
     with page.expect_response("**/api/events?*"):
         page.evaluate(hide, is_hidden)
-    question = wait_until("the page listens", lambda: ask(beta, token, "human@alpha"))
+    question = wait_until("the page listens", lambda: ask(beta, token, fleet["alpha"]))
     expect(page).to_have_title("(1) alpha · fleettrio")
     page.evaluate(hide, False)
     item(page, "question").locator(".excerpt").click()
@@ -189,7 +195,7 @@ def test_question_is_accepted_only_while_a_page_is_open_and_is_answered(fleet, o
     page.close()
 
     def is_refused():
-        if question := ask(beta, token, "human@alpha"):
+        if question := ask(beta, token, fleet["alpha"]):
             call(beta, "cancel", token, id=question.msg_id)
         return not question
 
