@@ -202,6 +202,8 @@ def _is_explained(message: Message, status: Status, history: History) -> bool:
             is_explained = had_fault("exit", to.host)
         case "unconfirmed", "ledger-lost":
             is_explained = history.had_fault("lost store", to.host)
+        case "failed", "host-revoked" if message.route == "any":  # it was queued for members that are now cut off
+            is_explained = any(at <= status.at for at in history.revoked_at.values())
         case _, "host-removed" | "host-revoked":
             is_explained = history.had_fault("untrusted", to.host)
         case "unconfirmed", _:
