@@ -59,10 +59,12 @@ def submit(page, text=None):
     page.click("#compose [name=send]")
 
 
-def choose_files(page, **files):
+def choose_files(page, folder, **files):
+    for name, data in files.items():  # Playwright would decode a buffer in the page, byte by byte
+        (folder / name).write_bytes(data)
     with page.expect_file_chooser() as chooser:
         page.click("#compose [name=attach]")
-    chooser.value.set_files([{"name": name, "mimeType": "text/plain", "buffer": data} for name, data in files.items()])
+    chooser.value.set_files([folder / name for name in files])
 
 
 def files_of(host, token, msg_id):
@@ -202,12 +204,12 @@ def test_question_is_accepted_only_while_a_page_is_open_and_is_answered(fleet, o
     wait_until("nobody listens", is_refused)
 
 
-def test_files_are_attached_and_one_beyond_the_limit_is_refused(fleet, page):
+def test_files_are_attached_and_one_beyond_the_limit_is_refused(fleet, page, tmp_path):
     worker, token = new_agent(fleet["beta"])
     data = random.Random(0).randbytes(2 * PIECE_BYTES + 1)
     press(page.locator("header"), "compose")
     page.fill("#compose [name=to]", worker)
-    choose_files(page, huge=bytes(8 * FILE_LIMIT), data=data, empty=b"")
+    choose_files(page, tmp_path, huge=bytes(8 * FILE_LIMIT), data=data, empty=b"")
     submit(page)
     expect(page.locator("#compose-error .problem")).to_have_attribute("data-reason", "files-oversize")
     page.locator("#compose-files button").first.click()
