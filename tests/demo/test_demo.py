@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import shutil
@@ -10,13 +11,14 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 
 import pytest
 
 import fleettrio
-from fleettrio.demo import main, regions
+from fleettrio.cli.main import run
+from fleettrio.demo import bridge, main, regions
 from fleettrio.demo.main import MAX_TMPDIR_BYTES, new_folder
 from fleettrio.demo.stories import STORIES
 from fleettrio.testing.waiting import wait_until
@@ -41,6 +43,15 @@ def env(temp_dir: Path) -> dict[str, str]:
     return {**caller, "TMPDIR": str(temp_dir), "CLAUDECODE": "1", "FLEETTRIO_TOKEN": "nobody's"}
 
 
+@pytest.fixture
+def run_here(monkeypatch, capsys, env, temp_dir):
+    """Return a function that runs the demo in this process, so that its commands are forked."""
+    for name in env.keys() - {"PYTHONPATH", "TMPDIR"}:
+        monkeypatch.setenv(name, env[name])
+    monkeypatch.setattr(tempfile, "tempdir", str(temp_dir))
+    return lambda *options: (run(["demo", *options]), capsys.readouterr().out)
+
+
 @contextmanager
 def demo(env: dict[str, str], *options: str) -> Iterator[subprocess.Popen[str]]:
     """Run the demo, and interrupt it if it is still running when the block ends."""
@@ -55,13 +66,15 @@ def demo(env: dict[str, str], *options: str) -> Iterator[subprocess.Popen[str]]:
 
 
 def demo_processes(folder: Path) -> list[str]:
-    """List the processes whose command line or environment mentions a demo directory under `folder`."""
+    """List the processes whose command line, environment or log mentions a demo directory under `folder`."""
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         try:
             details = (process / "cmdline").read_bytes() + (process / "environ").read_bytes()
         except OSError:
             continue
+        with suppress(OSError):
+            details += bytes((process / "fd/2").readlink())
         if process.name != str(os.getpid()) and str(folder / "ft-demo-").encode() in details:
             found.append(f"{process.name} {details[:80]!r}")
     return found
@@ -72,12 +85,11 @@ def assert_all_exited(folder: Path) -> None:
     wait_until("the demo's processes have exited", lambda: not demo_processes(folder))
 
 
-def test_every_story_passes_and_nothing_is_left_behind(env: dict[str, str], temp_dir: Path) -> None:
-    with demo(env) as running:
-        output, _ = running.communicate(timeout=TIMEOUT_S)
+def test_every_story_passes_and_nothing_is_left_behind(run_here, temp_dir):
+    code, output = run_here()
     lines = output.splitlines()
     assert lines[-1] == f"demo: {len(STORIES)} of {len(STORIES)} stories passed", output
-    assert running.returncode == 0
+    assert code == 0
     assert "\x1b" not in output, "piped output must have no escape sequences"
     assert_all_exited(temp_dir)
     assert list(temp_dir.iterdir()) == [], "the demo must remove its directory and not create the caller's home"
@@ -93,10 +105,9 @@ def test_scenario_passes_and_nothing_is_left_behind(env, temp_dir, scenario):
     assert list(temp_dir.iterdir()) == []
 
 
-def test_join_scenario_passes_and_nothing_is_left_behind(env, temp_dir):
-    with demo(env, "--scenario", "join") as running:
-        output, _ = running.communicate(timeout=TIMEOUT_S)
-    assert (running.returncode, output.splitlines()[-1]) == (0, "demo: 4 of 4 stories passed"), output
+def test_join_scenario_passes_and_nothing_is_left_behind(run_here, temp_dir):
+    code, output = run_here("--scenario", "join")
+    assert (code, output.splitlines()[-1]) == (0, "demo: 4 of 4 stories passed"), output
     assert_all_exited(temp_dir)
     assert list(temp_dir.iterdir()) == []
 
@@ -111,14 +122,23 @@ def test_join_scenario_leaves_nothing_behind_if_interrupted_while_the_broker_sta
     assert list(temp_dir.iterdir()) == []
 
 
-def test_bridge_scenario_fails_when_beta_is_offline(env, temp_dir):
-    with demo(env, "--scenario", "bridge", "--without-beta") as running:
-        output, _ = running.communicate(timeout=TIMEOUT_S)
-    assert (running.returncode, output.count("✗")) == (1, 2), output
+@pytest.fixture
+def without_beta(monkeypatch, run_here):
+    """Like `run_here`, with short waits for what cannot happen without beta."""
+    monkeypatch.setattr(bridge, "_STEP_LIMIT_S", 1)
+    for story in STORIES:
+        monkeypatch.setattr(f"{story.__module__}.SYNC_TIMEOUT_S", 1, raising=False)
+    return functools.partial(run_here, "--without-beta")
+
+
+def test_bridge_scenario_fails_when_beta_is_offline(without_beta, temp_dir):
+    code, output = without_beta("--scenario", "bridge")
+    assert (code, output.count("✗")) == (1, 2), output
     assert_all_exited(temp_dir)
 
 
-def test_regions_scenario_fails_if_traffic_stays_on_the_direct_link(monkeypatch, capsys):
+def test_regions_scenario_fails_if_traffic_stays_on_the_direct_link(monkeypatch, capsys, broker):
+    monkeypatch.setattr(regions, "BrokerNode", lambda _: nullcontext(broker))
     monkeypatch.setattr(regions, "_SHORT_RTT_S", 0.4)
     monkeypatch.setitem(main._SCENARIOS, "regions", (regions.scenario, ["direct", "slow link"]))
     monkeypatch.setattr(regions, "STORIES", (regions.direct, regions.slow_link))
@@ -126,13 +146,12 @@ def test_regions_scenario_fails_if_traffic_stays_on_the_direct_link(monkeypatch,
     assert capsys.readouterr().out.splitlines()[-1] == "demo: 1 of 2 stories passed"
 
 
-def test_stories_fail_when_beta_is_offline(env: dict[str, str], temp_dir: Path) -> None:
-    with demo(env, "--without-beta", "--keep") as running:
-        output, _ = running.communicate(timeout=TIMEOUT_S)
+def test_stories_fail_when_beta_is_offline(without_beta, temp_dir):
+    code, output = without_beta("--keep")
     summary = re.fullmatch(r"demo: (\d+) of (\d+) stories passed", output.splitlines()[-1])
     assert summary, output
     assert int(summary[1]) < int(summary[2]) == len(STORIES)
-    assert running.returncode == 1
+    assert code == 1
     failures = [line for line in output.splitlines() if "✗" in line]
     assert len(failures) == len(STORIES) - int(summary[1]), output
     assert any("worker@beta" in line for line in failures), "a failure must name the missing agent"
@@ -149,7 +168,7 @@ def test_interrupt_stops_all_processes_and_removes_the_directory(env: dict[str, 
     with demo(env) as running:
         assert running.stdout
         for line in running.stdout:
-            if line.startswith("2/"):
+            if line.startswith("1/"):
                 break
         assert demo_processes(temp_dir), "the demo must have started processes by now"
         running.send_signal(signal.SIGINT)

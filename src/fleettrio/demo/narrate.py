@@ -20,7 +20,8 @@ __all__ = ("Narrator", "WaitTimeout")
 
 QUIET_S = 2.0
 LIVE_EVERY_S, LINE_EVERY_S = 0.5, 5.0
-_POLL_INTERVAL_S = 0.05
+_POLL_INTERVAL_S = 0.1
+_MAX_BACK_OFF_S = 0.5
 _BOLD, _DIM, _GREEN, _RED, _CYAN, _PLAIN = "\x1b[1m", "\x1b[2m", "\x1b[32m", "\x1b[31m", "\x1b[36m", "\x1b[0m"
 _CLEAR = "\r\x1b[K"
 
@@ -89,11 +90,14 @@ class Narrator:
         """
         deadline = time.monotonic() + limit_s
         with self.progress(f"waiting for {what}"):
-            while not (found := find()):
+            while True:
+                began = time.monotonic()
+                if found := find():
+                    return found
                 if time.monotonic() > deadline:
                     raise WaitTimeout(f"timed out after {limit_s:g} s waiting for {what}")
-                time.sleep(_POLL_INTERVAL_S)
-        return found
+                # A poll may run a command, so leave the processor to the awaited processes for as long as it took.
+                time.sleep(_POLL_INTERVAL_S + min(time.monotonic() - began, _MAX_BACK_OFF_S))
 
     def _report_progress(self, what: str, finished: threading.Event) -> None:
         started = time.monotonic()

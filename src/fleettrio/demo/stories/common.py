@@ -56,7 +56,7 @@ def expect_equal(what: str, actual: object, expected: object) -> None:
 
 def expect_failure(result: Outcome, reason: str) -> None:
     """Raise `StoryFailed` unless a command run with `--json` reported that its message failed with `reason`."""
-    if result.code != FAILED or not result.out:
+    if result.code != FAILED or not result.out or "messages" not in result.json():
         raise StoryFailed(f"{result.command}: expected a `{reason}` failure, got exit code {result.code}\n{result.err}")
     message = result.json()["messages"][0]
     expect_equal(result.command, (message["state"], message["reason"]), ("failed", reason))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from functools import partial
 
-from fleettrio.demo.lead import Lead
+from fleettrio.demo.lead import FETCH_TIMEOUT_S, Lead
 from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, agent, expect_equal
 from fleettrio.testing.hosts import COMMAND
 
@@ -34,7 +34,7 @@ def steered(lead: Lead) -> None:
             narrator.say(f"  {line}")
 
     def warning() -> str | None:
-        taken = lead.call("inbox", "--take", "--wait", "1", "--json").json()["messages"]
+        taken = lead.call("inbox", "--take", "--wait", f"{FETCH_TIMEOUT_S:g}", "--json").json()["messages"]
         return next((each["text"] for each in taken if stuck.short in each["text"]), None)
 
     narrator.passed(f"its sender was notified: {narrator.until('the warning', warning, TURN_TIMEOUT_S)}")
