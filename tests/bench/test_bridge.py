@@ -5,6 +5,7 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.processes import MeasurementFailed
 
 
+@pytest.mark.real_exec
 def test_bridge_benchmark_needs_no_broker_and_the_courier_stays_within_its_memory(monkeypatch):
     monkeypatch.setattr(bridge, "_COUNT", 30)
     monkeypatch.setattr(bridge, "_BACKLOGS", (5, 30))

@@ -144,17 +144,12 @@ def test_message_counts_repeat_and_show_planted_rows(folder):
 KEY_PER_MESSAGE = "from fleettrio.wire import sealing; sealing.KEY_LIFETIME_S = 0"
 
 
-@pytest.mark.parametrize(
-    ("table", "name", "code"),
-    [
-        *((plant.table, plant.name, plant.code(None, {})) for plant in map(PLANTS.get, ("heartbeat", "seal", "task"))),
-        ("hop", "keys", KEY_PER_MESSAGE),
-    ],
-    ids=["heartbeat", "seal", "task", "key per message"],
-)
-def test_stored_heartbeats_extra_sealing_and_unbatched_tasks_exceed_their_bounds(folder, table, name, code):
-    counts = count_messages(folder, [table], patched(folder, code), under_valgrind=False)
-    assert f"{table}: {name}" in [bound.name for bound in compare(read_gates(BOUNDS), counts) if not bound.is_met]
+def test_stored_heartbeats_extra_sealing_and_unbatched_tasks_exceed_their_bounds(folder):
+    plants = [PLANTS[name] for name in ("heartbeat", "seal", "task")]
+    code = "".join(plant.code(None, {}) for plant in plants) + KEY_PER_MESSAGE
+    counts = count_messages(folder, ["hop", "heartbeat", "task"], patched(folder, code), under_valgrind=False)
+    exceeded = {bound.name for bound in compare(read_gates(BOUNDS), counts) if not bound.is_met}
+    assert exceeded >= {"hop: keys", *(f"{plant.table}: {plant.name}" for plant in plants)}
 
 
 def test_a_planted_regression_of_list_exceeds_its_bound(folder):

@@ -13,6 +13,11 @@ from fleettrio.bench.results import Row, read_results
 from fleettrio.testing.hosts import clean_environment
 
 ROOT = pathlib.Path(__file__).parents[2]
+SMALL = """\
+from unittest import mock
+sizes = {"_LOCAL_MESSAGES": 128, "_TASKS": 20, "_ROUND_S": 0, "_WINDOW": 32, "_GROUP": 16}
+mock.patch.multiple("fleettrio.bench.benchmarks.headline", **sizes).start()
+"""
 HIDE_PEERS = "import sys; sys.modules['pika'] = sys.modules['celery'] = None"
 
 
@@ -26,7 +31,7 @@ def package(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
 
 def headline(package: pathlib.Path, folder: pathlib.Path, prelude: str = "", **variables: str) -> dict[str, Row]:
     """Run one round, check that every row and note is printed, and return the rows by id."""
-    program = f"{prelude}\nfrom fleettrio.__main__ import main; main()"
+    program = f"{prelude}\n{SMALL}from fleettrio.__main__ import main; main()"
     env = {**clean_environment(), "PYTHONPATH": str(package), "FLEETTRIO_NO_EXTENSIONS": "", **variables}
     command = [sys.executable, "-c", program, "bench", "--rounds", "1", "--json", "run.json"]
     done = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True)

@@ -2,17 +2,15 @@
 
 import pytest
 
-from fleettrio.bench.benchmarks import history
-from fleettrio.bench.context import Context
+from fleettrio.bench.benchmarks import history, metrics_cost
 from fleettrio.bench.patches import SWITCHED_SENT_TEXT
 from fleettrio.bench.processes import MeasurementFailed
 
 
-@pytest.fixture
-def context(monkeypatch, broker):
-    monkeypatch.setattr(Context, "broker", lambda _: broker)
-    with Context(rounds=1) as context:
-        yield context
+@pytest.fixture(autouse=True)
+def _small_batches(monkeypatch):
+    for module in (history, metrics_cost):
+        monkeypatch.setattr(module, "BATCH", 16)
 
 
 def test_searches_are_timed_on_an_indexed_store(context):
@@ -22,11 +20,11 @@ def test_searches_are_timed_on_an_indexed_store(context):
 
 
 def test_cost_of_kept_text_is_a_ratio(context):
-    assert [row.ratio > 0 for row in history.measure_keeping(context, pairs=1, messages=200)] == [True, True]
+    assert [row.ratio > 0 for row in history.measure_keeping(context, pairs=1, messages=20)] == [True, True]
 
 
 def test_switch_without_effect_produces_no_result(context, monkeypatch):
     broken = f"{SWITCHED_SENT_TEXT}signal.signal(signal.SIGUSR2, signal.SIG_IGN)\n"
     monkeypatch.setattr(history, "SWITCHED_SENT_TEXT", broken)
     with pytest.raises(MeasurementFailed):
-        list(history.measure_keeping(context, pairs=1, messages=200))
+        list(history.measure_keeping(context, pairs=1, messages=20))

@@ -10,7 +10,7 @@ import signal
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import pytest
 
@@ -19,22 +19,7 @@ from fleettrio.bench.host_pair import HostPair, compare_counts
 from fleettrio.bench.peers import BASELINE, PEERS, Peer, PeerMissing, Peers, command_of, suspect
 from fleettrio.bench.processes import MeasurementFailed, last_line, run_process, wait_ready
 from fleettrio.bench.traffic import Report, SendPattern, Task, _Requests
-from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.hosts import clean_environment
-
-
-class SharedBrokerContext(Context):
-    """A context that reuses the test session's broker."""
-
-    def __init__(self, broker: BrokerNode) -> None:
-        super().__init__(rounds=1)
-        self._broker = broker
-
-
-@pytest.fixture
-def context(broker: BrokerNode) -> Iterator[Context]:
-    with SharedBrokerContext(broker) as context:
-        yield context
 
 
 def report(*ids: str, **fields: object) -> Report:

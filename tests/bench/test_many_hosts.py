@@ -3,7 +3,6 @@
 import pytest
 
 from fleettrio.bench.benchmarks.scale import many_hosts
-from fleettrio.bench.context import Context
 from fleettrio.bench.releases import ReleaseUnavailable, unpack
 
 
@@ -15,11 +14,10 @@ def test_goal_is_a_share_of_the_releases_cpu(monkeypatch, tmp_path, ours, status
     assert (cpu.measured, cpu.peer, cpu.status) == (ours, 10.0, status)
 
 
-def test_outside_a_checkout_the_cpu_is_measured_without_a_ratio(monkeypatch):
-    for name, value in {"checkout": lambda: None, "HOSTS": 8, "_MEASURE_S": 1.0}.items():
+def test_outside_a_checkout_the_cpu_is_measured_without_a_ratio(monkeypatch, context):
+    for name, value in {"checkout": lambda: None, "HOSTS": 8, "_PROGRAMS": 1, "_MEASURE_S": 1.0}.items():
         monkeypatch.setattr(many_hosts, name, value)
-    with Context() as context:
-        cpu, settle = many_hosts.measure_many_hosts(context)
+    cpu, settle = many_hosts.measure_many_hosts(context)
     assert (cpu.id, settle.id) == ("G10", "G10.settle")
     assert None not in (cpu.measured, settle.measured)
     assert (cpu.ratio, cpu.goal) == (None, "")

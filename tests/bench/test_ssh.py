@@ -7,6 +7,7 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.processes import MeasurementFailed
 
 
+@pytest.mark.real_exec
 def test_ssh_benchmark_has_every_result_and_leaves_no_process(monkeypatch):
     monkeypatch.setattr(ssh, "CALLS", 5)
     with Context(rounds=1) as context:

@@ -8,23 +8,20 @@ import psutil
 import pytest
 
 from fleettrio.bench.benchmarks import tasks
-from fleettrio.bench.context import Context
 from fleettrio.bench.host_pair import HostPair
 from tests.support.mirror import mirror_variables
 
 COMPARED = ("tasks.rate", "tasks.call", "tasks.rate.default")
 
 
-@pytest.fixture
-def context(monkeypatch, broker):
-    monkeypatch.setattr(Context, "broker", lambda _: broker)
-    with Context(rounds=1) as context:
-        yield context
+@pytest.fixture(autouse=True)
+def _two_workers(monkeypatch):
+    monkeypatch.setattr(tasks, "_WORKERS", 2)
 
 
 @pytest.fixture
 def with_celery(monkeypatch, tmp_path):
-    command = [sys.executable, "-m", "pip", "install", "--quiet", f"--target={tmp_path}", "celery"]
+    command = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", f"--target={tmp_path}", "celery"]
     subprocess.run(command, env={**os.environ, **mirror_variables(conda=False)}, check=True)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
@@ -36,13 +33,14 @@ def without_celery(monkeypatch):
 
 
 def small_run(context):
-    rows = {row.id: row for row in tasks.measure(context, tasks=100, large=200, unbatched=10, calls=3)}
+    rows = {row.id: row for row in tasks.measure(context, tasks=30, large=150, unbatched=4, calls=3)}
     assert rows.keys() == {*COMPARED, "tasks.cpu", "tasks.scaling", "tasks.memory"}
     assert all(row.measured for row in rows.values()), rows
     assert {name for name, row in rows.items() if row.goal} == {"tasks.rate", "tasks.scaling", "tasks.memory"}
     return rows
 
 
+@pytest.mark.real_exec
 @pytest.mark.usefixtures("with_celery")
 def test_tasks_are_compared_with_celery_and_its_workers_are_stopped(context, tmp_path):
     rows = small_run(context)

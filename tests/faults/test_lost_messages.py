@@ -10,6 +10,7 @@ from tests.support.e2e.calls import view, wait_state
 def test_message_lost_with_the_brokers_data_can_be_retried(broker):
     with Fleet(broker, "alpha", "beta") as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
+        wait_until("alpha lists beta's operator", lambda: alpha.agent("human@beta"))
         beta.stop()
         short = alpha.ok("send", "human@beta", "hello", "--json").json()["messages"][0]["short"]
         assert alpha.cli("send", "--retry", short, "hello").code == 2, "it may still be at the broker"

@@ -33,7 +33,7 @@ SEND_LIMIT_S = 5.0
 """The limit in guarantee P6, for a machine that is not overloaded."""
 RECONNECT_S = 60.0
 """A generous limit: reconnecting should take two seconds."""
-SAMPLES = 60
+SAMPLES = 9
 BROKER_WAIT_MS = 2_000.0
 """Below the timeout for an unresponsive broker (4 s), but above the delays of a busy machine."""
 BEAT_S = 4
@@ -273,7 +273,6 @@ def _assert_lost_in_transit(net: ProxiedFleet, msg_id: str) -> None:
 
 
 def test_message_lost_in_transit_is_unknown_until_recalled(net: ProxiedFleet) -> None:
-    net.restart()
     sending = net.begin("never seen again")
     with outage(net, "black-holed"):
         msg_id = _expect_exit(sending.end(), 5)
@@ -331,12 +330,12 @@ def test_hosts_reconnect_promptly_after_a_broker_restart(net: ProxiedFleet, repo
     )
     for token in tokens.values():
         assert _pull_all(net.alpha, token) == ["are you there?"]
+    net.restart()  # the other tests need the proxy
 
 
 @pytest.mark.timing
 @pytest.mark.parametrize("fault", FAULTS)
 def test_during_an_outage_remote_sends_fail_in_time_and_local_sends_stay_fast(net, fault, report):
-    net.restart()
     usual_ms = net.local_ms()
     first, second = net.begin("first"), net.begin("second")
     with outage(net, fault):

@@ -9,7 +9,7 @@ import pytest
 from fleettrio.bench.patches import patched
 from fleettrio.schema import Attach, Confirm, Pull, Send, Show
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.waiting import wait_until
+from fleettrio.testing.waiting import BOUND_S, wait_until
 
 STALLING = """\
 import functools, os, pathlib, sqlite3, time
@@ -67,6 +67,8 @@ def test_heartbeats_and_local_calls_continue_while_a_commit_hangs(broker, tmp_pa
             try:
                 sending = threads.submit(send, alpha, b"during")
                 wait_until("a commit hangs", stall.with_suffix(".reached").exists)
+                if victim is beta:
+                    sending.result(BOUND_S)
                 wait_for_heartbeats(other, stalled)
                 wait_for_heartbeats(victim, other.name)
                 assert victim.broker_state() == "connected"

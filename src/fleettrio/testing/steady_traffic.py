@@ -76,7 +76,11 @@ class SteadyTraffic:
     def wait_flowing(self) -> float:
         """Wait until a message that is sent from now on has been injected, and return the seconds that this took."""
         began, current = time.monotonic(), len(self._exit_codes)
-        wait_until(f"messages reach {self._address}", lambda: max(self._injected(), default=0) > current)
+        wait_until(
+            f"messages reach {self._address}",
+            lambda: max(self._injected(), default=0) > current,
+            is_measured=self._is_measured,
+        )
         seconds = time.monotonic() - began
         if not self._is_measured:
             count = len(self._exit_codes)

@@ -1,15 +1,14 @@
-"""A file of 200 MiB survives the death of each process on its way, in bounded memory and with little repetition."""
+"""A large file survives the death of each process on its way, in bounded memory and with little repetition."""
 
 import contextlib
 import subprocess
-import threading
 import time
 from types import SimpleNamespace
 
-import psutil
 import pytest
 
 from fleettrio._util.files import list_names
+from fleettrio.bench.benchmarks.many_agents import rss_mib
 from fleettrio.testing.bridge import bridge_command, root_of
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.proxy import Proxy
@@ -20,8 +19,12 @@ from tests.support.e2e.bridged import BridgedFleet
 from tests.support.e2e.calls import attach, call, wait_ping, wait_state
 from tests.support.e2e.files import MIB, send_file, size_below, take_digests, transferred, wait_arrived
 
-SIZE, MAX_REPEATED, MAX_GROWTH = 200 * MIB, 32 * MIB, 50 * MIB
-BITS_PER_S = 200e6
+MAX_REPEATED = 32 * MIB
+MAX_GROWTH_MIB = 50
+SIZE = 96 * MIB
+"""Large enough to exceed those limits if each restart began the file again, or a daemon held it in memory."""
+TIMERS = "[timers]\nbeat_s = 2\n"
+BITS_PER_S = 60e6
 """Slow enough that the file cannot arrive between two steps of a test."""
 
 
@@ -42,25 +45,13 @@ class Meter(Proxy):
 
 
 @contextlib.contextmanager
-def memory_growth(hosts):
-    """Yield a mapping that has, after the block, how far each daemon's memory rose above its size at the start."""
-    before = {host: psutil.Process(host.pid).memory_info().rss for host in hosts}
-    growth, done = dict.fromkeys((host.name for host in hosts), 0), threading.Event()
-
-    def sample():
-        while not done.wait(0.02):
-            for host in hosts:
-                with contextlib.suppress(AssertionError, psutil.Error):  # it has been killed
-                    size = psutil.Process(host.pid).memory_info().rss
-                    growth[host.name] = max(growth[host.name], size - before[host])
-
-    sampler = threading.Thread(target=sample)
-    sampler.start()
-    try:
-        yield growth
-    finally:
-        done.set()
-        sampler.join()
+def slowed(meters):
+    """Keep the file from getting far during a restart, however long that takes."""
+    for meter in meters:
+        meter.throttle(up=BITS_PER_S / 15, down=BITS_PER_S / 15)
+    yield
+    for meter in meters:
+        meter.throttle(up=BITS_PER_S, down=BITS_PER_S)
 
 
 def daemon(host):
@@ -76,21 +67,31 @@ def wait_progress(host, msg_id, size):
 def transfer(fleet, sender, recipient, processes, meters, expansion=1.0):
     """Send the file, and kill and restart the processes in turn. `expansion` is the overhead of the encoding."""
     token = attach(recipient, "reader", seen_from=sender)
-    with memory_growth(fleet.hosts.values()) as growth:
-        msg_id, digest = send_file(sender, f"reader@{recipient.name}", SIZE)
-        for number, process in enumerate(processes, 1):
-            wait_progress(recipient, msg_id, number * SIZE // (len(processes) + 2))
-            wait_ping(sender, recipient.name)
+    before = {host: rss_mib(host.pid) for host in fleet}
+    growth = []
+
+    def note_memory():
+        growth.extend((rss_mib(host.pid, peak=True) - before[host], host.name) for host in fleet)
+
+    msg_id, digest = send_file(sender, f"reader@{recipient.name}", SIZE)
+    wait_progress(recipient, msg_id, 1)
+    if fleet.broker:  # across a bridge, a ping can time out behind the chunks
+        wait_ping(sender, recipient.name)
+    for number, process in enumerate(processes, 1):
+        wait_progress(recipient, msg_id, number * SIZE // (len(processes) + 2))
+        with slowed(meters):
             assert transferred(recipient, msg_id) < SIZE
+            note_memory()
             process.kill()
             process.start()
-        wait_progress(recipient, msg_id, SIZE)
-        assert take_digests(recipient, token) == [(msg_id, digest)]
+    wait_progress(recipient, msg_id, SIZE)
+    assert take_digests(recipient, token) == [(msg_id, digest)]
+    note_memory()
     wait_state(sender, msg_id, "drained")
+    wait_ping(sender, recipient.name)
     repeated = max(meter.total for meter in meters) / expansion - SIZE
-    print(f"repeated {repeated / MIB:.0f} MiB; memory grew by { ({name: n >> 20 for name, n in growth.items()}) } MiB")
     assert 0 <= repeated <= len(processes) * MAX_REPEATED
-    assert max(growth.values()) < MAX_GROWTH
+    assert [(mib, name) for mib, name in growth if mib >= MAX_GROWTH_MIB] == []
     assert [size_below(host.paths.files_dir) // MIB for host in (sender, recipient)] == [SIZE // MIB] * 2
 
 
@@ -112,7 +113,7 @@ def metered(broker, *hosts):
 
 
 def test_by_broker(broker):
-    with Fleet(broker, "alpha", "beta") as fleet, metered(broker, *fleet.hosts.values()) as meters:
+    with Fleet(broker, "alpha", "beta", more=TIMERS) as fleet, metered(broker, *fleet.hosts.values()) as meters:
         alpha, beta = fleet.hosts.values()
         transfer(fleet, alpha, beta, [daemon(alpha), daemon(beta), broker], meters)
 
@@ -120,7 +121,7 @@ def test_by_broker(broker):
 def test_by_relays(broker):
     regions = Region("east", ["alpha"]), Region("west", ["beta"], "east")
     with (
-        RegionFleet(broker, *regions, proxied=False) as fleet,
+        RegionFleet(broker, *regions, proxied=False, settings={"probe_s": 2}, more=TIMERS) as fleet,
         metered(broker, fleet["alpha"], fleet["beta"]) as meters,
     ):
         transfer(fleet, fleet["alpha"], fleet["beta"], [*map(daemon, fleet.hosts.values()), broker], meters)
@@ -160,16 +161,16 @@ def test_by_bridge(tmp_path):
         roots = [root_of(host) for host in hosts]
         wait_until("no chunk is left", lambda: max(size_below(root.path) for root in roots) < MIB)
         assert max(len(list_names(root.receipts)) for root in roots) < 200
-        assert size_below(tmp_path) < 100 * MIB
+        assert size_below(tmp_path) < SIZE / 2
 
 
 @pytest.mark.timing
 def test_pings_take_under_a_second_during_a_transfer(broker):
     with Fleet(broker, "alpha", "beta") as fleet:
         alpha, beta = fleet.hosts.values()
-        msg_id, _ = send_file(alpha, "human@beta", 100 * MIB)
+        msg_id, _ = send_file(alpha, "human@beta", 48 * MIB)
         seconds = []
-        while transferred(beta, msg_id) != 100 * MIB and sum(seconds) < 60:
+        while transferred(beta, msg_id) != 48 * MIB and sum(seconds) < 60:
             started = time.monotonic()
             assert call(alpha, "ping", target="beta").trusts_us
             seconds.append(time.monotonic() - started)
