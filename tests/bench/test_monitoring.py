@@ -13,7 +13,6 @@ from fleettrio.testing.costs import Cost
 
 @pytest.fixture(autouse=True)
 def _small(monkeypatch):
-    monkeypatch.setattr(metrics_cost, "BATCH", 16)
     monkeypatch.setattr(metrics_cost, "_WARMUP_PAIRS", 1)
     monkeypatch.setattr(peek_time, "_RUNS", 1)
 

@@ -75,8 +75,7 @@ def transfer(fleet, sender, recipient, processes, meters, expansion=1.0):
 
     msg_id, digest = send_file(sender, f"reader@{recipient.name}", SIZE)
     wait_progress(recipient, msg_id, 1)
-    if fleet.broker:  # across a bridge, a ping can time out behind the chunks
-        wait_ping(sender, recipient.name)
+    wait_ping(sender, recipient.name)
     for number, process in enumerate(processes, 1):
         wait_progress(recipient, msg_id, number * SIZE // (len(processes) + 2))
         with slowed(meters):

@@ -21,8 +21,7 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.attention import items, manage
 
 ROLE = "worker"
-TASKS = range(1, 21)
-"""Enough that some are still queued after the last fault of `run_night`, by when up to 17 have begun."""
+TASKS = range(1, 41)
 PATIENCE_S = 300
 """Long enough for a limit to be reset, and for a client to notice that."""
 

@@ -13,6 +13,12 @@ from fleettrio.daemon.store.statements import Statements
 from tests.support.runtime_host import two_hosts, until, until_stored
 
 
+@pytest.fixture(autouse=True)
+def _no_timed_release(monkeypatch):
+    """Keep the timer of an earlier write from committing the acknowledgement before the reply has joined it."""
+    monkeypatch.setattr("fleettrio.daemon.store.handoff.HOLD_S", 3600)
+
+
 async def offered_request(alpha, beta):
     msg_id, _ = await beta.send("lead@alpha")
     call = alpha.executor.calls.new()
