@@ -138,9 +138,12 @@ def test_crash_at_the_end_of_a_turn_answers_its_task_and_not_the_next(fleet, sta
     agent = start(kind)
     agent.hold()
     arm(fleet, point)
-    first, second = agent.send(), agent.send()
+    first = agent.send()
+    # At H2 the agent is idle already, so the crash could interrupt the write of a queued task and leave it unconfirmed.
+    queued = None if point.startswith("H2") else agent.send()
     agent.finish(first[0])
     assert agent.host.wait_end() == FAILPOINT_EXIT
+    second = queued or agent.send()
     agent.host.up()
     agent.assert_answered(*first)
     agent.finish(second[0])
