@@ -360,9 +360,17 @@ class Model(Agent):
     def _is_open(self, message):
         return message.send_state not in (*NOT_DELIVERED, "refused") and message.msg_id not in self.heard
 
+    def _is_reopened(self, message):
+        """Return whether a retry has delivered a message whose send failed, and no reply has arrived."""
+        history = self._world.history
+        results = (one.row for one in history.arrivals.values() if one.row.re == message.msg_id)
+        is_retried = message.send_state in NOT_DELIVERED and message.retries and history.was_delivered(message)
+        return bool(is_retried) and not any(row.sender == message.to.gid for row in results)
+
     def _has_lost_patience(self, task):
         if task.reminders < PATIENCE:
             return False
         sent = (one for one in self._world.history.messages.values() if one.sender == self.party and one.kind == "SEND")
-        unanswered = (one for one in sent if (one.to.is_push or one.is_call) and self._is_open(one))
+        awaited = (one for one in sent if one.to.is_push or one.is_call)
+        unanswered = (one for one in awaited if self._is_open(one) or self._is_reopened(one))
         return any(task in self.tasks_around(one.msg_id) for one in unanswered if one.msg_id not in self.load.notes)
