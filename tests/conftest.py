@@ -22,7 +22,6 @@ pytest_plugins = ["tests.support.plugins.forks"]
 # Times are printed with a date unless they fall on today. Use a zone where it is noon, so no run is near midnight.
 os.environ["TZ"] = f"TEST{time.gmtime().tm_hour - 12:+d}"
 time.tzset()
-os.environ["SHELL"] = "/bin/sh"  # `fleettrio up` runs the login shell, and a developer's may take a second to start
 
 # No deadlines, because CI machines are busy. Fixed seeds, so that runs are repeatable.
 hypothesis.settings.register_profile(
