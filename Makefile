@@ -7,7 +7,7 @@ PURE := .venv-pure
 FAST := src/fleettrio/_fast.pyx $(wildcard src/fleettrio/_fast_parts/*.pxi)
 # More workers than cores, because tests wait for real timers. In the slow folders, each worker has its own broker.
 CORES := $(shell getconf _NPROCESSORS_ONLN)
-QUICK_WORKERS := $(shell expr $(CORES) + 1)
+QUICK_WORKERS := $(shell expr $(CORES) + 2)
 WORKERS := $(shell expr $(CORES) + 3)
 RESUME :=
 ROTATE :=
@@ -39,8 +39,8 @@ mirror: dev ## download the wheels and conda-forge packages that the tests insta
 demo: dev ## run a demo fleet on this machine
 	@$(BIN)/fleettrio demo
 
-QUICK := tests/api tests/unit/core tests/unit/wire
-test: test-tools ## run tests/api, tests/unit/core and tests/unit/wire
+QUICK := tests/api tests/unit/core
+test: test-tools ## run tests/api and tests/unit/core
 	$(PYTEST) -n $(QUICK_WORKERS) $(QUICK)
 
 test-slow: test-tools mirror ## run the other folders, with real processes, RabbitMQ, tmux and ssh; ROTATE=1 selects CI's part of tests/e2e

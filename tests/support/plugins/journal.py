@@ -12,7 +12,7 @@ from collections import Counter, defaultdict
 import pytest
 
 DURATIONS = "fleettrio/durations"
-LONGEST_FIRST = ("demo", "e2e/ssh", "faults", "compat", "e2e", "bench", "sim", "integration", "api")
+LONGEST_FIRST = ("demo", "e2e/ssh", "faults", "compat", "e2e", "bench", "sim", "integration", "api/waiting", "api")
 """The order of the modules that have not run here, by their folder below `tests`. Other folders come last."""
 
 

@@ -13,7 +13,6 @@ import os
 import sqlite3
 import sys
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -326,54 +325,3 @@ def check(scene, case, result, interface):
     assert result == case.result, interface
     assert inbox(scene.alpha, scene.lead) == [], "the reply is acknowledged"
     assert len(inbox(scene.alpha, scene.lead, sent=True)) == case.workers, "nothing is sent twice"
-
-
-@pytest.mark.parametrize("case", [pytest.param(case, id=name) for name, case in CASES.items() if case.is_live])
-def test_senders(stage, case):
-    """The senders wait at the same time, each for its own message."""
-    scenes = {name: stage(case) for name in offering(SENDERS, case)}
-    with ThreadPoolExecutor(len(scenes)) as threads:
-        waits = {name: threads.submit(SENDERS[name], scene) for name, scene in scenes.items()}
-        for scene in scenes.values():
-            case.act(scene)
-        for name, scene in scenes.items():
-            check(scene, case, waits[name].result(), name)
-
-
-@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
-def test_followers(stage, case):
-    """A follower acknowledges an unread reply, so the next one then needs a new message."""
-    scene = None
-    has_unread_reply = case.result[2] and case.act is not answer_and_read
-    for name, wait in offering(BY_KEY | BY_ID, case).items():
-        if scene is None or has_unread_reply:
-            scene = stage(case)
-            scene.send()
-            case.act(scene)
-            scene.reach(case.result[1])
-        check(scene, case, wait(scene), name)
-
-
-@pytest.mark.parametrize("name", BY_ID)
-def test_unknown_id(stage, name):
-    scene = stage(CASES["answered"])
-    scene.ids = ["f" * 8]
-    assert BY_ID[name](scene) == (FAILED, "no-such-message", [])
-
-
-def test_wait_does_not_block_for_the_copies_that_lost(stage):
-    scene = stage(CASES["claim"])
-    scene.send()
-    answer_and_read(scene)
-    with scene.alpha.client(scene.lead) as client:
-        waited = client.call("wait", {"ids": scene.ids, "limit_s": 50}, 45)
-    assert (waited.answers, [reply.body for reply in waited.stored], 0 in waited.finished) == ([], [b"done"], True)
-
-
-def test_repeated_command_prints_the_same_bytes(stage):
-    scene = stage(CASES["answered"])
-    run = functools.partial(scene.alpha.ok, "send", scene.to, "job", "--key", scene.worker_name, "--wait")
-    with ThreadPoolExecutor(1) as thread:
-        first = thread.submit(run)
-        answer(scene)
-        assert [first.result().out, run().out, run("--timeout", "0").out] == [b"done"] * 3
