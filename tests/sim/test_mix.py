@@ -113,7 +113,8 @@ def test_an_exempt_message_must_still_not_reach_anyone_else():
     message = deliver(world, 1, FIRST, 0.0, 1.0)
     world.history.record_injection(message.body.decode(), SECOND, 1)
     world.history.exempt[message.key] = "revoked host"
-    assert [violation.split()[0] for violation in find_violations(world.history)] == ["P4"]
+    # Its outcome is checked too, and its sender has recorded none.
+    assert [violation.split()[0] for violation in find_violations(world.history)] == ["P4", "P1"]
 
 
 def test_each_day_has_its_own_seeds():
