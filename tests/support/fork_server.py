@@ -226,8 +226,8 @@ def main():
     else:
         channel = socket.socket(fileno=clients_end)
         channel.set_inheritable(False)
-        # A login shell's environment, which `up` gives to the daemon, lacks these two.
-        lost = {name: env[name] for name in ("PYTHONUNBUFFERED", "PYTHONUTF8") if name in env}
+        # A login shell's environment, which `up` gives to the daemon, lacks Python's settings.
+        lost = {name: env[name] for name in env if name.startswith("PYTHON") and name != "PYTHONPATH"}
         own = start_state(env)
         ForkingPopen.channel_for = staticmethod(lambda _, env: start_state(lost | env) == own and channel)
         subprocess.Popen = ForkingPopen
