@@ -2,6 +2,9 @@
 
 With them, git takes no optional locks, runs no hooks, file system monitors or signature programs, and makes no network
 requests. They do not disable filters, which any command that reads or writes the worktree's files may run.
+
+Since git 2.54, a configuration file can define hooks too. That release can disable them only by name, so a command that
+writes a ref or an index also needs `without_programs`.
 """
 
 from __future__ import annotations
@@ -9,15 +12,25 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from fleettrio._util.environment import without_secrets
 
-__all__ = ("GIT_OPTIONS", "OTHER_OWNER", "find_worktree_root", "git_environment", "is_owner_refused")
+__all__ = (
+    "GIT_OPTIONS",
+    "OTHER_OWNER",
+    "find_worktree_root",
+    "git_environment",
+    "is_owner_refused",
+    "without_programs",
+)
 
+_HOOK_EVENTS = ("post-checkout", "post-index-change", "pre-auto-gc", "reference-transaction")
 GIT_OPTIONS = (
     *("--no-optional-locks", "--no-pager"),
     *("-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null", "-c", "log.showSignature=false"),
+    *(word for event in _HOOK_EVENTS for word in ("-c", f"hook.{event}.enabled=false")),
 )
 OTHER_OWNER = "another user owns the repository; if you trust them, run `git config --global --add safe.directory PATH`"
 _ENV = {
@@ -42,6 +55,21 @@ def git_environment(tree: str, *, user_config: bool = False) -> dict[str, str]:
     inherited = {name: value for name, value in os.environ.items() if name.startswith("GIT_CONFIG_")}
     config = inherited if user_config else _NO_USER_CONFIG
     return env | _ENV | config | {"GIT_CEILING_DIRECTORIES": os.path.dirname(tree)}
+
+
+def without_programs(env: Mapping[str, str], keys: Iterable[str], *, filters: bool = False) -> dict[str, str]:
+    """Add the variables that disable each hook, and optionally each filter, that the configuration's `keys` define."""
+    settings = {}
+    for section in sorted({key.rpartition(".")[0] for key in keys}):
+        if section.startswith("hook."):
+            settings[f"{section}.enabled"] = "false"
+        elif filters and section.startswith("filter."):
+            settings |= {f"{section}.{key}": "" for key in ("smudge", "clean", "process", "required")}
+    first = int(env.get("GIT_CONFIG_COUNT") or 0)
+    added = {"GIT_CONFIG_COUNT": str(first + len(settings))}
+    for number, (key, value) in enumerate(settings.items(), first):
+        added |= {f"GIT_CONFIG_KEY_{number}": key, f"GIT_CONFIG_VALUE_{number}": value}
+    return {**env, **added}
 
 
 def is_owner_refused(code: int, errors: bytes) -> bool:

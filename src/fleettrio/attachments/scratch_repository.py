@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, NamedTuple
 
-from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused
+from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused, without_programs
 from fleettrio._util.nofollow import open_folders, open_regular
 from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import FileError
@@ -115,7 +115,8 @@ class ScratchRepository:
 
     def write(self, *command: str, given: IO[bytes] | None = None) -> str:
         """Run a command that adds objects or refs to the real repository, and reads no worktree file."""
-        return self._run((), command, git_environment(str(self.tree), user_config=True), given=given)
+        env = without_programs(git_environment(str(self.tree), user_config=True), self.settings)
+        return self._run((), command, env, given=given)
 
     def git(
         self,

@@ -12,9 +12,12 @@ import subprocess
 
 import trio
 
-from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused
+from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused, without_programs
 
 __all__ = ("GitError", "git_output", "run_git")
+
+_WRITING = frozenset({"branch", "update-ref", "worktree"})
+"""The commands in use that can run a hook."""
 
 
 class GitError(Exception):
@@ -51,6 +54,10 @@ async def _run(
     tree: str, command: tuple[str, ...], git_dir: str = "", data: bytes = b"", *, user_config: bool = False
 ) -> subprocess.CompletedProcess[bytes]:
     location = (f"--git-dir={git_dir}", "--work-tree=.") if git_dir else ()
+    env = git_environment(tree, user_config=user_config)
+    if command[0] in _WRITING:
+        listed = await _run(tree, ("config", "-z", "--name-only", "--list"), git_dir)
+        env = without_programs(env, os.fsdecode(listed.stdout).split("\0"))
     try:
         return await trio.run_process(
             ["git", "-C", tree, *location, *GIT_OPTIONS, *command],
@@ -58,7 +65,7 @@ async def _run(
             capture_stdout=True,
             capture_stderr=True,
             check=False,
-            env=git_environment(tree, user_config=user_config),
+            env=env,
             deliver_cancel=_kill,
         )
     except OSError as error:

@@ -28,7 +28,7 @@ import msgspec
 import trio
 
 from fleettrio._util.environment import without_secrets
-from fleettrio._util.git import OTHER_OWNER, find_worktree_root, is_owner_refused
+from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, find_worktree_root, is_owner_refused, without_programs
 from fleettrio._util.processes import environment_of, working_in
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import Checkout, linked_git_dir, read_link, unsaved_work
@@ -54,7 +54,6 @@ LIMIT_S = 60.0
 EXIT_LIMIT_S = 3.0
 """Timeout for the agent's last processes to exit, after which its worktree is kept. A waiting hook takes up to 2 s."""
 SAVED_PREFIX = "refs/fleettrio/"
-_GIT = ("git", "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false")
 _AGENT_MARKS = frozenset({"FLEETTRIO_NAME", "FLEETTRIO_MSG_ID"})
 _TICK_S = 0.02
 """More than one tick of the clock that stamps files."""
@@ -138,14 +137,15 @@ async def make_worktree(
         inner = Path(start.folder)
     if inner.parts and not await run_git(top, env, "--literal-pathspecs", "ls-tree", commit, "--", f"{inner}/"):
         raise _not_checked_out(top / inner)
-    if start:
-        env = await _without_filters(top, env)
+    env = await _without_programs(top, env, filters=bool(start))
     if await trio.Path(path).exists():
         raise LaunchError("worktree", f"{path} already exists; spawn the agent again")
     await trio.Path(parent).mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
-        # git undoes a failed checkout, but would leave a branch that it had created for it.
-        await run_git(top, env, "worktree", "add", "--quiet", "--detach", str(path), commit)
+        # The branch is created last, so that a failure leaves none.
+        await run_git(top, env, "worktree", "add", "--quiet", "--detach", "--no-checkout", str(path), commit)
+        env = await _without_programs(path, env, filters=bool(start))  # `includeIf` can add settings for this path
+        await run_git(path, env, "reset", "--quiet", "--hard", "--no-recurse-submodules")
         git_dir = linked_git_dir(path)
         if git_dir is None:
             raise LaunchError("worktree", f"cannot find the git directory of {path}")
@@ -170,16 +170,9 @@ async def make_worktree(
     return Worktree(path, branch, path / inner, git_dir)
 
 
-async def _without_filters(top: Path, env: Mapping[str, str]) -> dict[str, str]:
-    """Add the variables that turn off each configured filter."""
-    keys = (await run_git(top, env, "config", "-z", "--name-only", "--list")).split("\0")
-    names = sorted({key.rpartition(".")[0] for key in keys if key.startswith("filter.")})
-    off = [(f"{name}.{key}", "") for name in names for key in ("smudge", "clean", "process", "required")]
-    first = int({**os.environ, **env}.get("GIT_CONFIG_COUNT") or 0)
-    added = {"GIT_CONFIG_COUNT": str(first + len(off))}
-    for number, (key, value) in enumerate(off, first):
-        added |= {f"GIT_CONFIG_KEY_{number}": key, f"GIT_CONFIG_VALUE_{number}": value}
-    return {**env, **added}
+async def _without_programs(folder: Path, env: Mapping[str, str], *, filters: bool) -> dict[str, str]:
+    keys = await run_git(folder, env, "config", "-z", "--name-only", "--list")
+    return without_programs({**os.environ, **env}, keys.split("\0"), filters=filters)
 
 
 def _not_checked_out(folder: Path) -> LaunchError:
@@ -205,7 +198,7 @@ async def run_git(folder: Path, env: Mapping[str, str], *command: str) -> str:
     try:
         with trio.fail_after(LIMIT_S):
             result = await trio.run_process(
-                [*_GIT, "-C", str(folder), *command],
+                ["git", *GIT_OPTIONS, "-C", str(folder), *command],
                 capture_stdout=True,
                 capture_stderr=True,
                 check=False,
