@@ -26,6 +26,8 @@ from fleettrio.attachments.base import FileError
 from fleettrio.attachments.git_secrets import secret_in_history
 from fleettrio.attachments.likely_secrets import secret_error
 from fleettrio.attachments.omissions import Omitted, describe, read_omissions, write_omissions
+from fleettrio.attachments.packing import NO_LIMIT, Limit, pack_objects
+from fleettrio.attachments.scope import project_scope
 from fleettrio.attachments.scratch_repository import UNFILTER, UNSHALLOW, ScratchRepository
 from fleettrio.attachments.snapshot import Snapshot, omissions_of, take_snapshot
 from fleettrio.errors import FAILED
@@ -116,13 +118,13 @@ def build_handover(
     private: Iterable[Path] = (),
     confined: bool = False,
     tokens: Collection[bytes] = (),
+    max_bytes: int = NO_LIMIT.size,
 ) -> Handover:
     """Write the bundle and the diff for the worktree that contains `directory` to the folder `into`. Blocks.
 
     The base is the merge base of HEAD with the revision `base`, or else with the recipients' `announced` commits.
-    Uncommitted files in the `private` folders are left out. With `confined` (see `ScratchRepository`), so are untracked
-    files outside `directory`, because the worktree may be the home folder, and uncommitted changes to likely
-    secrets, which include files with one of the `tokens`. A committed one is then an error. Raises `FileError`.
+    `attachments.scope` decides which uncommitted files are included. With `confined` (see `ScratchRepository`), a
+    committed likely secret is an error. Raises `FileError`.
     """
     into = into.resolve()
     try:
@@ -132,12 +134,13 @@ def build_handover(
             raise FileError(text, reason="no-work-tree", hint="change to the repository, or attach files instead")
         with tempfile.TemporaryDirectory(dir=into) as scratch:
             repo = ScratchRepository(Path(tree), Path(scratch), confined=confined)
+            scope = project_scope(repo, directory, private, tokens)
             base = _given_base(repo, base) if base else _default_base(repo, announced)
             if confined and (found := secret_in_history(repo, base, tokens)):
                 otherwise = "name a later commit as the base, or attach single files"
                 raise secret_error(f"git work whose commits change {found[0]}", found[1], "--attach-git", otherwise)
-            within = Path(directory).resolve() if confined else None
-            return _write(repo, base, into, take_snapshot(repo, into, private, within, tokens))
+            limit = Limit(max_bytes, "have git ignore large files, name a later commit as the base")
+            return _write(repo, base, into, take_snapshot(repo, into, scope, limit), limit)
     except OSError as error:
         text = f"cannot attach git work: {error}"
         hint = "check the permissions, and that TMPDIR has free space"
@@ -221,7 +224,7 @@ def _merge_base(repo: ScratchRepository, commit: str) -> str:
     return repo.git("merge-base", repo.head, commit, empty_on=_NOT_FOUND) if repo.head and is_object_id(commit) else ""
 
 
-def _write(repo: ScratchRepository, base: str, into: Path, snapshot: Snapshot) -> Handover:
+def _write(repo: ScratchRepository, base: str, into: Path, snapshot: Snapshot, limit: Limit) -> Handover:
     """Write the attachments. Raises `FileError` if they would be empty."""
     empty_tree, work = repo.git("mktree"), snapshot.commit
     old, commits = base or empty_tree, repo.commits(base)
@@ -233,7 +236,7 @@ def _write(repo: ScratchRepository, base: str, into: Path, snapshot: Snapshot) -
         hint = "name an earlier commit as the base" if base else "add some files first"
         raise FileError("; it ".join([text, *notes]), reason="no-changes", hint=hint)
 
-    _write_bundle(repo, base, work, into / BUNDLE)
+    _write_bundle(repo, base, work, into / BUNDLE, limit)
     with (into / DIFF).open("wb") as file:
         try:
             repo.write_patch(old, work, file)
@@ -267,7 +270,7 @@ def _by_folder(repo: ScratchRepository, omitted: Omitted) -> Omitted:
     return {reason: shorten(paths) for reason, paths in omitted.items()}
 
 
-def _write_bundle(repo: ScratchRepository, base: str, work: str, path: Path) -> None:
+def _write_bundle(repo: ScratchRepository, base: str, work: str, path: Path, limit: Limit) -> None:
     """Write a bundle whose first prerequisite is `base`. `git bundle` would list them in another order."""
     required = [base] if base else []
     if repo.is_shallow:  # the parents of these commits are missing
@@ -275,7 +278,7 @@ def _write_bundle(repo: ScratchRepository, base: str, work: str, path: Path) -> 
     header = ["# v2 git bundle"] if repo.object_format == "sha1" else ["# v3 git bundle", "@object-format=sha256"]
     header += [*(f"-{commit} " for commit in required), f"{work} refs/heads/work", "", ""]
     # Several threads would give different deltas each time, and reused objects would differ after `git gc`.
-    options = ("-q", "--revs", "--thin", "--stdout", "--delta-base-offset", "--threads=1", "--no-reuse-object")
-    with path.open("wb", buffering=0) as file:
+    options = ("--thin", "--threads=1", "--no-reuse-object")
+    with path.open("wb") as file:
         file.write("\n".join(header).encode())
-        repo.git("pack-objects", *options, data="\n^".join([work, *required]) + "\n", output=file)
+        pack_objects(repo, [work, *(f"^{commit}" for commit in required)], options, file, limit)

@@ -1,4 +1,4 @@
-"""Decide which files are likely secrets. The MCP tools need no permission, so they send none of these.
+"""Decide which files are likely secrets. The MCP tools send none of these, and git work only if they are staged.
 
 The rules catch accidents and simple requests. They cannot recognise a secret that was copied, encoded or compressed.
 Each rule returns why a file is a likely secret, or an empty string.
@@ -92,7 +92,7 @@ def may_encrypt(git_filter: str) -> bool:
 
 
 def own_tokens(home: Paths) -> list[bytes]:
-    """Return the tokens of the caller and, unless a sandbox hides it, of the operator. No pattern describes them."""
+    """Return the tokens of the caller and, unless a sandbox hides it, of the operator. They are matched by value."""
     tokens = [os.environb.get(b"FLEETTRIO_TOKEN", b"")]
     with contextlib.suppress(OSError):
         tokens.append(home.token_file.read_bytes().strip())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import tempfile
 import unicodedata
@@ -13,8 +14,11 @@ from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import Call, Progress, no_progress
 from fleettrio.attachments.handover import announced_commits, build_handover
 from fleettrio.attachments.likely_secrets import own_tokens
+from fleettrio.attachments.packing import NO_LIMIT
 from fleettrio.attachments.reading import Source, check_count, open_files, upload
 from fleettrio.config.paths import Paths
+from fleettrio.config.settings import load_config
+from fleettrio.errors import FleetTrioError
 from fleettrio.schema.files import Attachment
 from fleettrio.wire.file_names import listed_names, saved_names
 
@@ -58,11 +62,20 @@ def upload_all(
             announced=announced,
             private=private,
             confined=git.confined,
-            tokens=own_tokens(git.paths) if git.confined else (),
+            tokens=own_tokens(git.paths),
+            max_bytes=_max_bytes(git.paths),
         )
         with open_files(handover.paths) as work:
             sources = [*work, *sources]  # the first files keep their names
             return upload(call, sources, progress), [*handover.notes, *_renamed(sources)]
+
+
+def _max_bytes(paths: Paths) -> int:
+    """Return this host's limit on attachments. If a sandbox hides it, the daemon still refuses the upload."""
+    with contextlib.suppress(FleetTrioError, OSError):
+        if paths.store.exists() and (config := load_config()).paths == paths:
+            return config.files.message_bytes
+    return NO_LIMIT.size
 
 
 def _renamed(sources: Sequence[Source]) -> list[str]:

@@ -106,6 +106,14 @@ class ScratchRepository:
         partial = f"; it is a partial clone, and `{UNFILTER}` there gets the missing files"
         return shallow * self.is_shallow + partial * self.is_partial
 
+    def is_worktree_of(self, folder: Path) -> bool:
+        """Return whether git, when the user runs it in `folder`, takes `tree` for its worktree."""
+        env = git_environment(str(self.tree), user_config=True)
+        env["GIT_CEILING_DIRECTORIES"] += os.pathsep + os.environ.get("GIT_CEILING_DIRECTORIES", "")
+        env["GIT_DISCOVERY_ACROSS_FILESYSTEM"] = os.environ.get("GIT_DISCOVERY_ACROSS_FILESYSTEM", "0")
+        top = self._run(("-C", str(folder)), ("rev-parse", "--show-toplevel"), env, empty_on=(128,))
+        return os.path.isdir(top) and self.tree.samefile(top)
+
     def query(self, *command: str, empty_on: tuple[int, ...] = ()) -> str:
         """Run a command that reads no worktree file in the real repository, and return its output.
 
@@ -171,14 +179,16 @@ class ScratchRepository:
                         yield header[0], file.read(int(header[2]))
                         file.readline()
 
-    def changes(self) -> tuple[list[Change], list[str]]:
+    def changes(self, *, by_folder: bool = False) -> tuple[list[Change], list[str]]:
         """Return how the files differ from the index, and the untracked, unignored paths.
 
-        git starts no second git in a submodule, where the submodule's configuration would apply.
+        With `by_folder`, an untracked folder stands for its files. git starts no second git in a submodule, where the
+        submodule's configuration would apply.
         """
         self.git("update-index", "-q", "--ignore-submodules", "--unmerged", "--refresh")
         changed = self.diff("diff-files", "-0", "--ignore-submodules=dirty")
-        return changed, self.git("ls-files", "-z", "--others", "--exclude-standard").split("\0")[:-1]
+        options = ("--directory", "--no-empty-directory") if by_folder else ()
+        return changed, self.git("ls-files", "-z", "--others", "--exclude-standard", *options).split("\0")[:-1]
 
     def add(self, paths: Sequence[str]) -> None:
         """Add files and symlinks to the index."""

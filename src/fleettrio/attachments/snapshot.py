@@ -16,6 +16,8 @@ from fleettrio.attachments.base import FileError
 from fleettrio.attachments.git_secrets import filters_of, moved_plaintext, secret_changes, worktree_filters
 from fleettrio.attachments.likely_secrets import by_place
 from fleettrio.attachments.omissions import Omitted, name_list
+from fleettrio.attachments.packing import NO_LIMIT, Limit, check_untracked
+from fleettrio.attachments.scope import Scope
 from fleettrio.attachments.scratch_repository import SUBMODULE, Change, ScratchRepository
 
 __all__ = ("Snapshot", "omissions_of", "take_snapshot")
@@ -31,19 +33,9 @@ class Snapshot(NamedTuple):
     """The uncommitted changes that it lacks."""
 
 
-def take_snapshot(
-    repo: ScratchRepository,
-    scratch: Path,
-    private: Iterable[Path] = (),
-    within: Path | None = None,
-    tokens: Collection[bytes] = (),
-) -> Snapshot:
-    """Commit the worktree, without the folders `private` and `scratch`. Temporary files are written to the latter.
-
-    `within` is the working directory of a confined caller, who gets neither untracked files outside it nor likely
-    secrets.
-    """
-    included, omitted = _stage(repo, [folder.resolve() for folder in private], scratch.resolve(), within, tokens)
+def take_snapshot(repo: ScratchRepository, scratch: Path, scope: Scope, limit: Limit = NO_LIMIT) -> Snapshot:
+    """Commit what `scope` allows of the worktree, without the folder `scratch`, which holds temporary files."""
+    included, omitted = _stage(repo, scope, scratch.resolve(), limit)
     return Snapshot(_commit(repo), included, {**omitted, "submodule": _changed_submodules(repo, repo.folder)})
 
 
@@ -59,16 +51,15 @@ def omissions_of(repo: ScratchRepository, snapshot: Snapshot, changes: Collectio
     return {reason: paths for reason, paths in omitted.items() if paths}
 
 
-def _stage(
-    repo: ScratchRepository, private: list[Path], into: Path, within: Path | None, tokens: Collection[bytes]
-) -> tuple[list[str], dict[str, set[str]]]:
-    """Update the temporary index from the worktree. Return notes on what it includes, and the omissions.
-
-    `within` is the working directory of a confined caller.
-    """
-    (changed, others), top = repo.changes(), repo.tree.resolve()
-    in_output, in_private = _prefixes(repo.tree, [into]), _prefixes(repo.tree, private)
-    untracked = {path for path in others if not path.casefold().startswith(in_output)}
+def _stage(repo: ScratchRepository, scope: Scope, into: Path, limit: Limit) -> tuple[list[str], dict[str, set[str]]]:
+    """Update the temporary index from the worktree. Return notes on what it includes, and the omissions."""
+    changed, others = repo.changes(by_folder=not scope.has_untracked)
+    top = repo.tree.resolve()
+    within = scope.within
+    in_output = _prefixes(repo.tree, [into])
+    in_private = _prefixes(repo.tree, (folder.resolve() for folder in scope.private))
+    listed = {path for path in others if not path.casefold().startswith(in_output)}
+    untracked = listed if scope.has_untracked else set()
     conflicts = {change.path for change in changed if change.status == "U"}
     deleted = {change.path for change in changed if not int(change.mode)}
     written = {*(change.path for change in changed), *untracked} - deleted
@@ -81,6 +72,7 @@ def _stage(
     filtered = set(worktree_filters(repo, rest))
     hidden = {path for path in (rest & untracked) - filtered if within and by_place((top / path).relative_to(within))}
     added = rest - filtered - hidden
+    check_untracked({path: (top / path).lstat().st_size for path in added & untracked}, limit)
 
     kept = conflicts - deleted - added
     repo.git_paths("update-index", "--force-remove", paths=sorted(deleted | kept))
@@ -90,7 +82,9 @@ def _stage(
 
     uncommitted = repo.diff("diff-index", "--cached", repo.head or repo.git("mktree"))
     plaintext = moved_plaintext(repo, uncommitted)
-    secret = set(secret_changes(repo, uncommitted, tokens)) - plaintext if within else set()
+    unstaged = [change._replace(old="") for change in uncommitted if change.path in added]
+    suspects = [] if scope.has_secrets else uncommitted if within else unstaged
+    secret = set(secret_changes(repo, suspects, scope.tokens)) - plaintext
     if withheld := plaintext | secret:
         undo = "".join(change.undo for change in uncommitted if change.path in withheld)
         repo.git("update-index", "-z", "--index-info", data=undo)
@@ -101,7 +95,8 @@ def _stage(
     return [f"includes {text}: {name_list(paths)}" for text, paths in included.items() if paths], {
         "unstaged-filter": filtered,
         "plaintext": plaintext,
-        "secret": secret | hidden,
+        "secret" if within else "unstaged-secret": secret | hidden,
+        "untracked": listed - untracked,
         "outside": outside,
         "nested-repository": nested - outside - own,
         "own-files": own,

@@ -132,8 +132,9 @@ def _move_project(call: Call, job: Job, downloads: Path) -> Outcome:
     directory = str(Confinement(job.cwd, paths, downloads).directory())
     if job.project is None:
         return Outcome(fetched=[*fetch_work(call, directory, job.fetch, confined=True)])
-    sent = send_project(call, directory, job.project, paths, confined=True)
-    return Outcome(start=sent.start, notes=sent.notes)
+    notes: list[str] = []
+    sent = send_project(call, directory, job.project, paths, notes.append, confined=True)
+    return Outcome(start=sent.start, notes=notes)
 
 
 def _run(call: Call, job: Job, tag: str) -> Outcome:

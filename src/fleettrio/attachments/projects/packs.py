@@ -12,12 +12,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from fleettrio._util.git import find_worktree_root
-from fleettrio._util.sizes import format_size
 from fleettrio.attachments.base import FileError
+from fleettrio.attachments.packing import Limit, pack_objects
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.errors import FAILED
 
-__all__ = ("SAMPLES", "first_commit", "import_pack", "opened", "present", "sample_history", "write_pack")
+__all__ = ("SAMPLES", "first_commit", "git_errors", "import_pack", "opened", "present", "sample_history", "write_pack")
 
 SAMPLES = 128
 """The number of commits by which two hosts find the history that they share."""
@@ -35,9 +35,15 @@ def opened(directory: str | Path, *, confined: bool = False) -> Iterator[Scratch
     if tree is None:
         text = f"{os.path.abspath(directory)} is not in a git worktree"
         raise FileError(text, reason="no-work-tree", hint="this command works only in a git repository")
+    with git_errors(tree, confined=confined), tempfile.TemporaryDirectory(prefix="fleettrio-git-") as scratch:
+        yield ScratchRepository(Path(tree), Path(scratch), confined=confined)
+
+
+@contextlib.contextmanager
+def git_errors(tree: str | Path, *, confined: bool) -> Iterator[None]:
+    """Turn the errors of work on the repository at `tree` into `FileError`, with a hint that suits a project."""
     try:
-        with tempfile.TemporaryDirectory(prefix="fleettrio-git-") as scratch:
-            yield ScratchRepository(Path(tree), Path(scratch), confined=confined)
+        yield
     except FileError as error:
         if error.reason in ("git-failed", "foreign-objects"):  # their hints are about attachments
             error.hint = "ask the operator to do it" if confined else "correct that, and try again"
@@ -67,26 +73,27 @@ def present(repo: ScratchRepository, commits: Iterable[str]) -> list[str]:
 
 
 def write_pack(
-    repo: ScratchRepository, commit: str, shared: Iterable[str], path: Path, limit: int, hint: str, *, thin: bool
+    repo: ScratchRepository, commits: Iterable[str], shared: Iterable[str], path: Path, limit: Limit, *, thin: bool
 ) -> int:
-    """Write what the owner of the `shared` commits lacks of `commit`, and return its size, at most `limit`.
+    """Write what the owner of the `shared` commits lacks of `commits`, and return its size. A failure leaves no file.
 
     A `thin` pack has deltas against the files of those commits, which a partial clone may lack.
     """
-    with path.open("wb") as file:
-        options = ("-q", "--revs", *["--thin"] * thin, "--stdout", "--delta-base-offset")
-        repo.git("pack-objects", *options, data="\n^".join([commit, *shared]) + "\n", output=file)
-    if (size := path.stat().st_size) > limit:
-        text = f"the commits have {format_size(size)}, but the limit is {format_size(limit)}"
-        raise FileError(text, reason="files-oversize", hint=f"{hint}, or raise `[files] message_bytes` on both hosts")
-    return size
+    try:
+        with path.open("wb") as file:
+            pack_objects(repo, [*commits, *(f"^{commit}" for commit in shared)], ["--thin"] * thin, file, limit)
+            return file.tell()
+    except BaseException:
+        path.unlink(missing_ok=True)
+        raise
 
 
-def import_pack(repo: ScratchRepository, path: Path, commit: str) -> None:
-    """Add a pack to the real repository, and check that it then has the whole history of `commit`."""
+def import_pack(repo: ScratchRepository, path: Path, *commits: str) -> None:
+    """Add a pack to the real repository, and check that it then has the whole history of `commits`."""
     strict = ",".join(f"{name}=ignore" for name in _HARMLESS)
     # `--strict` also requires every file that a new tree lists.
     check, missing = ("--fsck-objects", "allow-promisor") if repo.is_partial else (f"--strict={strict}", "error")
     with path.open("rb") as file:
         repo.write("index-pack", "--stdin", "--fix-thin", check, given=file)
-    repo.query("rev-list", "--objects", "--quiet", f"--missing={missing}", f"{commit}^{{commit}}", "--not", "--all")
+    tips = (f"{commit}^{{commit}}" for commit in commits)
+    repo.query("rev-list", "--objects", "--quiet", f"--missing={missing}", *tips, "--not", "--all")

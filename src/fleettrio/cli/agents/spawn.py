@@ -37,6 +37,8 @@ from fleettrio.transports.text.sanitise import one_line
 __all__ = ("spawn",)
 
 _ANNOUNCE_S = 3.0
+_SINGLE_FAILURES = ("", "stopped", "crashed-mid-spawn", "spawn: name", "spawn: died", "spawn: limit")
+"""The reasons that concern one agent. After any other, the next would fail too."""
 
 
 @click.command(
@@ -129,10 +131,12 @@ def _send_project(client: Client, request: Spawn) -> TeamReport:
     """Send this worktree to the host, and make it the start of `request`."""
     from fleettrio.attachments.projects.sending import send_project  # not at start-up: only this option needs it
 
-    with progress_bar("sending the project") as progress:
-        sent = send_project(client.call, working_directory(), request, resolve_paths(os.environ), progress=progress)
-    for line in sent.notes:
+    def show(line: str) -> None:
         note(one_line(line, 2_000))
+
+    paths = resolve_paths(os.environ)
+    with progress_bar("sending the project") as progress:
+        sent = send_project(client.call, working_directory(), request, paths, show, progress=progress)
     request.start = sent.start
     return TeamReport([], sent.start.commit, sent.size)
 
@@ -160,6 +164,9 @@ def _spawn_team(
         report.agents.append(result)
         if not as_json:
             print_result(result)
+        if result.outcome == "failed" and result.reason not in _SINGLE_FAILURES and number < count:
+            note(f"the remaining {count - number} of {count} were not started")
+            break
     if as_json:
         print_json(report)
 

@@ -13,6 +13,7 @@ import trio
 
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.projects.packs import opened
+from fleettrio.attachments.scope import Scope
 from fleettrio.attachments.snapshot import take_snapshot
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import CHANGED, IGNORED, Checkout
@@ -48,7 +49,7 @@ def _unfetched(tree: Path, fetched: str, changed: list[str]) -> list[str] | None
     """Return those of the `changed` paths that `fetched` lacks, or None if a fetch would now give another commit."""
     try:
         with opened(tree) as repo:
-            snapshot = take_snapshot(repo, repo.folder)
+            snapshot = take_snapshot(repo, repo.folder, Scope())
             if snapshot.commit != fetched:
                 return None
             taken = {change.path for change in repo.diff("diff-tree", "-r", repo.head, fetched)}

@@ -23,8 +23,11 @@ T = TypeVar("T")
 CALL_S = 20.0
 """How long a caller waits before it asks again for a step that may be slow."""
 IDLE_S = 600.0
+STALLED_S = 60.0
 MAX_OPEN = 8
-"""The limit for each host. Its oldest transfer gives way."""
+"""The limit on each host's packs. A stalled one gives way, and otherwise the new transfer has to wait."""
+MAX_KNOWN = 256
+"""The limit on each host's transfers without a pack, which are kept so that a call can be repeated."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -35,6 +38,10 @@ class Transfer(Generic[T]):
     state: T
     used_at: float
     lock: trio.Lock = dataclasses.field(default_factory=trio.Lock)
+
+    @property
+    def has_pack(self) -> bool:
+        return self.lock.locked() or self.file.exists()
 
 
 class Transfers(Generic[T]):
@@ -49,13 +56,20 @@ class Transfers(Generic[T]):
         """Return the transfer with this name, which is new unless the call is a repeat."""
         now = trio.current_time()
         if (origin, name) not in self._open:
-            own = [key for key in self._open if key[0].host == origin.host]
-            idle = [key for key, each in self._open.items() if now - each.used_at > IDLE_S]
-            for key in {*idle, *own[: 1 - MAX_OPEN]}:
-                self._open.pop(key).file.unlink(missing_ok=True)
+            self._make_room(origin.host, now)
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._open[origin, name] = Transfer(self._folder / secrets.token_hex(8), state, now)
         return self.get(origin, name)
+
+    def _make_room(self, host: str, now: float) -> None:
+        ages = {key: 0.0 if each.lock.locked() else now - each.used_at for key, each in self._open.items()}
+        own = sorted((key for key in ages if key[0].host == host), key=ages.__getitem__)
+        surplus = [key for key in own if self._open[key].has_pack][MAX_OPEN - 1 :]
+        if any(ages[key] < STALLED_S for key in surplus):
+            raise CallError(FAILED, "busy", f"{host} already has {MAX_OPEN} transfers here", "try again in a moment")
+        surplus += [key for key in own if not self._open[key].has_pack][MAX_KNOWN - 1 :]
+        for key in {*surplus, *(key for key, age in ages.items() if age > IDLE_S)}:
+            self._open.pop(key).file.unlink(missing_ok=True)
 
     def get(self, origin: Origin, name: str) -> Transfer[T]:
         if (transfer := self._open.get((origin, name))) is None:

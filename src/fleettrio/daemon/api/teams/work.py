@@ -12,7 +12,9 @@ import trio
 
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.omissions import describe, name_list
+from fleettrio.attachments.packing import Limit
 from fleettrio.attachments.projects.packs import opened, present, write_pack
+from fleettrio.attachments.scope import Scope
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.attachments.snapshot import omissions_of, take_snapshot
 from fleettrio.config.paths import Paths
@@ -117,9 +119,9 @@ class WorkMethods:
                     "`fleettrio list` shows its project; fetch from there",
                     "ask the agent for its directory, and fetch in a clone of that project",
                 )
-            snapshot = take_snapshot(repo, repo.folder, self._private)
-            hint = "have the agent delete large files"
-            size = write_pack(repo, snapshot.commit, shared, file, self._limit, hint, thin=thin)
+            limit = Limit(self._limit, "have the agent delete large files")
+            snapshot = take_snapshot(repo, repo.folder, Scope(self._private), limit)
+            size = write_pack(repo, [snapshot.commit], shared, file, limit, thin=thin)
             since = next(iter(present(repo, [base] * bool(base)) or shared), "") or repo.git("mktree")
             omitted = omissions_of(repo, snapshot, repo.diff("diff-tree", "-r", since, snapshot.commit))
             return Packed(
