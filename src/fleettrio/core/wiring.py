@@ -295,6 +295,7 @@ class Components:
             self.control_server,
             self.control_client,
             settings.paused,
+            grants=lambda host: self.trust.grants(host),  # noqa: PLW0108 (built later)
             on_resume=self._agent_resumed,
             on_resume_sent=self.rests.clear,
         )

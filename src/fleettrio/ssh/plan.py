@@ -8,18 +8,17 @@ from collections.abc import Mapping
 
 import msgspec
 
+from fleettrio._util.versions import predates
 from fleettrio.config.settings import default_host_id
 from fleettrio.ssh.description import Description
 from fleettrio.ssh.links import Link
 from fleettrio.ssh.platforms import has_stable_name
 from fleettrio.ssh.shell import ConnectError
-from fleettrio.wire.fleet import OWN_GRANTS, STEERING_GRANTS
+from fleettrio.wire.fleet import fleet_wide_control
 
-__all__ = ("GrantChange", "Plan", "Request", "can_steer", "grant_changes", "make_plan")
+__all__ = ("GrantChange", "Plan", "Request", "control_of", "grant_changes", "make_plan")
 
 _REVOKED = "host {} was revoked, and its id cannot be used again"
-
-_CONTROL = STEERING_GRANTS | OWN_GRANTS
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
@@ -132,34 +131,44 @@ def _default_id(destination: str, node: str) -> str:
 
 
 def grant_changes(own: bool | None, plan: Plan, me: Description, peer: Description) -> list[GrantChange]:
-    """Return the changes that let this host control the other, and the other way round if it is the user's `own`."""
-    members = (me if plan.is_owner else peer).members
-    mine, theirs = members[plan.host].grants, members[plan.peer].grants
+    """Return the changes that let this host control the other, and the other way round if it is the user's `own`.
+
+    No added grant applies to a third host, except that `own` does to the user's other machines.
+    """
+    owner = me if plan.is_owner else peer
+    mine = owner.members[plan.host].grants
+    theirs = owner.members[plan.peer].grants
+    can_limit = not predates(owner.version, "0.5")
+
+    def over(host: str, target: Description) -> frozenset[str]:
+        limited = ["pause", *(f"spawn:{profile}" for profile in target.profiles)] if can_limit else []
+        return frozenset({f"manage:{host}", *(f"{grant}@{host}" for grant in limited)})
+
     if own or (own is None and "own" in mine & theirs):
         changes = [
-            GrantChange(plan.host, (OWN_GRANTS | _over(plan.peer, peer)) - mine),
-            GrantChange(plan.peer, (OWN_GRANTS | _over(plan.host, me)) - theirs),
+            GrantChange(plan.host, (over(plan.peer, peer) | {"own"}) - mine),
+            GrantChange(plan.peer, (over(plan.host, me) | {"own"}) - theirs),
         ]
     else:
-        changes = [GrantChange(plan.host, (_CONTROL - {"own"} | _over(plan.peer, peer)) - mine)]
-    if own is False and plan.is_owner:
-        control = frozenset(each for each in theirs if each in _CONTROL or each.startswith(("spawn:", "manage:")))
-        changes.append(GrantChange(plan.peer, control, removes=True))
-    elif own is False:  # the owner needs its grants for its other links, and could give them to itself anyway
-        changes.append(GrantChange(plan.host, mine & {"own"}, removes=True))
-        changes.append(GrantChange(plan.peer, theirs & {f"manage:{plan.host}"}, removes=True))
+        changes = [GrantChange(plan.host, over(plan.peer, peer) - mine)]
+    if own is False:
+        wide = fleet_wide_control(theirs)
+        removed = control_of(owner, plan.peer, plan.host) - {"own"}
+        # The other host keeps its control over the hosts that it manages, where `manage` implies the rest.
+        managed = [host for host in owner.members if host != plan.host and f"manage:{host}" in theirs]
+        kept = frozenset(f"{each}@{host}" for each in wide if each.startswith(("pause", "spawn:")) for host in managed)
+        if can_limit or not kept:
+            changes.append(GrantChange(plan.peer, kept - theirs))
+        else:
+            removed -= wide
+        changes.append(GrantChange(plan.peer, removed, removes=True))
+        member = plan.peer if plan.is_owner else plan.host
+        changes.append(GrantChange(member, owner.members[member].grants & {"own"}, removes=True))
     return [change for change in changes if change.grants]
 
 
-def _over(host: str, target: Description) -> frozenset[str]:
-    """Return the grants for one host: `manage` serves the operator, and `spawn` also a lead."""
-    return frozenset({f"manage:{host}", *(f"spawn:{profile}" for profile in target.profiles)})
-
-
-def can_steer(owner: Description, host: str, target: str) -> bool:
-    """Return whether `host` may watch or approve the agents of `target`."""
+def control_of(owner: Description, host: str, target: str) -> frozenset[str]:
+    """Return the grants with which `host` can do more to the agents of `target` than message them."""
     grants = owner.members[host].grants
-    return (
-        bool(grants & {*STEERING_GRANTS - {"own"}, f"manage:{target}"})
-        or "own" in grants & owner.members[target].grants
-    )
+    limited = {each for each in grants if each == f"manage:{target}" or each.endswith(f"@{target}")}
+    return fleet_wide_control(grants) | limited | (grants & owner.members[target].grants & {"own"})

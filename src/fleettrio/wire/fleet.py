@@ -27,6 +27,7 @@ __all__ = (
     "FleetHost",
     "HostKey",
     "extra_grants",
+    "fleet_wide_control",
     "grant_for",
     "is_grant",
     "needs_grant",
@@ -38,7 +39,7 @@ DEFAULT_GRANTS = frozenset({"send", "ask", "reply", "broadcast"})
 STEERING_GRANTS = frozenset({"peek", "interrupt", "approve", "own"})
 """The grants of `Fleet.may_steer`."""
 ALL_GRANTS = DEFAULT_GRANTS | STEERING_GRANTS | {"stop", "pause", "report"}
-"""Every grant but `spawn:<profile>` and `manage:<host>`."""
+"""Every grant that names no profile or host."""
 OWN_GRANTS = frozenset({"own", "pause", "stop"})
 """The grants that the fleet's owner gives to each of its own machines."""
 SERIES_SIZE = 1000
@@ -150,6 +151,11 @@ class Fleet(msgspec.Struct, frozen=True):
         entry = self.hosts.get(HostId(host))
         return entry.grants if entry else frozenset()
 
+    def grants_on(self, host: str, target_host: str) -> frozenset[str]:
+        """Return the grants of `host` that apply on `target_host`. `GRANT@HOST` is a grant for that host only."""
+        parts = (grant.partition("@") for grant in self.grants(host))
+        return frozenset(grant for grant, _, where in parts if where in ("", target_host))
+
     def coord_id(self, host: str) -> str:
         """Return the name that addresses the lead agent on `host`, or an empty string if it has none."""
         entry = self.hosts.get(HostId(host))
@@ -160,13 +166,15 @@ class Fleet(msgspec.Struct, frozen=True):
         return next((host for host, entry in self.hosts.items() if coord_id and entry.coord_id == coord_id), None)
 
     def allows(self, host: str, kind: str) -> bool:
-        """Return whether `host` may send `kind`. The profile of a SPAWN and the target of a STOP are checked later."""
+        """Return whether `host` may send `kind`. The target checks grants that name a host or profile."""
         if HostId(host) not in self.hosts:
             return False
         if kind in _UNRESTRICTED_KINDS:
             return True
         grants = self.grants(host)
         if kind in (Kind.SPAWN, Kind.STOP) and any(grant.startswith(("spawn:", "manage:")) for grant in grants):
+            return True
+        if kind == Kind.PAUSE and any(grant.startswith("pause@") for grant in grants):
             return True
         return _GRANT_OF.get(kind) in grants or (kind == Kind.CHUNK and "reply" in grants)
 
@@ -221,10 +229,20 @@ def solo_fleet(fleet_id: FleetId, key: HostKey) -> Fleet:
 
 
 def is_grant(grant: str) -> bool:
-    prefix, _, name = grant.partition(":")
+    plain, at, host = grant.partition("@")
+    prefix, _, name = plain.partition(":")
+    if at:
+        return is_name(host) and (plain == "pause" or (prefix == "spawn" and is_name(name)))
     return grant in ALL_GRANTS or (prefix in ("spawn", "manage") and is_name(name))
 
 
 def extra_grants(grants: Iterable[str]) -> frozenset[str]:
     """Select the grants that a release before 0.3.0 would reject, and that files therefore store separately."""
-    return frozenset(each for each in grants if each in STEERING_GRANTS or (each[:7] == "manage:" and is_grant(each)))
+    later = (each for each in grants if each in STEERING_GRANTS or each.startswith("manage:") or "@" in each)
+    return frozenset(filter(is_grant, later))
+
+
+def fleet_wide_control(grants: Iterable[str]) -> frozenset[str]:
+    """Select the grants that let a host control the agents of every other host."""
+    control = ("peek", "interrupt", "approve", "stop", "pause", "spawn:")
+    return frozenset(each for each in grants if each.startswith(control) and "@" not in each)

@@ -71,7 +71,7 @@ def test_control_is_one_way_until_own_is_given_and_the_choice_is_remembered(desk
     assert box.cli("spawn", "sdk@home").code == 3
     desk.ok("connect", "build-server.lan", "--own")
     desk.ok("connect", "build-server.lan")
-    assert (box_controls(), "spawn:sdk" in grants(desk, "box")) == (True, True)
+    assert (box_controls(), "spawn:sdk@home" in grants(desk, "box")) == (True, True)
     desk.ok("connect", "build-server.lan", "--one-way")
     assert (desk.cli("peek", "worker@box").code, box_controls(), grants(desk, "box")) == (0, False, MESSAGING)
 
@@ -85,6 +85,10 @@ def test_second_laptop_joins_by_connecting_to_the_brokers_host(net, desk, box):
 
     assert (answer(second, "worker@home"), answer(second, "worker@box")) == ("task-1 on desk", "task-1 on box")
     assert (second.cli("peek", "worker@home").code, daemon_pid(desk)) == (0, before)
+    second.ok("attach", "--name", "mine", "--command", "cat")
+    sees(desk, "mine@second")
+    assert [desk.cli(command, "mine@second").code for command in ("peek", "pause", "stop")] == [3, 3, 3]
+    assert second.cli("peek", "worker@box").code == 3
     assert refusal(second, "box") == "no-broker"
     allow_login(desk, second)
     assert refusal(desk, "second") == "linked"

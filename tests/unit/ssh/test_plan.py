@@ -3,7 +3,7 @@ import pytest
 
 from fleettrio.ssh.description import Description, Member
 from fleettrio.ssh.links import Link
-from fleettrio.ssh.plan import Request, grant_changes, make_plan
+from fleettrio.ssh.plan import Request, control_of, grant_changes, make_plan
 from fleettrio.ssh.shell import ConnectError
 from fleettrio.wire.fleet import DEFAULT_GRANTS, OWN_GRANTS
 
@@ -85,12 +85,39 @@ def test_what_is_left_to_do(peer, options, joins, replaces):
     assert (found.founds, found.is_owner, found.joins, found.replaces) == (False, True, joins, replaces)
 
 
-def test_one_way_from_a_member_leaves_the_owners_grants():
-    owner = but(OWNER, members={host: but(one, grants=one.grants | OWN_GRANTS) for host, one in MEMBERS.items()})
-    changes = grant_changes(False, plan(BOX, owner, "desk"), BOX, owner)
-    assert [(each.host, sorted(each.grants), each.removes) for each in changes] == [
-        ("box", ["approve", "interrupt", "manage:desk", "peek"], False),
-        ("box", ["own"], True),
-    ]
-    added = grant_changes(None, plan(BOX, owner, "desk"), BOX, owner)
-    assert [(each.host, each.grants) for each in added] == [("box", {"manage:desk"}), ("desk", {"manage:box"})]
+def connected(own, grants, version="0.5.0"):
+    """Return the owner's description after box has connected to it. The fleet also has a third host."""
+    members = {**MEMBERS, "third": Member(DEFAULT_GRANTS, frozenset())}
+    members = {host: but(one, grants=one.grants | grants.get(host, set())) for host, one in members.items()}
+    owner = but(OWNER, members=members, version=version, profiles=("coder",))
+    for change in grant_changes(own, plan(BOX, owner, "desk"), BOX, owner):
+        before = members[change.host].grants
+        after = before - change.grants if change.removes else before | change.grants
+        members[change.host] = but(members[change.host], grants=after)
+    return owner
+
+
+@pytest.mark.parametrize("own", [None, False, True])
+def test_connect_gives_no_control_over_a_third_host(own):
+    owner = connected(own, {})
+    assert control_of(owner, "box", "desk") - {"own"} == {"manage:desk", "pause@desk", "spawn:coder@desk"}
+    assert bool(control_of(owner, "desk", "box")) == bool(own)
+    assert control_of(owner, "box", "third") == control_of(owner, "desk", "third") == set()
+
+
+EARLIER = OWN_GRANTS | {"peek", "interrupt", "approve", "spawn:coder", "manage:third"}
+
+
+def test_one_way_narrows_a_hubs_earlier_grants_to_the_hosts_that_it_manages():
+    owner = connected(False, {"desk": EARLIER | {"manage:box"}, "box": OWN_GRANTS, "third": OWN_GRANTS})
+    assert control_of(owner, "desk", "box") == set()
+    assert control_of(owner, "desk", "third") == {"own", "manage:third", "pause@third", "spawn:coder@third"}
+
+
+@pytest.mark.parametrize(("own", "version"), [(None, "0.5.0"), (False, "0.4.0")])
+def test_earlier_grants_stay_unless_they_can_be_narrowed_on_request(own, version):
+    assert connected(own, {"desk": EARLIER}, version).members["desk"].grants == DEFAULT_GRANTS | EARLIER
+
+
+def test_own_is_remembered():
+    assert "manage:box" in connected(None, {"desk": OWN_GRANTS, "box": OWN_GRANTS}).members["desk"].grants

@@ -24,8 +24,8 @@ def parse_grants(text: str) -> frozenset[str]:
     grants = frozenset(part.strip() for part in text.split(",") if part.strip())
     for grant in sorted(grants):
         if not is_grant(grant):
-            choices = " ".join(sorted(ALL_GRANTS))
-            raise click.UsageError(f"unknown grant {grant!r} (valid grants: {choices} manage:HOST spawn:PROFILE)")
+            choices = " ".join([*sorted(ALL_GRANTS), "manage:HOST", "pause@HOST", "spawn:PROFILE[@HOST]"])
+            raise click.UsageError(f"unknown grant {grant!r} (valid grants: {choices})")
     return grants
 
 

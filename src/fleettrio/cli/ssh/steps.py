@@ -24,7 +24,7 @@ from fleettrio.schema import Empty, Ping, Status
 from fleettrio.ssh.description import Description
 from fleettrio.ssh.install import install
 from fleettrio.ssh.links import Link, read_links
-from fleettrio.ssh.plan import Plan, Request, can_steer, grant_changes, make_plan
+from fleettrio.ssh.plan import Plan, Request, control_of, grant_changes, make_plan
 from fleettrio.ssh.probe import probe
 from fleettrio.ssh.shell import MARKER_LIMIT_S, ConnectError, Login
 from fleettrio.transports.text.sanitise import one_line
@@ -87,6 +87,8 @@ class _Steps:
         changes = grant_changes(self._request.own, plan, me, peer)
         for change in changes:
             owner.run("host", "grant", *["--remove"] * change.removes, "--", change.host, *sorted(change.grants))
+            if change.removes:
+                note(one_line(f"{change.host} no longer has the grants {', '.join(sorted(change.grants))}", 600))
         _wait(f"waiting for {plan.peer}", lambda status: _ping(status, plan.peer))
         self._report(plan, owner.describe() if changes else me if plan.is_owner else peer, peer)
 
@@ -133,8 +135,17 @@ class _Steps:
 
     def _report(self, plan: Plan, owner: Description, peer: Description) -> None:
         name = plan.peer
+        control = control_of(owner, name, plan.host)
+        surplus = one_line(f"{name} can still control this host's agents: it has {', '.join(sorted(control))}", 600)
+        if control and self._request.own is False:
+            hint = (
+                f"upgrade fleettrio on {name}, or remove those grants there; [host] remote_steering = false blocks some"
+            )
+            raise ConnectError("not-one-way", f"connected, but {surplus}", hint)
         echo(f"connected to {name}; the link returns by itself after sleep")
-        if can_steer(owner, name, plan.host):
+        if control and "own" not in control:
+            warn(f"{surplus}; to end that, run this command with --one-way")
+        elif control:
             echo(f"this host and {name} can start, watch and approve each other's agents")
         else:
             rest = f"{name} can message your agents, and with --own also steer them"
@@ -142,7 +153,9 @@ class _Steps:
         if plan.joins:
             echo(f"on {name}, address the agents of this host as NAME@{plan.host}")
         if plan.joins and (others := sorted(owner.members.keys() - {plan.host, name})):
-            echo(f"note: the fleet also has {', '.join(others)}; all grants but `own` and `manage` are fleet-wide")
+            echo(f"note: the fleet also has {', '.join(others)}; `fleettrio doctor` lists their rights over this host")
+        if predates(peer.version, "0.5"):
+            note(f"{name} runs an earlier release, so `pause` and a lead's `spawn` need fleet-wide grants there")
         if plan.founds and "daemon" not in platform_manager(self._paths, os.environ).installed():
             echo("to have the link return after this machine reboots, run `fleettrio service install`")
         if peer.system == "Darwin":

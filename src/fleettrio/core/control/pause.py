@@ -7,8 +7,8 @@ Rules:
 1. Paused messages are still accepted and stored, but not delivered. Deliveries already made are unaffected.
 2. Pausing an agent holds messages to and from it. Pausing this host or `all` holds every message here. Pausing another
    host holds messages from it, and pausing a trace holds the messages in that trace.
-3. Pauses survive restarts. Only an operator can resume, or pause a host or `all`. The grant that PAUSE requires has
-   already been checked during verification.
+3. Pauses survive restarts. Only an operator can resume, or pause a host or `all`. Another host needs the `pause`
+   grant, for this host or the whole fleet.
 4. Resuming a target also releases its messages from the loop guard. Resuming `all` removes every pause. Resuming
    a trace can set its budget. Resuming an agent, this host or `all` makes unavailable agents available.
 5. Heartbeats list the pauses of this host's own agents, and one is sent when that list changes. Other hosts show an
@@ -73,9 +73,11 @@ class Pauses:
         control_client: ControlClient,
         stored: str,
         *,
+        grants: Callable[[HostId], frozenset[str]],
         on_resume: Callable[[Gid, Now], list[Action]],
         on_resume_sent: Callable[[Gid], list[Action]],
     ) -> None:
+        self._grants = grants
         self._on_resume_sent = on_resume_sent
         self._on_resume = on_resume
         self._me = me
@@ -147,6 +149,8 @@ class Pauses:
         return [*noted, *self._control_client.send(event.call, request, now)]
 
     def _on_request(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
+        if row.from_host != self._me.host and "pause" not in self._grants(row.from_host):
+            raise Refused("not-authorised", f"{row.from_host} was not granted pause")
         body = PauseBody.from_bytes(message.body)
         is_agent, is_trace = is_gid(body.target), is_trace_id(body.target)
         if not (is_agent or is_trace or is_name(body.target) or body.target == ALL):

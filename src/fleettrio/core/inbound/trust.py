@@ -85,7 +85,8 @@ class Trust:
         return [*actions, *self._callbacks.hosts_revoked(now)] if revoked else actions
 
     def grants(self, host: HostId) -> frozenset[str]:
-        return self.fleet.grants(host)
+        """Return the grants of `host` that apply on this one."""
+        return self.fleet.grants_on(host, self._host)
 
     def may_steer(self, host: HostId, grant: str) -> bool:
         """Return whether the operator of `host` may `peek` at, `interrupt` or `approve` for this host's agents."""
@@ -130,7 +131,8 @@ def rights_over(fleet: Fleet, target: HostId, *, steering: bool) -> dict[HostId,
     for host in sorted(filter(fleet.trusts, fleet.hosts.keys() - {target})):
         rights = [one for one in ("peek", "interrupt", "approve") if steering and fleet.may_steer(host, target, one)]
         rights += ["manage"] if steering and fleet.manages(host, target) else []
-        found[host] = rights + sorted(one for one in fleet.grants(host) if one.startswith(("pause", "stop", "spawn:")))
+        grants = fleet.grants_on(host, target)
+        found[host] = rights + sorted(one for one in grants if one.startswith(("pause", "stop", "spawn:")))
     return {host: rights for host, rights in found.items() if rights}
 
 

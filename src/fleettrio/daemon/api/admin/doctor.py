@@ -27,7 +27,7 @@ from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.link_checks import QUEUE_FIXES, link_problem
 from fleettrio.daemon.api.admin.outage_checks import outage_problems
 from fleettrio.daemon.api.admin.relay import RelayAdmin
-from fleettrio.daemon.api.admin.ssh_checks import ssh_checks, unreadable_links
+from fleettrio.daemon.api.admin.ssh_checks import ssh_checks, surplus_grants, unreadable_links
 from fleettrio.daemon.api.admin.store_checks import disk_problems, incident_problems, store_problem
 from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.status_text import describe_pause
@@ -129,6 +129,7 @@ class Diagnostics:
         checks += [check for check in encryption_checks(gateway) if check.ok]
         if rights := describe_rights(gateway.trust.rights()):
             checks.append(Check("rights", True, f"other hosts' rights over the agents here: {rights}"))
+        checks += surplus_grants(gateway.fleet)
         if not self._store_problems():
             checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
         if used := self._executor.files_bytes():

@@ -10,8 +10,9 @@ from fleettrio.ids import HostId, Now
 from fleettrio.schema import Check
 from fleettrio.schema.links import LinkView
 from fleettrio.states import LINK_NEEDS_OPERATOR, link_advice, link_text
+from fleettrio.wire.fleet import Fleet, fleet_wide_control
 
-__all__ = ("BRIEF_S", "ssh_checks", "unreadable_links", "upgrade_advice")
+__all__ = ("BRIEF_S", "ssh_checks", "surplus_grants", "unreadable_links", "upgrade_advice")
 
 BRIEF_S = 300.0
 """How long a link may be retrying before that is a problem. Time during which this machine sleeps does not count."""
@@ -42,6 +43,22 @@ def _check(link: LinkView, *, is_lasting: bool) -> Check:
         advice += f"; to stop trying, run `fleettrio disconnect {link.host}`"
     detail = f"{text}: {link.detail.rstrip('.')}" if link.detail else text
     return Check(name, is_ok, detail, advice, f"ssh-{link.state}", warning=is_ok)
+
+
+def surplus_grants(fleet: Fleet) -> Iterator[Check]:
+    """Warn of the fleet-wide grants that `--own`, and `connect` before release 0.5.0, give along with `manage`."""
+    for host in sorted(filter(fleet.trusts, fleet.hosts)):
+        grants = fleet.grants(host)
+        managed = [other for other in sorted(fleet.hosts) if f"manage:{other}" in grants]
+        others = [other for other in fleet.hosts if fleet.trusts(other) and not fleet.manages(host, other)]
+        wide = " ".join(sorted(fleet_wide_control(grants)))
+        if managed and grants >= {"pause", "stop"} and (others or "approve" in grants):
+            detail = f"{host} manages {', '.join(managed)}, but these grants apply to every host: {wide}"
+            fix = (
+                f"on the fleet owner's host, run `fleettrio host grant {host} {wide} --remove`; "
+                "`fleettrio connect` then gives each link only what it needs"
+            )
+            yield Check(f"grants {host}", True, detail, fix, "surplus-grants", warning=True)
 
 
 def upgrade_advice(link: LinkView) -> str:
