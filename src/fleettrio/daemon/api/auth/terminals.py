@@ -14,7 +14,6 @@ Every function may block.
 
 from __future__ import annotations
 
-import itertools
 import os
 from collections.abc import Mapping, Sequence
 
@@ -27,8 +26,8 @@ __all__ = ("terminal_doubt", "tmux_command")
 
 def terminal_doubt(private_server: str, ancestors: tuple[Process, ...], is_client: bool) -> str:
     """Return `Process.doubt` for a caller. `is_client` says that it is a bundled client."""
-    for first, parent in itertools.pairwise(ancestors):
-        if parent.tmux and _is_agents_pane(environment_of(first.pid), parent.tmux, private_server):
+    for depth, parent in enumerate(ancestors[1:], 1):
+        if parent.tmux and _is_agents_pane(_pane_environment(ancestors[:depth]), parent.tmux, private_server):
             return AGENT_PANE
     caller = ancestors[0]
     return RELAY if caller.tty and not is_client and any(map(has_network_socket, group_members(caller.pid))) else ""
@@ -37,6 +36,11 @@ def terminal_doubt(private_server: str, ancestors: tuple[Process, ...], is_clien
 def tmux_command(argv: Sequence[str]) -> tuple[str, ...]:
     """Return `argv` if it is that of tmux, which may have replaced it with a title such as `tmux: server (SOCKET)`."""
     return tuple(argv) if argv and (os.path.basename(argv[0]) == "tmux" or argv[0].startswith("tmux:")) else ()
+
+
+def _pane_environment(processes: Sequence[Process]) -> Mapping[str, str]:
+    """Return the first readable environment from a pane down to the caller. macOS hides that of its own shells."""
+    return next(filter(None, (environment_of(process.pid) for process in reversed(processes))), {})
 
 
 def _is_agents_pane(env: Mapping[str, str], server: tuple[str, ...], private_server: str) -> bool:
