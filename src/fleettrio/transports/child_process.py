@@ -41,7 +41,7 @@ from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import MsgId
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.transports.durable_files import reserve_space, save_record
-from fleettrio.transports.process import TAIL_BYTES, limit_output, open_output
+from fleettrio.transports.process import ERASED_MARK, TAIL_BYTES, erase_output, limit_output, open_output
 from fleettrio.transports.text.stream_dialects import SKIPPED
 
 __all__ = ("MAX_NOTE", "ChildProcess", "OutputOverflow")
@@ -272,6 +272,22 @@ class ChildProcess:
         """Return the last whole lines of the child's output, and the end of its standard error. Blocks."""
         output = read_tail(self._output, _CHUNK_BYTES)
         return output.splitlines()[len(output) == _CHUNK_BYTES :], read_tail(self._folder / "err", TAIL_BYTES)
+
+    def erase_output(self) -> bool:
+        """Overwrite the output of the committed turns, and return whether there is no other. Raises `OSError`.
+
+        The file keeps its size, because readers know positions in it.
+        """
+        erase_output(self._folder / "err")
+        with contextlib.suppress(FileNotFoundError), open(self._output, "r+b") as output:
+            size = os.fstat(output.fileno()).st_size
+            end = self._saved.read if self._saved.read <= size else 0
+            mark = ERASED_MARK if end > len(ERASED_MARK) else b""
+            while (left := end - len(mark) - output.tell()) > 0:
+                output.write(b"\n" * min(left, _CHUNK_BYTES))
+            output.write(mark)
+            return end == size and not self.in_turn
+        return True
 
     async def end(self) -> None:
         """Terminate the child and its session with `panes.processes.end_process`. If cancelled, it may keep running."""

@@ -41,7 +41,7 @@ from fleettrio.transports.durable_files import reserve_space, save_record
 from fleettrio.transports.steering import SteeringError
 from fleettrio.transports.text.sanitise import error_line
 
-__all__ = ("ProcessTransport", "find_program", "limit_output", "open_output")
+__all__ = ("ERASED_MARK", "ProcessTransport", "erase_output", "find_program", "limit_output", "open_output")
 
 READ_BOUND_S = 10.0
 """How long a command may take to read its message before the delivery is unconfirmed."""
@@ -50,6 +50,7 @@ WATCH_S = 0.25
 OUTPUT_LIMIT = 4 * 1024 * 1024
 """Size in bytes above which the output file is cut down to its last `TAIL_BYTES`."""
 TAIL_BYTES = 64 * 1024
+ERASED_MARK = b"[fleettrio: earlier output was erased]\n"
 CUT_MARK = b"[fleettrio: earlier output was cut]\n"
 RESERVED_BYTES = 256 * 1024
 """The disk space reserved for further output, so that a full disk does not make a program fail."""
@@ -341,6 +342,16 @@ def open_output(path: Path) -> int:
     file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     reserve_space(file, RESERVED_BYTES)
     return file
+
+
+def erase_output(path: Path) -> None:
+    """Replace the contents of an output file, if it has any, by a mark. Raises `OSError`."""
+    with contextlib.suppress(FileNotFoundError):
+        if path.stat().st_size:
+            with open(open_output(path), "ab", buffering=0) as file:
+                file.truncate(0)
+                file.write(ERASED_MARK)
+                reserve_space(file.fileno(), RESERVED_BYTES)
 
 
 def limit_output(path: Path) -> int:

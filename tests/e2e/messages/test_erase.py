@@ -1,6 +1,10 @@
 """`fleettrio erase`, checked by searching the bytes of both hosts' folders."""
 
+import contextlib
+import json
 import secrets
+import sqlite3
+import sys
 
 import pytest
 
@@ -168,3 +172,75 @@ def test_a_task_that_a_client_is_working_on_leaves_no_trace(fleet, room, secret)
     agent.end()
     wait_state(alpha, task.msg_id, "ended")
     assert traces(secret, alpha, beta) == []
+
+
+def test_last_is_the_sent_message_unless_another_was_read_since(fleet, worker, secret):
+    (alpha, beta), (address, token) = (fleet["alpha"], fleet["beta"]), worker
+    task = send(alpha, address, secret)
+    take(beta, token)
+    (reply,) = call(beta, "reply", token, re=task.msg_id, body=b"the answer").messages
+    alpha.ok("wait", task.short)
+    assert erase(alpha, "@last") == EVERYWHERE
+    assert traces(secret, alpha, beta) == []
+    assert alpha.ok("show", reply.short, "--body").out == b"the answer"
+    wait_state(alpha, send(beta, "human@alpha", "unrelated").msg_id, "waiting")
+    take(alpha, None)
+    assert alpha.cli("erase", "@last").code == 2
+
+
+def test_a_resting_members_last_failure_goes_too(fleet, worker, secret):
+    (alpha, beta), (address, token) = (fleet["alpha"], fleet["beta"]), worker
+    for text in ("first", "second", secret):
+        task = send(alpha, address, text, any=True)
+        take(beta, token)
+        beta.ok("reply", task.short, "--failed", f"cannot use {text}", token=token)
+        wait_state(alpha, task.msg_id, "ended")
+    assert erase(alpha, task.short) == EVERYWHERE
+    assert traces(secret, alpha, beta) == []
+
+
+def test_a_failure_that_an_earlier_release_stored_goes_too(fleet, worker, secret):
+    alpha = fleet["alpha"]
+    task = send(alpha, worker[0], secret)
+    with contextlib.closing(sqlite3.connect(alpha.paths.store, timeout=60, isolation_level=None)) as store:
+        standings = json.dumps({task.gid: {"failures": 3, "detail": secret}})
+        store.execute("REPLACE INTO setting VALUES ('pool-standings', ?)", (standings,))
+        assert erase(alpha, task.short) == EVERYWHERE
+        [(stored,)] = store.execute("SELECT value FROM setting WHERE key = 'pool-standings'")
+    assert json.loads(stored) == {task.gid: {"failures": 3}}
+    assert traces(secret, alpha) == []
+
+
+STREAM = """
+while read -r line; do
+  printf '%s\\n' "$line"; printf '%s\\n' "$line" >&2
+  until [ -e "$0.go" ]; do sleep 0.1; done
+  echo '{"type": "result", "subtype": "success", "result": "done"}'
+done
+"""
+COMMAND = """
+text=$(cat); echo "$text"; echo "$text" >&2
+until [ -e "$0.go" ]; do sleep 0.1; done
+echo "$text"; "$1" -m fleettrio reply "$FLEETTRIO_MSG_ID" done
+"""
+
+
+@pytest.mark.parametrize("kind", ["command", "stream"])
+def test_an_agents_output_is_named_during_its_turn_and_cleared_afterwards(fleet, secret, tmp_path, kind):
+    alpha, beta = fleet["alpha"], fleet["beta"]
+    (script := tmp_path / "agent").write_text(STREAM if kind == "stream" else COMMAND)
+    options = ["--stream", "--harness", "claude"] * (kind == "stream")
+    beta.ok("attach", "--name", kind, "--command", f"sh {script} {sys.executable}", *options)
+    wait_until("alpha lists it", lambda: alpha.agent(f"{kind}@beta"))
+    task = send(alpha, f"{kind}@beta", secret)
+    wait_until("it has printed the text", lambda: any(path.name.endswith("err") for path in traces(secret, beta)))
+    wait_until("it works", lambda: beta.agent(f"{kind}@beta").status == "working")
+    erase(alpha, task.short)
+    wait_confirmed(alpha, task.msg_id)
+    kept = tuple(path for host in view(alpha, task.msg_id).erased for path in host.kept)
+    assert kept
+    assert all(str(path).startswith(kept) for path in traces(secret, beta))
+    script.with_suffix(".go").touch()
+    assert "done" in alpha.ok("wait", task.short).text
+    wait_until("the output is cleared", lambda: not traces(secret, alpha, beta))
+    assert "done" in alpha.ok("send", f"{kind}@beta", "next", "--wait").text

@@ -27,7 +27,8 @@ def erase(message_id: str, as_json: bool) -> int:
     Recalls the message if it is still queued. If this host sent it, the other hosts erase it too, at the latest when
     they reconnect. The record of who sent it, and when, stays. This cannot be undone.
 
-    An agent can erase what it sent, and the operator any message on this host.
+    An agent can erase what it sent, and the operator any message on this host. @last is the last one that you sent.
+    The recorded output of the command and stream agents that had the message is cleared too.
 
     Exits with 0 if every host that was asked has confirmed, 6 if one has not yet (check later with `fleettrio show
     ID`), and 3 if one has failed or cannot be asked.

@@ -48,8 +48,7 @@ class Standing(msgspec.Struct, frozen=True, omit_defaults=True):
     """When a suspect gets its next trial."""
     pool: str = ""
     reason: str = ""
-    detail: str = ""
-    """The last three are those of the task that it failed last."""
+    """The last two are those of the task that it failed last."""
 
 
 class _Task(msgspec.Struct):
@@ -148,4 +147,4 @@ def _after_failure(before: Standing, row: SentRow, now: Now) -> Standing:
     failures, rest_ms = before.failures + 1, before.rest_ms
     if failures >= MAX_FAILURES and now.wall >= before.until:
         rest_ms = min(4 * rest_ms or FIRST_REST_MS, MAX_REST_MS)
-    return Standing(failures, rest_ms, WallMs(rest_ms and now.wall + rest_ms), row.pool, row.reason, row.detail)
+    return Standing(failures, rest_ms, WallMs(rest_ms and now.wall + rest_ms), row.pool, row.reason)

@@ -24,6 +24,7 @@ from fleettrio.core.agents.spawn_client import PROMPT
 from fleettrio.core.erasure import origin_of, redacted
 from fleettrio.core.model.actions import DropBody, KeepBody, RecordInbox, RecordSent, StoreAction, StoreMessage
 from fleettrio.core.model.rows import Erasure
+from fleettrio.core.outbound import resting
 from fleettrio.core.outbound.stored_send import load_request
 from fleettrio.daemon.store.journal import STEPS, without_details
 from fleettrio.daemon.store.queries import ERASED_BODY
@@ -55,7 +56,15 @@ _LISTED = (
     " UNION SELECT ?1, files FROM outbox WHERE files <> x''"
     " AND (msg_id, ?1) NOT IN (SELECT msg_id, origin FROM erasure)"
 )
-_PARTIES = f"SELECT gid FROM ledger WHERE {_RECEIVED} UNION SELECT sender FROM outbox WHERE {_SENT}"
+_PARTIES = (
+    f"SELECT gid FROM ledger WHERE {_RECEIVED} AND state NOT IN ('waiting', 'recalled', 'superseded', 'expired')"
+    f" UNION SELECT sender FROM outbox WHERE {_SENT}"
+)
+_STANDINGS = (
+    "UPDATE setting SET value = (SELECT json_group_object(one.key, json_remove(one.value, '$.detail'))"
+    " FROM json_each(setting.value) AS one) WHERE key = ? AND json_valid(value)"
+)
+"""Release 0.4.0 stored the text of each pool member's last failure."""
 
 
 def redact_action(action: StoreAction, erased: Container[tuple[MsgId, HostId]], me: HostId) -> StoreAction:
@@ -90,6 +99,7 @@ def redact(connection: sqlite3.Connection, erasures: Sequence[Erasure], me: Host
         if (prompt := load_request(request)).get("id") in sent:  # its job lasts as long as the spawn, even if cancelled
             emptied = dump_plain({**prompt, "body": ERASED_BODY})
             connection.execute("UPDATE due SET request = ? WHERE id = ?", (emptied, job_id))
+    connection.execute(_STANDINGS, (resting.SETTING,))
     clear_index(connection)  # which `rewrite` also needs, because it may renumber rows
 
 
@@ -126,5 +136,5 @@ def listed_files(connection: sqlite3.Connection, me: HostId) -> set[tuple[HostId
 
 
 def parties(connection: sqlite3.Connection, erasure: Erasure, me: HostId) -> list[Gid]:
-    """Return the entities of this host that sent or received a message."""
+    """Return the entities of this host that sent a message, or may have read it."""
     return [gid for (gid,) in connection.execute(_PARTIES, {"id": erasure.msg_id, "origin": erasure.origin, "me": me})]

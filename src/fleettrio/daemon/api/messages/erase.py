@@ -20,7 +20,7 @@ from fleettrio.daemon.api.views.lookup import FIND_ID, Lookup
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.history.search import Filter
-from fleettrio.errors import FAILED, WAITING
+from fleettrio.errors import FAILED, USAGE, WAITING
 from fleettrio.ids import Gid, HostId, short_id
 from fleettrio.schema.erasures import Erase, Erased
 from fleettrio.wire.kinds import MESSAGE_KINDS
@@ -47,7 +47,7 @@ class EraseMethods:
 
     async def erase(self, params: Erase, caller: Caller, connection: Connection) -> Erased:
         gid = identity_of(caller)
-        received, sent = await self._lookup.both(params.id, gid)
+        received, sent = await self._lookup.both(await self._last(gid) if params.id == "@last" else params.id, gid)
         sent = [await self._lookup.refresh(row) for row in in_order(sent)]
         first: InboxRow | SentRow = sent[0] if sent else received[0]
         short = short_id(first.msg_id)
@@ -78,6 +78,17 @@ class EraseMethods:
             sender_host=erasure.origin if erasure and not erasure.by_sender else "",
             copies=[short_id(each) for each in sorted(copies - {row.msg_id for row in rows})],
         )
+
+    async def _last(self, gid: Gid) -> str:
+        """Return the id of the caller's last sent message. Raise `CallError` if it may mean one that it has read."""
+        sent = await self._executor.store.last_sent(gid)
+        if sent is None:
+            return "@last"
+        read = await self._executor.store.last_delivered(gid)
+        if gid == self._me.human and read and read.at > sent.ts and read.trace_id != sent.trace_id:
+            text = f"@last could be {short_id(sent.msg_id)}, which you sent, or {short_id(read.msg_id)}, which you read"
+            raise CallError(USAGE, "ambiguous", f"{text}; nothing was erased", "use one of these ids")
+        return sent.msg_id
 
     def _awaited(self, row: InboxRow | SentRow) -> list[str]:
         """Return the hosts that may yet confirm soon."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
@@ -19,6 +19,8 @@ from fleettrio.daemon.store.files.blobs import BlobId
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid
 from fleettrio.integrations import reply_spool
+from fleettrio.transports.child_process import ChildProcess
+from fleettrio.transports.process import erase_output
 from fleettrio.wire.files import contents_of
 
 __all__ = ("run_scrubbing",)
@@ -26,26 +28,33 @@ __all__ = ("run_scrubbing",)
 REWRITE_S = 15.0
 """How long commits may wait for the store to be rewritten. After 30 s they would stop the daemon."""
 RETRY_S = 60.0
+TURN_S = 2.0
+"""How long to wait for a turn's end, which may follow its reply, and the interval at which to look again."""
 
 log = get_logger("store")
 
 
 async def run_scrubbing(executor: Executor, paths: Paths, bridge_root: Path) -> None:
     """Scrub whenever the core asks, until cancelled. After a failure, try again in a minute."""
-    retry_s = math.inf
+    retry_at = math.inf
+    busy: set[Gid] = set()  # the agents whose output has to be erased again when their turn ends
     while True:
-        with trio.move_on_after(retry_s):
+        with trio.move_on_at(min(retry_at, trio.current_time() + TURN_S if busy else math.inf)) as timeout:
             await executor.wait_for_scrub()
-        retry_s = math.inf
         try:
-            await _scrub(executor, paths, bridge_root)
+            for gid in [gid for gid in busy if not _is_working(executor, gid)]:
+                busy.remove(gid)
+                await _erase_output(executor, paths, gid)
+            if not timeout.cancelled_caught or trio.current_time() >= retry_at:
+                retry_at = math.inf
+                await _scrub(executor, paths, bridge_root, busy)
         except (StoreError, OSError) as error:
             log.error("erasing failed", reason=str(error))
             await executor.handle(ScrubFailed(str(error)))
-            retry_s = RETRY_S
+            retry_at = trio.current_time() + RETRY_S
 
 
-async def _scrub(executor: Executor, paths: Paths, bridge_root: Path) -> None:
+async def _scrub(executor: Executor, paths: Paths, bridge_root: Path, busy: set[Gid]) -> None:
     erasures, store, me = executor.gateway.erasures, executor.store, executor.gateway.settings.me.host
     due, blobs = erasures.unscrubbed(), executor.files.blobs
     await store.scrub(due, me, REWRITE_S)
@@ -53,20 +62,52 @@ async def _scrub(executor: Executor, paths: Paths, bridge_root: Path) -> None:
     await executor.files.call(partial(blobs.erase, _files(due) - listed, _files(erasures.records.values()) - listed))
     for erasure in due:
         gids = await store.history.read(partial(erasing.parties, erasure=erasure, me=me))
-        kept = await trio.to_thread.run_sync(_other_files, paths, bridge_root, gids)
+        kept = await trio.to_thread.run_sync(_other_files, paths, bridge_root)
+        for gid in gids:
+            if remaining := await _erase_output(executor, paths, gid):
+                busy.add(gid)
+            kept += remaining
+            if (spawn := executor.gateway.spawns.rows.get(gid)) and spawn.tree:
+                kept += await trio.to_thread.run_sync(_work_folders, paths, Path(spawn.tree))
         shared = sorted(str(blobs.path(blob_id)) for blob_id in _files([erasure]) & listed)
-        await executor.handle(Scrubbed(erasure.name, (*kept, *shared)))
+        await executor.handle(Scrubbed(erasure.name, (*map(str, dict.fromkeys(kept)), *shared)))
 
 
 def _files(erasures: Iterable[Erasure]) -> set[BlobId]:
     return {(erasure.origin, content) for erasure in erasures for content in contents_of(erasure.files)}
 
 
-def _other_files(paths: Paths, bridge_root: Path, gids: Sequence[Gid]) -> tuple[str, ...]:
-    """Return the copies of the store, the spools that are in use, and the records of these agents' input and output."""
-    state, store = paths.state_dir, paths.store.name
-    patterns = [f"{store}.v*", f"{store}.replaced-*", f"{reply_spool.FOLDER}/[0-9]*"]
-    patterns += [pattern for gid in gids for pattern in (f"output/{gid}.log*", f"streams/{gid}-*")]
-    found = [path for pattern in patterns for path in sorted(state.glob(pattern))]
+def _is_working(executor: Executor, gid: Gid) -> bool:
+    entity = executor.gateway.roster.entities.get(gid)
+    return entity is not None and entity.status in ("working", "blocked")
+
+
+async def _erase_output(executor: Executor, paths: Paths, gid: Gid) -> list[Path]:
+    """Clear a command or stream agent's output, and return the files to which a running turn may still write.
+
+    All of it goes, because a program can print a text in pieces or encoded.
+    """
+    files = [file for suffix in ("log*", "err") for file in paths.state_dir.glob(f"output/{gid}.{suffix}")]
+    streams = [*paths.state_dir.glob(f"streams/{gid}-*")]
+    deadline = trio.current_time() + TURN_S
+    while True:  # not in a thread, because the transport truncates these files too
+        for file in files:
+            erase_output(file)
+        streams = [each for each in streams if not ChildProcess((), env={}, cwd="", folder=each).erase_output()]
+        remaining = [*files, *streams] if _is_working(executor, gid) else streams
+        if not remaining or trio.current_time() > deadline:
+            return remaining
+        await trio.sleep(TURN_S / 10)
+
+
+def _work_folders(paths: Paths, worktree: Path) -> list[Path]:
+    """Return the folders in which an agent may have saved the text."""
+    return [folder for folder in (worktree, paths.projects_dir) if folder.is_dir()]
+
+
+def _other_files(paths: Paths, bridge_root: Path) -> list[Path]:
+    """Return the copies of the store, and the spools that are in use."""
+    patterns = [f"{paths.store.name}.v*", f"{paths.store.name}.replaced-*", f"{reply_spool.FOLDER}/[0-9]*"]
+    found = [path for pattern in patterns for path in sorted(paths.state_dir.glob(pattern))]
     found += sorted(paths.run_dir.glob("hooks/[0-9]*"))
-    return tuple(map(str, [*found, *[bridge_root] * bridge_root.is_dir()]))
+    return [*found, *[bridge_root] * bridge_root.is_dir()]
