@@ -147,7 +147,7 @@ class SshRoutes:
         is_offline, peer = self._roster.is_offline(host, wall), self._roster.peers.get(host)
         if link := self.links.get(host):
             return _outage_of(link) if link.state != "up" and (is_offline or host not in self._heard) else None
-        if not is_offline or not self.crosses(host):
+        if not is_offline or not self.crosses(host) or self._roster.is_cut_off(host):
             return None
         if not self._broker.is_open:
             is_link_down = self._broker.close_cause == "ssh-down"
