@@ -203,7 +203,8 @@ def _is_explained(message: Message, status: Status, history: History) -> bool:
         case "unconfirmed", "ledger-lost":
             is_explained = history.had_fault("lost store", to.host)
         case "failed", "host-revoked" if message.route == "any":  # it was queued for members that are now cut off
-            is_explained = any(at <= status.at for at in history.revoked_at.values())
+            hosts = {message.sender.host, *message.member_hosts}
+            is_explained = any(at <= status.at for host, at in history.revoked_at.items() if host in hosts)
         case _, "host-removed" | "host-revoked":
             is_explained = history.had_fault("untrusted", to.host)
         case "unconfirmed", _:

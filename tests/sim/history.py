@@ -98,6 +98,8 @@ class Message:
     accepted_as: tuple[int, int] | None = None
     """Its place in the order of acceptance, if that can differ from `number`: a frozen daemon reorders calls."""
     attempts: int = 1
+    member_hosts: frozenset[str] = frozenset()
+    """For a pool task, the hosts of the pool's members."""
     files: dict[Content, bytes] = dataclasses.field(default_factory=dict)
     """The attached files."""
 

@@ -108,6 +108,8 @@ class Sender:
         message.route, message.is_scheduled, process.calls.callbacks[call] = route, is_scheduled, callback
         message.is_call, message.attempts = fields.get("is_call", False), fields.get("attempts", 1)
         if route == "any":
+            hosts = {party.gid: party.host for party in self._parties}
+            message.member_hosts = frozenset(hosts[gid] for gid in fields["to"] if gid in hosts)
             self._world.history.tasks[message.msg_id] = message
         elif is_scheduled:
             self._world.history.scheduled[message.msg_id] = message

@@ -28,7 +28,7 @@ from tests.sim.steering.host import Job
 
 STEER_GRANTS = {"peek": "peek", "turn": "interrupt", "interrupt": "interrupt", "approve": "approve", "deny": "approve"}
 METHOD_GRANTS = {"places": "peek", "work.pack": "manage", "keep": "manage"}
-"""The grant of each host call that the workload makes. It asks about no spawned agent."""
+"""The grant of each host call that the workload makes. A spawner needs none for its own agent's work."""
 
 
 @dataclasses.dataclass(eq=False)
@@ -125,6 +125,10 @@ class Checker:
         grants = _grants(process, there)
         grant = METHOD_GRANTS[call.body.method] if call.body.op == "call" else STEER_GRANTS[call.body.op]
         is_granted = call.by.name == "human" and _has_grant(process, there, grant)
+        spawn = process.executor.gateway.spawns.rows.get(call.body.agent)
+        if call.body.method == "work.pack" and spawn and spawn.host == there:
+            may_spawn = f"spawn:{spawn.profile}" in grants or _has_grant(process, there, "manage")
+            is_granted |= may_spawn and (call.by.name == "human" or call.by.gid == spawn.spawner)
         if call.body.op == "turn":
             self._note_turn_id(process, call.agent)
         for action in steers:
