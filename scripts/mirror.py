@@ -1,13 +1,15 @@
 """Download the packages that the tests install, so that the tests themselves need no network.
 
-Usage: mirror.py [wheels] [conda]
+Usage: mirror.py [wheels] [conda] [git]
 
 `wheels` has fleettrio's locked dependencies, the build requirements, py-rattler, uv, pipx and Celery. `conda` is a
-channel with RabbitMQ, Python and tmux from conda-forge. A part is downloaded again only when what it should hold has
-changed.
+channel with RabbitMQ, Python and tmux from conda-forge. `git` is an installation of the newest git there. A part is
+downloaded again only when what it should hold has changed.
 """
 
 import asyncio
+import contextlib
+import functools
 import json
 import os
 import platform
@@ -50,12 +52,24 @@ def download_wheels(folder, wanted):
             subprocess.run([*PIP, "download", f"--dest={folder}", *options, *wanted["needs"]], check=True)
 
 
-def download_channel(folder, environments):
+@contextlib.contextmanager
+def rattler_cache():
+    """Make py-rattler importable, and yield a folder for its cache."""
     with tempfile.TemporaryDirectory() as tool:
         options = ["--no-index", f"--find-links={MIRROR / 'wheels'}", "--no-compile", "--root-user-action=ignore"]
         subprocess.run([*PIP, "install", f"--target={tool}", *options, RATTLER], check=True)
         sys.path.insert(0, tool)
-        asyncio.run(copy_packages(folder, environments, Path(tool, "cache")))
+        yield Path(tool, "cache")
+
+
+async def install_programs(folder, specs, cache):
+    import rattler
+
+    channels = os.environ.get("CONDA_CHANNELS", "conda-forge").split(",")
+    records = await rattler.solve(
+        channels, specs, rattler.Gateway(cache), virtual_packages=rattler.VirtualPackage.detect()
+    )
+    await rattler.install(records, folder, cache_dir=cache / "packages", show_progress=False)
 
 
 async def copy_packages(folder, environments, cache):
@@ -94,13 +108,16 @@ def update(part, wanted, download):
 
 
 def main(parts):
-    if not set(parts) <= {"wheels", "conda"}:
+    if not set(parts) <= {"wheels", "conda", "git"}:
         sys.exit(__doc__)
-    with locked(MIRROR):
+    with locked(MIRROR), contextlib.ExitStack() as stack:
+        cache = functools.cache(lambda: stack.enter_context(rattler_cache()))
         MIRROR.chmod(0o755)
         update("wheels", wanted_wheels(), download_wheels)
         if "conda" in parts or not parts:
-            update("conda", ENVIRONMENTS, download_channel)
+            update("conda", ENVIRONMENTS, lambda *given: asyncio.run(copy_packages(*given, cache())))
+        if "git" in parts or not parts:
+            update("git", ["git >=2.54"], lambda *given: asyncio.run(install_programs(*given, cache())))
 
 
 if __name__ == "__main__":

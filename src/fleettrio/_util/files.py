@@ -22,6 +22,7 @@ __all__ = (
     "publish",
     "read_regular",
     "read_tail",
+    "remove_tree",
     "sync_files",
     "sync_folder",
     "write_atomic",
@@ -166,3 +167,15 @@ def locked(folder: Path) -> Iterator[None]:
         yield
     finally:
         os.close(handle)
+
+
+def remove_tree(folder: Path) -> None:
+    """Delete a folder, including read-only folders in it. No symlink is followed."""
+    import shutil  # not at start-up: it is slow to import
+
+    folder.chmod(0o700)
+    for parent, names, _ in os.walk(folder):
+        for child in (Path(parent, name) for name in names):
+            if not child.is_symlink() and not os.access(child, os.R_OK | os.W_OK | os.X_OK):
+                child.chmod(0o700)
+    shutil.rmtree(folder)

@@ -26,7 +26,7 @@ _TEXTS = {
     "unstaged-filter": "unstaged changes, if any, to files that need a git filter (the sender can stage them)",
     "plaintext": "new files that may be the plaintext of a moved, encrypted file (the sender can commit them)",
     "secret": "likely secrets, such as credentials and untracked hidden files (sending them needs the user's consent)",
-    "unstaged-secret": "likely secrets that are not staged (with the user's consent, the sender can stage them)",
+    "unstaged-secret": "unstaged likely secrets and untracked hidden files (with consent, the sender can stage them)",
     "untracked": "untracked files in a home folder, or hidden from `git status` (the sender can stage them)",
     "outside": "untracked files outside the sender's working directory (the sender can stage them)",
     "own-files": "fleettrio's own files",

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,7 +20,7 @@ from fleettrio.attachments.packing import NO_LIMIT, Limit, check_untracked
 from fleettrio.attachments.scope import Scope
 from fleettrio.attachments.scratch_repository import SUBMODULE, Change, ScratchRepository
 
-__all__ = ("Snapshot", "omissions_of", "take_snapshot")
+__all__ = ("Snapshot", "commit_tree", "omissions_of", "take_snapshot")
 
 
 class Snapshot(NamedTuple):
@@ -70,7 +70,8 @@ def _stage(repo: ScratchRepository, scope: Scope, into: Path, limit: Limit) -> t
     rest = written - nested - submodules - own - outside
     # Without its filter, such a file would be committed as plain text (git-crypt) or in full (Git LFS).
     filtered = set(worktree_filters(repo, rest))
-    hidden = {path for path in (rest & untracked) - filtered if within and by_place((top / path).relative_to(within))}
+    candidates = set() if scope.has_secrets else (rest & untracked) - filtered
+    hidden = {path for path in candidates if by_place((top / path).relative_to(within or top))}
     added = rest - filtered - hidden
     check_untracked({path: (top / path).lstat().st_size for path in added & untracked}, limit)
 
@@ -131,14 +132,21 @@ def _changed_submodules(repo: ScratchRepository, scratch: Path) -> set[str]:
 
 
 def _commit(repo: ScratchRepository) -> str:
-    """Commit the temporary index on top of HEAD, with HEAD's date. Return HEAD if nothing differs."""
+    """Commit the temporary index on top of HEAD. Return HEAD if nothing differs."""
     tree = repo.git("write-tree", "--missing-ok")  # a partial clone lacks the files outside its sparse checkout
     if tree == (repo.git("rev-parse", f"{repo.head}^{{tree}}") if repo.head else repo.git("mktree")):
         return repo.head
+    return commit_tree(repo, tree, [repo.head] if repo.head else [], "Uncommitted work")
+
+
+def commit_tree(repo: ScratchRepository, tree: str, parents: Sequence[str], message: str) -> str:
+    """Make a commit with the date of its first parent, so that the same arguments give the same commit."""
     identity = {
         "NAME": repo.settings.get("user.name", "").strip() or "fleettrio",
         "EMAIL": repo.settings.get("user.email") or "fleettrio@localhost",
-        "DATE": f"@{repo.git('log', '-1', '--format=%ct', repo.head, '--') or 0 if repo.head else 0} +0000",
+        "DATE": f"@{repo.git('log', '-1', '--format=%ct', parents[0], '--') or 0 if parents else 0} +0000",
     }
     env = {f"GIT_{role}_{field}": value for role in ("AUTHOR", "COMMITTER") for field, value in identity.items()}
-    return repo.git("commit-tree", *(("-p", repo.head) if repo.head else ()), "-m", "Uncommitted work", tree, env=env)
+    return repo.git(
+        "commit-tree", *(word for parent in parents for word in ("-p", parent)), "-m", message, tree, env=env
+    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import collections
 import hashlib
 
-__all__ = ("MAX_PREFIX", "LineKeys")
+__all__ = ("MAX_PREFIX", "LineKeys", "key_prefix")
 
 MAX_PREFIX = 200
 
@@ -22,3 +22,9 @@ class LineKeys:
         digest = hashlib.blake2b(text, digest_size=16).digest()
         self._seen[digest] += 1
         return f"{self._prefix}-{self._seen[digest]}{int.from_bytes(digest):039}"
+
+
+def key_prefix(key: str) -> str:
+    """Return the key of the batch that `key` belongs to, or "" if it has another form."""
+    prefix, _, number = key.rpartition("-")
+    return prefix if number.isdecimal() else ""

@@ -1,4 +1,4 @@
-"""Look up what the caller has sent under its idempotency keys."""
+"""Look up or cancel what the caller has sent under its idempotency keys."""
 
 from __future__ import annotations
 
@@ -9,7 +9,20 @@ from msgspec import Meta
 
 from fleettrio.schema.base import Line, Methods
 
-__all__ = ("METHODS", "CheckKeys", "Keyed", "KeysChecked", "OpenKeys", "OpenKeysFound", "OpenTask")
+__all__ = (
+    "METHODS",
+    "CancelKey",
+    "CheckKeys",
+    "KeyCancelled",
+    "Keyed",
+    "KeysChecked",
+    "OpenKeys",
+    "OpenKeysFound",
+    "OpenTask",
+    "Stranded",
+    "StrandedFound",
+    "StrandedTasks",
+)
 
 
 class Keyed(msgspec.Struct, forbid_unknown_fields=True):
@@ -54,4 +67,52 @@ class OpenKeysFound(msgspec.Struct):
     tasks: list[OpenTask]
 
 
-METHODS: Methods = {"check_keys": (CheckKeys, KeysChecked), "open_keys": (OpenKeys, OpenKeysFound)}
+class CancelKey(msgspec.Struct, forbid_unknown_fields=True):
+    """Cancel the caller's unfinished messages that have this key, or one of the form `KEY-NUMBER`."""
+
+    key: Line
+    interrupt: bool = False
+    """Also interrupt the turns that have received one."""
+
+
+class KeyCancelled(msgspec.Struct):
+    """The short ids of a key's unfinished messages, by what became of them."""
+
+    cancelled: list[str] = []
+    """These will not be delivered, or were interrupted."""
+    started: list[str] = []
+    """These had been delivered, and go on."""
+    pending: list[str] = []
+    """The recipients' hosts have yet to decide on these."""
+    problem: str = ""
+    """Why an interrupt failed."""
+
+
+class Stranded(msgspec.Struct, forbid_unknown_fields=True):
+    """List the caller's queued pool tasks that no member is left for. The operator gets all of this host's."""
+
+    without: list[Line] = []
+    """The global ids of the agents that are being stopped."""
+
+
+class StrandedTasks(msgspec.Struct):
+    """The queued tasks of one pool and batch."""
+
+    pool: str
+    key: str
+    """The key of the caller's batch, if they belong to one."""
+    ids: list[str]
+
+
+class StrandedFound(msgspec.Struct):
+    """The result of `stranded`."""
+
+    queued: list[StrandedTasks]
+
+
+METHODS: Methods = {
+    "cancel_key": (CancelKey, KeyCancelled),
+    "check_keys": (CheckKeys, KeysChecked),
+    "open_keys": (OpenKeys, OpenKeysFound),
+    "stranded": (Stranded, StrandedFound),
+}

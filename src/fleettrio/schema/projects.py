@@ -93,6 +93,10 @@ class PackWork(msgspec.Struct, forbid_unknown_fields=True):
     """Commits that the caller has. If the agent's repository has none of them, the reason is `other-project`."""
     is_partial: bool = False
     """Whether the caller's repository is a partial clone, for which the pack must not be thin."""
+    side_work: bool | msgspec.UnsetType = msgspec.UNSET
+    """Add the branches, stashes and abandoned commits of a spawned agent's worktree. See `Member.sends_side_work`."""
+    limit: _Size | msgspec.UnsetType = msgspec.UNSET
+    """The size of the largest pack. The caller's daemon sets it."""
 
 
 class Packed(msgspec.Struct):
@@ -108,6 +112,10 @@ class Packed(msgspec.Struct):
     """The size of the largest piece."""
     omitted: list[str]
     """A phrase for each kind of omission."""
+    branches: dict[str, Commit] = {}
+    stashes: list[Commit] = []
+    abandoned: Commit | None = None
+    """The last three are the side work. If several commits were abandoned, they are the parents of this one."""
 
 
 class DownloadWork(msgspec.Struct, forbid_unknown_fields=True):
@@ -133,12 +141,14 @@ class Fetched(msgspec.Struct, kw_only=True):
 
     agent: str
     outcome: str
-    """`created`, `updated`, `unchanged`, `failed`, or `skipped` for a group's member in another project."""
+    """`created`, `updated`, `unchanged`, `failed`, or `skipped` for a member or namesake in another project."""
     branch: str = ""
     commit: str = ""
     commits: int = 0
     has_uncommitted: bool = False
     changes: str = ""
+    side_refs: list[str] = []
+    """The refs that hold the agent's other branches, its stashes and the commits that it abandoned."""
     notes: list[str] = []
     reason: str = ""
     detail: str = ""

@@ -93,7 +93,10 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     files: Attachments | msgspec.UnsetType = msgspec.UNSET
     """Up to 16 files from `upload`. With files, the body may be empty."""
     same_project: bool | msgspec.UnsetType = msgspec.UNSET
-    """Limit each role and group to agents in the sender's repository. The default is `[host] same_project`."""
+    """Limit each role and group to agents in the sender's repository.
+
+    By default, that applies to a pool with members there, and to all if `[host] same_project` is set.
+    """
     directory: Path | msgspec.UnsetType = msgspec.UNSET
     """The operator's working directory, which determines its repository if `cwd` is not given."""
 

@@ -78,7 +78,7 @@ class ControlResult(msgspec.Struct):
 
 
 class Prune(msgspec.Struct, forbid_unknown_fields=True):
-    """List or remove the panes, worktrees and inboxes of agents that no longer exist."""
+    """List or remove the panes, worktrees, projects and inboxes of agents that no longer exist."""
 
     take: bool = False
     """Remove them instead of only listing them."""
@@ -88,7 +88,7 @@ class Orphan(msgspec.Struct):
     """A resource left behind by an agent that no longer exists."""
 
     kind: str
-    """`pane`, `worktree` or `inbox`."""
+    """`pane`, `worktree`, `project` or `inbox`."""
     what: str
     """The resource's name or path."""
     detail: str

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from fleettrio.schema.base import Done, Empty, Line, Methods, Path
+from fleettrio.schema.keys import StrandedTasks
 from fleettrio.schema.relaunch import Relaunched
 from fleettrio.schema.steering import TaskView
 
@@ -56,6 +57,10 @@ class Member(msgspec.Struct, kw_only=True):
     is_stopped: bool = False
     problem: str = ""
     """Why its host cannot be asked now."""
+    is_foreign: bool = False
+    """Whether it works in another project than the caller, or is a stopped namesake whose project is in doubt."""
+    sends_side_work: bool = False
+    """Whether its host's release supports `side_work` in `work.pack`."""
 
 
 class Members(msgspec.Struct):
@@ -66,6 +71,8 @@ class Members(msgspec.Struct):
     """The hosts that did not list their stopped agents, each with the reason."""
     project: str = ""
     """The root commit of the caller's repository, if it has one."""
+    warnings: list[str] = []
+    """They name the agents whose worktree lacks the caller's HEAD."""
 
 
 class Keep(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -132,6 +139,8 @@ class TeamReport(msgspec.Struct):
     """The commit at which the agents started."""
     sent: int = 0
     """The bytes that were sent for it."""
+    queued: list[StrandedTasks] = []
+    """After `stop`, the pool tasks that have no member left."""
 
 
 METHODS: Methods = {

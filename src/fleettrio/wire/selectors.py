@@ -1,6 +1,7 @@
 """Addresses that select any number of agents: `role:NAME` and `group:NAME`, optionally with `#PROJECT` and `@HOST`.
 
 A project is named by the start of its root commit's id. Selectors are resolved by the sender's host, and never sent.
+The name of an agent can be limited to a project in the same way, so that a later namesake does not match.
 """
 
 from __future__ import annotations
@@ -9,10 +10,11 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, Protocol
 
-__all__ = ("PROJECT_CHARS", "Selector", "name_advice", "parse_selector")
+__all__ = ("PROJECT_CHARS", "Selector", "name_advice", "parse_selector", "split_project", "with_project")
 
 PROJECT_CHARS = 12
 _FORM = re.compile(rf"(role|group):([^@]*?)(?:#([0-9a-f]{{{PROJECT_CHARS}}}))?(?:@(.+))?", re.DOTALL)
+_PROJECT = re.compile(rf"#([0-9a-f]{{{PROJECT_CHARS}}})(?=@|\Z)")
 
 
 class _Agent(Protocol):
@@ -31,13 +33,6 @@ class Selector(NamedTuple):
     name: str
     project: str
     host: str
-
-    def __str__(self) -> str:
-        return f"{self.kind}:{self.name}" + f"#{self.project}" * bool(self.project) + f"@{self.host}" * bool(self.host)
-
-    def within(self, repo: str) -> Selector:
-        """Limit the selector to the repository with this root commit."""
-        return self._replace(project=repo[:PROJECT_CHARS])
 
     def matches(self, agent: _Agent, host: str) -> bool:
         return self.host in ("", host) and self.name in self._labels(agent) and agent.repo.startswith(self.project)
@@ -66,3 +61,15 @@ def parse_selector(address: str) -> Selector | None:
     """Return the parts of `address`, or None if it has another form."""
     match = _FORM.fullmatch(address) if ":" in address else None
     return Selector(*match.groups("")) if match else None
+
+
+def split_project(address: str) -> tuple[str, str]:
+    """Return a name or selector without its project, and that project, which may be empty."""
+    match = _PROJECT.search(address)
+    return (address[: match.start()] + address[match.end() :], match[1]) if match else (address, "")
+
+
+def with_project(address: str, repo: str) -> str:
+    """Limit a name or selector to the repository with this root commit."""
+    name, at, host = split_project(address)[0].partition("@")
+    return f"{name}#{repo[:PROJECT_CHARS]}{at}{host}"

@@ -93,7 +93,7 @@ def test_same_project_keeps_a_task_in_its_repository(laptop, repo, group, tmp_pa
     assert ours in laptop.ok("send", f"group:{group}", "--same-project", "true", "--json", cwd=repo.folder).text
 
     def warnings(to):
-        return call(laptop, "send", to=[to], body=b"true", cwd=repo.cwd, any=":" in to).warnings
+        return call(laptop, "send", to=[to], body=b"true", cwd=repo.cwd, any=":" in to, same_project=False).warnings
 
     assert [len(warnings(to)) for to in (f"group:{group}", f"{group}-b", other, f"{group}-a")] == [1, 1, 0, 0]
     third = new_project(tmp_path, "docs")

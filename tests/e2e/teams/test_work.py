@@ -7,7 +7,7 @@ import pytest
 
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.teams import new_project, spawn_here, worktree_of, worktrees
+from tests.support.e2e.teams import fetch, new_project, spawn_here, worktree_of, worktrees
 from tests.support.repositories import Repo
 
 
@@ -19,10 +19,6 @@ def name():
 @pytest.fixture
 def agent(laptop, repo, name):
     return spawn_here(laptop, repo, "--name", name)[0]
-
-
-def fetch(laptop, repo, *agents):
-    return laptop.ok("fetch", *agents, "--json", cwd=repo.folder).json()["agents"]
 
 
 def state_of(repo):
@@ -150,7 +146,7 @@ def test_ignored_files_keep_the_worktree_until_they_are_discarded(laptop, box, r
     laptop.ok("stop", agent)
     assert (tree.folder / "new/build/report.txt").exists()
     wait_until("it is gone", lambda: not laptop.agent(agent))
-    laptop.ok("stop", agent, "--discard-ignored")
+    laptop.ok("stop", agent, "--discard-ignored", cwd=repo.folder)
     assert not tree.folder.exists()
 
 
@@ -166,7 +162,7 @@ def test_what_a_fetch_did_not_take_is_never_discarded(laptop, box, repo, agent, 
     fetch(laptop, repo, agent)
     if kind == "unfetched":
         tree.write(1, a_txt="later")
-    laptop.ok("stop", agent, "--discard-ignored")
+    laptop.ok("stop", agent, "--discard-ignored", cwd=repo.folder)
     assert tree.folder.exists()
 
 

@@ -12,7 +12,8 @@ from fleettrio.daemon.git import repository
 from fleettrio.daemon.git.command import GitError, run_git
 from fleettrio.daemon.git.repository import compare_worktree, take_snapshot
 from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.worktree import make_worktree, remove_worktree
+from fleettrio.daemon.launch.worktree import make_worktree
+from fleettrio.daemon.launch.worktree_removal import remove_worktree
 from tests.support.repositories import Repo
 
 

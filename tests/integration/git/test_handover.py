@@ -284,8 +284,9 @@ def test_missing_file_of_a_partial_clone_is_an_error_and_is_not_fetched(origin, 
 def test_split_index_and_redirected_worktree(origin, sender, build, home):
     sender.git("update-index", "--split-index", "--untracked-cache")
     change_everything(sender)
-    sender.git("config", "core.worktree", str(home))
     assert received(build(sender), origin) == files_of(sender.folder)
+    sender.git("config", "core.worktree", str(home))
+    assert refusal(build, sender) == ("no-work-tree", 2)
 
 
 def test_conflicts_are_sent_as_they_are_in_the_worktree(origin, sender, build):
@@ -372,17 +373,17 @@ def test_submodule_changes_are_omitted_and_named(origin, build, tmp_path, home, 
     assert origin.git("diff", "--name-only", "HEAD", fetch(handover, origin)) == "a.txt"
 
 
-@pytest.mark.parametrize(("confined", "outside"), [(False, ["id.key"]), (True, [])])
+@pytest.mark.parametrize(("confined", "outside"), [(False, ["my.txt"]), (True, [])])
 def test_confined_caller_gets_no_untracked_files_from_above_its_directory(origin, sender, build, confined, outside):
-    sender.write(1, a_txt="new\n", id_key="secret", src__new_txt="new\n")
+    sender.write(1, a_txt="new\n", my_txt="private", src__new_txt="new\n")
     handover = build(sender, "src", confined=confined)
     assert origin.git("diff", "--name-only", "HEAD", fetch(handover, origin)).split() == [
         "a.txt",
         *outside,
         "src/new.txt",
     ]
-    assert notes_on(handover, "id.key")
-    assert omitted(handover) == ({"outside": ["id.key"]} if confined else {})
+    assert notes_on(handover, "my.txt")
+    assert omitted(handover) == ({"outside": ["my.txt"]} if confined else {})
 
 
 def test_nested_repositories_and_private_folders_are_omitted_and_named(origin, sender, build):

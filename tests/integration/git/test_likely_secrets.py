@@ -95,7 +95,7 @@ def test_without_git_a_file_is_refused_only_if_a_filter_may_encrypt_it(tmp_path,
 
 
 @pytest.mark.parametrize("is_staged", [False, True])
-def test_git_work_omits_uncommitted_secrets_unless_it_comes_from_a_shell(tmp_path, is_staged):
+def test_git_work_omits_uncommitted_secrets_unless_a_shell_has_staged_them(tmp_path, is_staged):
     sender = Repo.new(tmp_path / "sender", a_txt="a\n")
     write(sender.folder, SECRETS | ORDINARY | {"own.log": "the-token"})
     if is_staged:
@@ -104,7 +104,8 @@ def test_git_work_omits_uncommitted_secrets_unless_it_comes_from_a_shell(tmp_pat
     assert set(received.changed) == set(ORDINARY)
     assert set(received.instructions.omitted["secret"]) == {*SECRETS, "own.log"}
     assert b"PASSWORD" not in received.readable
-    assert set(hand_over(sender, sender.head).changed) == {*SECRETS, *ORDINARY, "own.log"}
+    withheld = {*SECRETS} - ({*BY_NAME, *BY_CONTENT} if is_staged else set())
+    assert set(hand_over(sender, sender.head).changed) == {*SECRETS, *ORDINARY, "own.log"} - withheld
 
 
 @pytest.mark.parametrize("change", ["edit", "delete", "rename", "replace with a folder"])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,8 @@ import trio
 from fleettrio._util.processes import environment_of
 from fleettrio.daemon.git.repository import compare_worktree, take_snapshot
 from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.worktree import make_worktree, remove_worktree
+from fleettrio.daemon.launch.worktree import make_worktree
+from fleettrio.daemon.launch.worktree_removal import remove_worktree
 from fleettrio.testing.agents.room import until
 from fleettrio.wire.causal import Causal
 from tests.integration.launch.conftest import AUTHOR, COMMITTER, LaunchHost, git
@@ -162,7 +164,7 @@ async def test_commits_stay_reachable(host: LaunchHost, before: str, after: str,
 async def test_worktree_is_kept_while_the_agents_command_runs_in_it(
     host: LaunchHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fleettrio.daemon.launch.worktree.EXIT_LIMIT_S", 0)
+    monkeypatch.setattr("fleettrio.daemon.launch.worktree_removal.EXIT_LIMIT_S", 0)
     _, path = await worktree_of(host)
     command = await trio.lowlevel.open_process(
         ["/bin/cat"], stdin=subprocess.PIPE, cwd=path, env={"FLEETTRIO_MSG_ID": "1"}
@@ -254,3 +256,17 @@ async def test_directory_outside_a_repository_is_an_error(host: LaunchHost) -> N
     with pytest.raises(LaunchError, match="not a git repository") as caught:
         await make_worktree(host.work, host.work / "trees", "w-1", host.env)
     assert caught.value.reason == "worktree"
+
+
+async def test_read_only_folders_are_removed_without_roots_rights(host: LaunchHost) -> None:
+    _, path = await worktree_of(host, "echo cache > .git/info/exclude")
+    sh(path, "mkdir -p cache/mod ../../outside; echo > cache/mod/a; ln -s ../../../outside cache; chmod -R a-w cache")
+    (host.work / "outside").chmod(0o500)
+    script = (
+        "import pathlib, sys, trio; from fleettrio.daemon.launch.worktree_removal import remove_worktree;"
+        "print(trio.run(lambda: remove_worktree(pathlib.Path(sys.argv[1]), discard_ignored=True)))"
+    )
+    unprivileged = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] * (os.geteuid() == 0)
+    await trio.run_process([*unprivileged, sys.executable, "-c", script, path])
+    assert not list(host.work.glob("trees*/*"))
+    assert (host.work / "outside").stat().st_mode & 0o777 == 0o500

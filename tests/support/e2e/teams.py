@@ -8,7 +8,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.repositories import Repo
 
-__all__ = ("PROFILE", "grant", "new_project", "spawn_here", "team_fleet", "worktree_of", "worktrees")
+__all__ = ("PROFILE", "fetch", "grant", "new_project", "spawn_here", "stop", "team_fleet", "worktree_of", "worktrees")
 
 SCRIPT = f"sed -n 's/^│ //p' | (sh; echo done) | {sys.executable} -P -m fleettrio reply $FLEETTRIO_MSG_ID -"
 PROFILE = f"""
@@ -55,6 +55,17 @@ def spawn_here(laptop, repo, *options, profile="shell@box", token=None):
     addresses = [each["agent"] for each in report["agents"]]
     wait_until("the agents are listed", lambda: all(map(laptop.agent, addresses)))
     return addresses
+
+
+def fetch(host, repo, *agents):
+    return host.ok("fetch", *agents, "--json", cwd=repo.folder).json()["agents"]
+
+
+def stop(host, repo, agent, *options):
+    """Stop an agent, and return the command's outcome once the host no longer lists the agent."""
+    done = host.ok("stop", agent, *options, cwd=repo.folder)
+    wait_until("it is gone", lambda: not host.agent(agent))
+    return done
 
 
 def worktrees(host):

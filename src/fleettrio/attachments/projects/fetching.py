@@ -2,21 +2,24 @@
 
 Invariants:
 1. The worktree, the index and all other branches stay as they are.
-2. A branch only moves forward, unless it still is where the last fetch of the same agent left it. Its earlier tip is
-   then saved under `refs/fleettrio/saved/`.
-3. A branch that cannot move, or that is checked out, stays. The work then goes to `fleet/HOST/NAME.2`, and so on.
-4. The agent's host learns that the work was fetched only once a branch has it.
+2. The agent's host learns that the work was fetched only once refs lead to all of it.
 """
 
 from __future__ import annotations
 
-import itertools
+import hashlib
+import re
 import secrets
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 
+import msgspec
+
+from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import Call, FileError, Progress, no_progress
-from fleettrio.attachments.projects.packs import import_pack, opened, present, sample_history
+from fleettrio.attachments.projects.branches import SAVED, place, resolve
+from fleettrio.attachments.projects.packs import git_errors, import_pack, opened, present, sample_history
 from fleettrio.attachments.projects.pieces import in_pieces, persist
 from fleettrio.attachments.scratch_repository import UNSHALLOW, ScratchRepository
 from fleettrio.errors import FAILED, FleetTrioError
@@ -27,7 +30,9 @@ from fleettrio.schema.teams import Member, Members, Team
 __all__ = ("describe_fetched", "fetch_work")
 
 _LAST = "refs/fleettrio/fetched/"
-_SAVED = "refs/fleettrio/saved/"
+_STASHES = "refs/fleettrio/stashes/"
+_MAX_SIDE_TIPS = 100
+_MAX_NAME = 60
 
 
 def fetch_work(
@@ -46,15 +51,17 @@ def fetch_work(
         team: Members = call("team", Team(addresses, stopped=True))
         for host, problem in team.unanswered.items():
             yield Fetched(agent=f"@{host}", outcome="failed", reason="host-silent", detail=problem)
+        names = Counter(member.name for member in team.members)
         for member in team.members:
             try:
-                with progress(member.address) as report:
+                with progress(member.address) as report, git_errors(repo.tree, confined=confined):
                     result = _fetch(call, repo, member, report)
             except FleetTrioError as error:
                 reason = getattr(error, "reason", "failed")
                 if reason == "other-project" and repo.is_shallow:  # the common commits may be those that it lacks
                     reason, error.hint = "shallow-clone", f"this clone is shallow; run `{UNSHALLOW}`, and try again"
-                outcome = "skipped" if member.in_group and reason in ("other-project", "no-work-tree") else "failed"
+                is_one_of_several = member.in_group or names[member.name] > 1
+                outcome = "skipped" if is_one_of_several and reason in ("other-project", "no-work-tree") else "failed"
                 result = Fetched(
                     agent=member.address, outcome=outcome, reason=reason, detail=str(error), hint=error.hint
                 )
@@ -74,9 +81,44 @@ def describe_fetched(result: Fetched) -> list[str]:
 def _fetch(call: Call, repo: ScratchRepository, member: Member, progress: Progress) -> Fetched:
     if member.problem:
         raise FileError(member.problem, reason="host-silent", hint=f"fleettrio ping {member.host}", exit_code=FAILED)
-    last, transfer = _resolve(repo, _LAST + member.gid), secrets.token_hex(16)
-    have = sample_history(repo, [tip for tip in (last, repo.head) if tip])
-    packed: Packed = persist(call, "work.pack", PackWork(member.host, member.gid, transfer, have, repo.is_partial))
+    notes = []
+    transfer = secrets.token_hex(16)
+    try:
+        packed = _download(call, repo, member, transfer, progress, side_work=member.sends_side_work)
+    except FleetTrioError as error:  # a large file that the agent has reset away must not block the rest
+        if not member.sends_side_work or getattr(error, "reason", "") not in (
+            "files-oversize",
+            "oversize",
+            "git-failed",
+        ):
+            raise
+        transfer = secrets.token_hex(16)
+        packed = _download(call, repo, member, transfer, progress, side_work=False)
+        notes.append(f"its other branches, stashes and abandoned commits stay on {member.host}: {error}")
+    result = _summary(repo, member, packed)
+    placed = place(repo, f"fleet/{member.host}/{member.name}", packed.commit, _LAST + member.gid)
+    result.branch = placed.branch
+    result.outcome = placed.outcome
+    result.notes += [*placed.notes, *notes]
+    for ref, note in _place_side_work(repo, member, packed):
+        result.side_refs.append(ref)
+        result.notes.append(note)
+    try:
+        if removal := persist(call, "work.fetched", WorkFetched(member.host, member.gid, transfer)).detail:
+            result.notes.append(removal)
+    except FleetTrioError as error:
+        result.notes.append(f"{member.host} was not told of this fetch, so `stop` will keep the worktree: {error}")
+    return result
+
+
+def _download(
+    call: Call, repo: ScratchRepository, member: Member, transfer: str, progress: Progress, *, side_work: bool
+) -> Packed:
+    """Add the agent's commits to the repository."""
+    have = sample_history(repo, [tip for tip in (resolve(repo, _LAST + member.gid), repo.head) if tip])
+    have += repo.query("for-each-ref", "--format=%(objectname)", f"{_LAST}{member.gid}+*").split()[:_MAX_SIDE_TIPS]
+    params = PackWork(member.host, member.gid, transfer, have, repo.is_partial, side_work or msgspec.UNSET)
+    packed: Packed = persist(call, "work.pack", params)
     with (pack := repo.folder / "pack").open("wb") as file:
 
         def move(offset: int, length: int) -> int:
@@ -87,16 +129,10 @@ def _fetch(call: Call, repo: ScratchRepository, member: Member, progress: Progre
             return file.write(piece.data)
 
         in_pieces(packed.size, packed.piece, move, progress)
-    import_pack(repo, pack, packed.commit)
-    result = _summary(repo, member, packed)
-    _place(repo, f"fleet/{member.host}/{member.name}", last, result)
-    repo.write("update-ref", _LAST + member.gid, packed.commit)
-    try:
-        if removal := persist(call, "work.fetched", WorkFetched(member.host, member.gid, transfer)).detail:
-            result.notes.append(removal)
-    except FleetTrioError as error:
-        result.notes.append(f"{member.host} was not told of this fetch, so `stop` will keep the worktree: {error}")
-    return result
+    import_pack(
+        repo, pack, packed.commit, *packed.branches.values(), *packed.stashes, *filter(None, [packed.abandoned])
+    )
+    return packed
 
 
 def _summary(repo: ScratchRepository, member: Member, packed: Packed) -> Fetched:
@@ -116,28 +152,20 @@ def _summary(repo: ScratchRepository, member: Member, packed: Packed) -> Fetched
     )
 
 
-def _place(repo: ScratchRepository, name: str, last: str, result: Fetched) -> None:
-    """Put the commit on the first of the agent's branches that can take it, and complete `result`."""
-    commit, checkouts = result.commit, repo.query("worktree", "list", "--porcelain").splitlines()
-    for number in itertools.count(1):
-        result.branch = name + f".{number}" * (number > 1)
-        tip = _resolve(repo, ref := f"refs/heads/{result.branch}")
-        base = repo.git("merge-base", tip, commit, empty_on=(1,)) if tip else ""
-        if tip == commit or (base == commit and tip != last):
-            result.outcome = "unchanged"
-            return
-        is_free = f"branch {ref}" not in checkouts and not repo.query("symbolic-ref", "-q", ref, empty_on=(1,))
-        if is_free and tip in (base, last):
-            break
-        result.notes.append(
-            f"{result.branch} was left alone: it {'has other commits' if is_free else 'is checked out'}"
+def _place_side_work(repo: ScratchRepository, member: Member, packed: Packed) -> Iterator[tuple[str, str]]:
+    """Give each piece of side work a ref, and yield it with a note. The other host chose the names of the branches."""
+    agent = f"{member.host}/{member.name}"
+    for name, commit in packed.branches.items():
+        label = re.sub(r"[^\w-]", "-", name.encode()[:_MAX_NAME].decode(errors="ignore"))
+        last_ref = f"{_LAST}{member.gid}+{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+        placed = place(repo, f"fleet/{agent}+{label}", commit, last_ref)
+        yield (
+            f"refs/heads/{placed.branch}",
+            "; ".join([f"its branch {escaped(name)} is {placed.branch}", *placed.notes]),
         )
-    if tip != base:
-        repo.write("update-ref", saved := f"{_SAVED}{result.branch}/{tip[:12]}", tip)
-        result.notes.append(f"its earlier tip is saved as {saved}")
-    repo.write("update-ref", "--create-reflog", "-m", "fleettrio fetch", ref, commit, tip)
-    result.outcome = "updated" if tip else "created"
-
-
-def _resolve(repo: ScratchRepository, ref: str) -> str:
-    return repo.query("rev-parse", "-q", "--verify", ref, empty_on=(1,))
+    for commit in packed.stashes:
+        repo.write("update-ref", ref := f"{_STASHES}{agent}/{commit[:12]}", commit)
+        yield ref, f"it has a stash: git stash apply {ref}"
+    if packed.abandoned:
+        repo.write("update-ref", ref := f"{SAVED}fleet/{agent}/{packed.abandoned[:12]}", packed.abandoned)
+        yield ref, f"commits that it amended or abandoned are saved as {ref}"

@@ -23,10 +23,11 @@ __all__ = ("fetch",)
 def fetch(agents: tuple[str, ...], as_json: bool) -> int:
     """Bring agents' work into this repository, as branches.
 
-    Creates or advances the branch fleet/HOST/NAME with each agent's commits, plus one for its uncommitted work. An
-    AGENT is a name, group:NAME or role:NAME. It takes no part, and may be away or stopped.
+    Creates or advances the branch fleet/HOST/NAME with each agent's commits, plus one for its uncommitted work. A
+    spawned agent's other branches and stashes come too. An AGENT is a name, group:NAME or role:NAME. It takes no part,
+    and may be away or stopped.
 
-    Your files and other branches do not change. If the branch is checked out, or has commits that the agent lacks, the
+    Your files and other branches do not change. If the branch is in use, or has commits that the agent lacks, the
     work goes to fleet/HOST/NAME.2 instead. You can fetch from the agents that you spawned and, as the operator, from
     any agent of a host that this one manages.
     """

@@ -6,6 +6,7 @@ because their API keys were not saved. An agent stays away unless it gets the pr
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 import shutil
@@ -21,6 +22,7 @@ from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect, try_connect
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, print_json, warn
 from fleettrio.cli.common.panes import NewPane
+from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import load_config
@@ -131,14 +133,27 @@ def _choose(client: Client, names: tuple[str, ...]) -> list[str]:
         return [agent.name for agent in agents.values() if agent.state == "lost"]
     for name in (name.removesuffix(f"@{host}") if ":" not in name else name for name in names):
         if "@" in name or ":" in name:
-            team: Members = client.call("team", Team([name]))
-            chosen += (member.address.removesuffix(f"@{host}") for member in team.members)
+            chosen += (address.removesuffix(f"@{host}") for address in _members(client, name))
         elif name in agents:
+            with contextlib.suppress(CallFailed):  # only for its warnings, which an earlier daemon lacks
+                _members(client, name)
             chosen.append(name)
         else:
             hint = f"name another host's agent as {name}@HOST; this host has {', '.join(agents) or 'no agents'}"
             raise FleetTrioError(f"there is no agent {name!r} on {host}", hint=hint)
     return [*dict.fromkeys(chosen)]
+
+
+def _members(client: Client, address: str) -> list[str]:
+    """Return the agents of an address, and warn of outdated ones. A group means its members in this project, if any."""
+    team: Members = client.call("team", Team([address], cwd=reportable_directory(required=False)))
+    for warning in team.warnings:
+        warn(one_line(warning, _MAX_DETAIL))
+    own = [member for member in team.members if not member.is_foreign] or team.members
+    for member in team.members:
+        if member not in own:
+            note(f"{member.address} is skipped: it works in another project")
+    return [member.address for member in own]
 
 
 def _relaunch_there(client: Client, address: str, request: _Request) -> Relaunched:

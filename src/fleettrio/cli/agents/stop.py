@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 import time
 
 import click
 import msgspec
 
+from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.agents.control import (
     DEFAULT_TIMEOUT,
     await_outcome,
@@ -20,12 +22,17 @@ from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option, timeout_option
 from fleettrio.cli.common.output import echo, note, print_json
 from fleettrio.cli.common.paths import reportable_directory
-from fleettrio.client.connection import CallFailed, Client
+from fleettrio.client.connection import CallFailed, Client, ConnectionLost
+from fleettrio.errors import is_failure
 from fleettrio.schema import ControlResult, Prune, Pruned, Stop
+from fleettrio.schema.keys import Stranded, StrandedTasks
 from fleettrio.schema.teams import SKIPPED, Keep, Member, Members, Team, TeamReport, TeamResult
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("prune", "stop")
+
+_FOREIGN = "its files may belong to another project; run this command in that one"
+_NOT_STOPPED = ("failed", "skipped")
 
 
 @click.command(
@@ -50,8 +57,9 @@ def stop(
     `fleettrio spawn`, or group:NAME. Members that have open tasks, or another spawner or project, are skipped and
     named, and the exit code is then 3.
 
-    A git worktree created for the agent is removed, unless it has work that `fleettrio fetch` has not taken, or ignored
-    files other than well-known caches. Such work can still be fetched.
+    A git worktree created for the agent is removed, unless it has work that this host has not fetched, or ignored
+    files other than well-known caches. Such work can still be fetched. --discard-ignored applies only to the agents of
+    the project that you are in.
 
     To end only the agent's current turn, use `fleettrio interrupt`.
     """
@@ -60,24 +68,35 @@ def stop(
     request = Stop(targets[0], reason, discard_ignored=discard_ignored or msgspec.UNSET)
     with connect() as client:
         if len(targets) == 1 and not (keep or discard_ignored or targets[0].startswith("group:")):
-            return report_outcome(client, client.call("stop", request), timeout, wait=wait, as_json=as_json)
+            sent: ControlResult = client.call("stop", request)
+            code = report_outcome(client, sent, timeout, wait=wait, as_json=as_json)
+            _name_queued(client, [] if is_failure(code) else [sent.gid])
+            return code
         query = Team(list(targets), stopped=discard_ignored, local=True, cwd=reportable_directory(required=False))
         team: Members = client.call("team", query)
         deadline, results = time.monotonic() + timeout * wait, list[TeamResult]()
-        for member in team.members:
+        members = team.members
+        if team.project:  # a name means this project's agent, if there is one
+            own = {member.address for member in members if not member.is_foreign}
+            members = [each for each in members if not (discard_ignored and each.is_foreign and each.address in own)]
+        for member in members:
             results.append(_stop(client, member, team.project, None if keep else request, deadline))
             if not as_json:
                 print_result(results[-1])
+        ended = (each.gid for each, result in zip(members, results, strict=True) if result.outcome not in _NOT_STOPPED)
+        queued = _name_queued(client, [*ended])
     results += (TeamResult(agent=f"@{host}", outcome="failed", detail=why) for host, why in team.unanswered.items())
     if as_json:
-        print_json(TeamReport(results))
+        print_json(TeamReport(results, queued=queued))
     else:
-        _print_advice(results, targets, len(team.members))
+        _print_advice(results, targets, len(members))
     return exit_code(results, wait=wait)
 
 
 def _stop(client: Client, member: Member, project: str, request: Stop | None, deadline: float) -> TeamResult:
     """Stop one agent or, without a `request`, put it away."""
+    if member.is_foreign and request and request.discard_ignored:
+        return TeamResult(agent=member.address, outcome="skipped", reason="other-project", detail=_FOREIGN)
     try:
         if request is None:
             client.call("keep", Keep(host=member.host, agent=member.gid, as_member=member.in_group, project=project))
@@ -95,10 +114,22 @@ def _stop(client: Client, member: Member, project: str, request: Stop | None, de
     return msgspec.structs.replace(result, outcome="skipped") if result.reason in SKIPPED else result
 
 
+def _name_queued(client: Client, stopped: list[str]) -> list[StrandedTasks]:
+    """Print and return the pool tasks that these agents leave behind."""
+    queued: list[StrandedTasks] = []
+    with contextlib.suppress(CallFailed, ConnectionLost):  # an earlier daemon, or an agent that has stopped itself
+        queued = client.call("stranded", Stranded(stopped)).queued if stopped else []
+    for tasks in queued:
+        command = f"fleettrio cancel --key {shlex.quote(tasks.key)}" if tasks.key else "fleettrio cancel ID"
+        note(one_line(f"{len(tasks.ids)} still queued for {tasks.pool}: {name_list(tasks.ids)}", 600))
+        note(one_line(f"to abandon them: {command}", 400))
+    return queued
+
+
 def _print_advice(results: list[TeamResult], targets: tuple[str, ...], printed: int) -> None:
     for result in results[printed:]:
         print_result(result)
-    if skipped := [result.agent for result in results if result.outcome == "skipped"]:
+    if skipped := [result.agent for result in results if result.outcome == "skipped" and result.detail != _FOREIGN]:
         note(f"hint: an agent that you name is not skipped: {one_line(' '.join(skipped), 600)}")
     if any(result.outcome == "kept" for result in results):
         note(f"to bring them back: fleettrio relaunch {shlex.join(targets)}")
@@ -108,10 +139,10 @@ def _print_advice(results: list[TeamResult], targets: tuple[str, ...], printed: 
 @click.option("--yes", is_flag=True, help="Remove the leftovers instead of only listing them.")
 @json_option
 def prune(yes: bool, as_json: bool) -> int:
-    """Clean up panes, worktrees and inboxes of former agents.
+    """Clean up what former agents have left behind.
 
-    Lists the leftovers, and removes them with --yes. Worktrees with unsaved work are always kept. Messages in a
-    removed inbox are rejected, and their senders are notified.
+    Lists their panes, worktrees, projects and inboxes, and removes them with --yes. Unsaved or unfetched work is always
+    kept. Messages in a removed inbox are rejected, and their senders are notified.
     """
     with connect() as client:
         pruned: Pruned = client.call("prune", Prune(yes), 300.0)
@@ -123,7 +154,7 @@ def prune(yes: bool, as_json: bool) -> int:
     if not pruned.orphans:
         note("nothing to prune")
     elif not yes:
-        note("nothing was removed; `fleettrio prune --yes` removes these, except worktrees with unsaved work")
-    elif any(orphan.kind == "worktree" and not orphan.gone for orphan in pruned.orphans):
-        note("hint: save the work that you need, then run `git worktree remove --force PATH`")
+        note("nothing was removed; `fleettrio prune --yes` removes these, except those with unsaved work")
+    elif any(orphan.kind in ("worktree", "project") and not orphan.gone for orphan in pruned.orphans):
+        note("hint: fetch or copy the work that you need, then delete the folder: rm -rf PATH")
     return 3 if yes and not all(orphan.gone for orphan in pruned.orphans) else 0

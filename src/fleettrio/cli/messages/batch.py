@@ -173,6 +173,8 @@ class Runner:
         self._summary = Summary()
         self._succeeded = self._earlier = 0
         """The numbers of lines that succeeded, and that an earlier command had sent."""
+        self._warned: list[str] | None = None
+        """The warnings that were printed when the first tasks were sent, while the user is still there."""
         self._printed: list[str] = []
         """The ids of the printed messages that are not acknowledged yet."""
         self._told: dict[str, tuple[object, set[str]]] = {}
@@ -279,6 +281,10 @@ class Runner:
         batch, summary = self.batch, self._summary
         if batch.finished or batch.changes or batch.questions:
             self._line.clear()
+        if self._is_text and self._warned is None and (sent := [*batch.finished, *batch.unfinished]):
+            self._warned = sent[-1].sent.warnings
+            for warning in self._warned:
+                self._note(f"warning: {warning}")
         print_changes(self._news(), is_person=self._is_person)
         if batch.finished:
             with deferred_interrupt():
@@ -332,15 +338,18 @@ class Runner:
 
     def _print_result(self, task: Task, error: NotSent | None) -> None:
         sent, tracker, statuses, text = task.sent, task.tracker, _statuses(task), self._texts.pop(task.number, "")
+        sent_at = min((view.ts for view in tracker.views.values()), default=0)
+        earlier_ts = sent_at if self._source and sent_at < self._started_ms else 0
         if not tracker.replies:
             print_changes([change for change in tracker.changes() if change.progress], is_person=self._is_person)
         if self._as_json:
             replies = [_reply_fields(reply) for reply in tracker.replies]
-            write_json(msgspec.json.encode(LineResult(task.number, statuses, error, sent.warnings, replies, text)))
+            result = LineResult(task.number, statuses, error, sent.warnings, replies, text, earlier_ts)
+            write_json(msgspec.json.encode(result))
         elif not self._is_text:
             _print_for_terminal(task, error)
         elif task.is_finished:
-            _print_line_for_terminal(task, text)
+            _print_line_for_terminal(task, text, earlier_ts, self._warned or ())
         for reply in tracker.replies:
             for line in file_lines(reply.files, reply.short) if self._as_json or not reply.framed else ():
                 note(line)
@@ -353,7 +362,7 @@ class Runner:
         code = error.exit_code if error else tracker.exit_code
         self._summary.add(task.number, code, statuses, error)
         self._succeeded += not code
-        self._earlier += any(view.ts < self._started_ms for view in tracker.views.values())
+        self._earlier += bool(earlier_ts)
 
     def _finish(self) -> int:
         """Print the results that remain, and return the exit code."""
@@ -432,9 +441,11 @@ def _print_for_terminal(task: Task, error: NotSent | None) -> None:
             note(f"{view.short} to {view.recipient}: {one_line(view.sentence, 600)}")
 
 
-def _print_line_for_terminal(task: Task, text: str) -> None:
+def _print_line_for_terminal(task: Task, text: str, earlier_ts: int, warned: Sequence[str]) -> None:
     """Print a line of text with each answer to it, or the reason that there is none."""
     print(one_line(f"── line {task.number}: {text}", width()))
+    if earlier_ts:
+        print(f"sent {format_duration(max(0, int(time.time() - earlier_ts / 1000)))} ago, by an earlier run")
     for reply in task.tracker.replies:
         print(f"{one_line(reply.sender, 140)} answered {short_id(MsgId(reply.re or ''))}:")
         print(reply.framed or quote_body(reply.body, reply.short))
@@ -442,5 +453,6 @@ def _print_line_for_terminal(task: Task, text: str) -> None:
         if view.exit_code or not view.answered_by:
             advise(f"{'no answer to ' * bool(view.exit_code)}{view.short}: {one_line(view.sentence, 600)}", indent="  ")
     for warning in task.sent.warnings:
-        echo(f"warning: {warning}", indent="  ")
+        if warning not in warned:
+            echo(f"warning: {warning}", indent="  ")
     print()

@@ -1,15 +1,13 @@
 """`send --each`: send one task for each line of plain text, and wait for the answers.
 
-Every line has a key. Without `--key`, the batch gets a random one. A note in the state folder keeps it until all
+Every line has a key. Without `--key`, the batch gets a random one. `saved_keys` keeps it until all
 results have been printed, so the same command continues an unfinished batch, but repeats a finished one.
 """
 
 from __future__ import annotations
 
 import contextlib
-import hashlib
-import os
-import pathlib
+import functools
 import re
 import sys
 from collections.abc import Callable, Sequence
@@ -20,24 +18,23 @@ import msgspec
 
 from fleettrio._util.versions import predates
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.output import note
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.messages.batch import Input, Runner
 from fleettrio.cli.messages.batch_summary import Repeat, print_bad_lines
 from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, read_batches, scan
 from fleettrio.cli.messages.reruns import checked_rerun
+from fleettrio.cli.messages.saved_keys import forget_batch, key_for_file, new_key
+from fleettrio.client.connection import Client
 from fleettrio.client.earlier_send import adapt
 from fleettrio.client.line_keys import MAX_PREFIX, LineKeys
-from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import USAGE
 from fleettrio.schema import Send
-from fleettrio.schema.keys import OpenKeys
+from fleettrio.schema.keys import OpenKeys, OpenTask
 
 __all__ = ("send_each",)
 
 _INVISIBLE = "\ufeff\u200b\x1a"
 """A byte order mark where files were joined, a zero-width space, and the end of a DOS file."""
-_FOLDER = "batches"
 _JSON_START = re.compile(rb'\{|\[|\[\s*(?:\{|[{"].*,)')
 """The first line of an object or array that has several."""
 _JSON_ARRAY = re.compile(rb'\[\s*(?:".*"|\{.*\})\s*\]')
@@ -75,20 +72,20 @@ def send_each(
             adapt(template, welcome.version)
             if not predates(welcome.version, "0.4"):
                 template.directory = reportable_directory(required=False)
-            saved = _note_path(welcome.gid, template.to, path) if path != "-" and is_file(stream) else None
+            has_file = path != "-" and is_file(stream)
             if not key:
-                key = _own_key(saved)
+                open_tasks = functools.partial(_open_tasks, client)
+                key = key_for_file(path, welcome.gid, template.to, open_tasks) if has_file else new_key()
                 arguments = [*arguments, "--key", key]
             if template.rerun_failed:
                 stream = files.enter_context(checked_rerun(client, stream, read_batches, _parser(template, key, limit)))
-            earlier = [] if predates(welcome.version, "0.4") else client.call("open_keys", OpenKeys(key)).tasks
+            earlier = _open_tasks(client, key)
         repeat = Repeat(arguments, " < FILE" * (path == "-"))
         source = Input(stream, _parser(template, key, limit), until, repeat, is_text=True, earlier=earlier)
         runner = Runner(timeout_s, welcome, source, as_json=as_json or not sys.stdout.isatty())
         code = runner.run()
-    with contextlib.suppress(OSError, ValueError):
-        if saved and runner.is_complete and saved.read_text("ascii") == key:
-            saved.unlink()
+    if has_file and runner.is_complete:
+        forget_batch(key)
     return code
 
 
@@ -131,21 +128,5 @@ def _check_file(file: BinaryIO, limit: int) -> bool:
     return not problems
 
 
-def _note_path(sender: str, to: Sequence[str], path: str) -> pathlib.Path:
-    name = hashlib.blake2b(os.fsencode("\0".join([sender, *to, os.path.realpath(path)])), digest_size=16).hexdigest()
-    return resolve_paths(os.environ).state_dir / _FOLDER / name
-
-
-def _own_key(saved: pathlib.Path | None) -> str:
-    """Return the key of the unfinished batch in `saved`, or else a new one, which is saved there if possible."""
-    with contextlib.suppress(OSError, ValueError):
-        if saved and (key := saved.read_text("ascii")):
-            note(f"continuing the unfinished batch with the key {key}; to start a new one, pass another --key")
-            return key
-    key = os.urandom(6).hex()
-    with contextlib.suppress(OSError):
-        if saved:
-            saved.parent.mkdir(mode=0o700, exist_ok=True)
-            saved.write_text(key, "ascii")
-    note(f"to collect these results again later, add --key {key}")
-    return key
+def _open_tasks(client: Client, key: str) -> list[OpenTask]:
+    return [] if predates(client.welcome.version, "0.4") else client.call("open_keys", OpenKeys(key)).tasks

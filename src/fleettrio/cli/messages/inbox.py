@@ -7,15 +7,17 @@ from collections.abc import Sequence
 
 import click
 
+from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.common.body import file_lines, flush, write_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.message_view import format_requests, print_details, print_messages, show_message
 from fleettrio.cli.common.on_host import connect_for, connect_to
-from fleettrio.cli.common.options import DURATION, json_option
+from fleettrio.cli.common.options import DURATION, json_option, not_blank
 from fleettrio.cli.common.output import echo, note, print_error, print_json
+from fleettrio.cli.messages.saved_keys import forget_batch
 from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
 from fleettrio.client.cancelling import cancel_exit_code, why_too_late
-from fleettrio.errors import FAILED
+from fleettrio.errors import FAILED, WAITING
 from fleettrio.schema import (
     Body,
     BodyOf,
@@ -27,6 +29,7 @@ from fleettrio.schema import (
     Show,
     Shown,
 )
+from fleettrio.schema.keys import CancelKey, KeyCancelled
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("cancel", "inbox", "show")
@@ -145,11 +148,12 @@ def _print_framed(message: Framed, *, as_json: bool) -> int:
     return 0
 
 
-@click.command(epilog="\b\nExamples:\n  fleettrio cancel 9f31c2d4\n  fleettrio cancel @last --interrupt")
-@click.argument("message_id", metavar="ID")
+@click.command(epilog="\b\nExamples:\n  fleettrio cancel 9f31c2d4\n  fleettrio cancel --key night --interrupt")
+@click.argument("message_id", metavar="[ID]", required=False)
+@click.option("--key", callback=not_blank, help="Cancel every unfinished task of the batch with this key instead.")
 @click.option("--interrupt", is_flag=True, help="If it was delivered, interrupt the turn that received it.")
 @json_option
-def cancel(message_id: str, interrupt: bool, as_json: bool) -> int:
+def cancel(message_id: str | None, key: str, interrupt: bool, as_json: bool) -> int:
     """Cancel a queued message, or interrupt the work on it.
 
     The recipient's host decides whether the message can still be recalled. --interrupt needs no grant, and never
@@ -158,6 +162,10 @@ def cancel(message_id: str, interrupt: bool, as_json: bool) -> int:
     Exits with 0 if the message will not be delivered or its turn was interrupted, 3 if it is too late, and 6 if the
     recipient's host has not decided yet (check later with `fleettrio show ID`).
     """
+    if (message_id is None) != bool(key):
+        raise click.UsageError("give either a message's ID or a batch's --key")
+    if message_id is None:
+        return _cancel_batch(CancelKey(key, interrupt), as_json=as_json)
     with connect() as client:
         shown: Shown = client.call("cancel", Cancel(message_id, interrupt))
     print_details(shown, as_json=as_json)
@@ -174,3 +182,19 @@ def cancel(message_id: str, interrupt: bool, as_json: bool) -> int:
         why = "its recipient has already fetched it, or that host has not responded"
         note(f"not cancelled yet: {why}; check later with `fleettrio show {shown.messages[0].short}`")
     return code
+
+
+def _cancel_batch(request: CancelKey, *, as_json: bool) -> int:
+    with connect() as client:
+        result: KeyCancelled = client.call("cancel_key", request, 300.0)
+    forget_batch(request.key)
+    if as_json:
+        print_json(result)
+    else:
+        echo(f"{len(result.cancelled)} cancelled")
+    if result.pending:
+        note(f"not cancelled yet: {name_list(result.pending)}; run this command again to check")
+    if result.started:
+        hint = one_line(result.problem, 400) if request.interrupt else "to stop the work on them, add --interrupt"
+        print_error(f"too late to cancel {name_list(result.started)}: already delivered", hint)
+    return FAILED if result.started else WAITING if result.pending else 0

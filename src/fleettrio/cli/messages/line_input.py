@@ -9,22 +9,24 @@ from collections.abc import Callable, Iterator
 from typing import BinaryIO
 
 from fleettrio.cli.common.body import BODY_LIMIT
+from fleettrio.cli.common.output import note
 from fleettrio.client.connection import REQUEST_LIMIT
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("Reader", "body_limit", "decode_line", "is_file", "read_batches", "scan")
+__all__ = ("Reader", "body_limit", "decode_line", "is_file", "read_batches", "read_chunks", "scan")
 
 Reader = Callable[[BinaryIO], Iterator[list[tuple[int, bytes]]]]
 """Yields the numbered items of a batch, once for each read."""
 
 _CHUNK = 256 * 1024
+_ENDLESS = 64 * 1024 * 1024
 _UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 def read_batches(stream: BinaryIO) -> Iterator[list[tuple[int, bytes]]]:
     """Yield one batch of numbered lines for each read, skipping blank lines. A line ends with LF, CRLF or CR."""
     number, rest, is_after_cr = 0, bytearray(), False
-    for chunk in _read_chunks(stream):
+    for chunk in read_chunks(stream):
         data = chunk.removeprefix(b"\n") if is_after_cr else chunk
         is_after_cr = chunk.endswith(b"\r") if chunk else is_after_cr
         *lines, start = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n").split(b"\n")
@@ -38,7 +40,19 @@ def read_batches(stream: BinaryIO) -> Iterator[list[tuple[int, bytes]]]:
         number += len(lines)
 
 
-def _read_chunks(stream: BinaryIO) -> Iterator[bytes]:
+def read_chunks(stream: BinaryIO) -> Iterator[bytes]:
+    """Yield the input and a final newline. Stop within a line that seems endless, which is then refused as too long."""
+    length = 0
+    for chunk in _decoded_chunks(stream):
+        yield chunk
+        length = 0 if b"\n" in chunk or b"\r" in chunk else length + len(chunk)
+        if length > _ENDLESS and not is_file(stream):
+            note(f"a line has not ended after {_ENDLESS >> 20} MiB, so the rest of the input is not read")
+            yield b"\xff\n"  # not blank, even if the rest of the line is
+            return
+
+
+def _decoded_chunks(stream: BinaryIO) -> Iterator[bytes]:
     """Yield the input and a final newline. UTF-16 with a byte order mark becomes UTF-8, invalid where it was."""
     read = stream.read1  # type: ignore[attr-defined]  # all buffered streams have read1
     data = read(_CHUNK)

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 import tempfile
 from collections.abc import Callable, Iterator
 from typing import BinaryIO
 
-from fleettrio.cli.messages.line_input import Reader, is_file, scan
+from fleettrio.cli.messages.line_input import Reader, is_file, read_chunks, scan
 from fleettrio.client.connection import Client
 from fleettrio.client.earlier_runs import key_checks, require_known
 from fleettrio.client.earlier_send import adapt
@@ -21,7 +20,7 @@ __all__ = ("checked_rerun",)
 def checked_rerun(
     client: Client, stream: BinaryIO, read: Reader, parse: Callable[[bytes], Send | None]
 ) -> Iterator[BinaryIO]:
-    """Yield the input, or a copy if it cannot be read twice. Raise `CallFailed` if it is not a rerun of anything."""
+    """Yield the input, or a copy if it cannot be read twice. Raise `CallFailed` if none of its keys was used."""
 
     def items() -> Iterator[tuple[str, bytes]]:
         for _, line in scan(stream, read):
@@ -32,7 +31,8 @@ def checked_rerun(
 
     with contextlib.ExitStack() as files:
         if not is_file(stream):
-            shutil.copyfileobj(stream, copy := files.enter_context(tempfile.TemporaryFile(prefix="fleettrio-")))
+            copy = files.enter_context(tempfile.TemporaryFile(prefix="fleettrio-"))
+            copy.writelines(read_chunks(stream))
             copy.seek(0)
             stream = copy
         require_known([client.call("check_keys", part) for part in key_checks(items())])

@@ -101,7 +101,7 @@ _INPUT_WAIT_S = 3.0
 @click.option(
     "--same-project/--no-same-project",
     default=None,
-    help="Limit a role or group to agents in this repository (default: `[host] same_project`).",
+    help="Limit a role or group to agents in this repository (default: for a pool with members in it).",
 )
 @click.option("--fresh", is_flag=True, help="Start a new conversation, so that the model sees no earlier task.")
 @click.option("--queue", is_flag=True, help="If the broker is unreachable, send after reconnecting instead of failing.")

@@ -45,6 +45,8 @@ class LineResult(msgspec.Struct, omit_defaults=True):
     """Present only if the command waits."""
     task: str = ""
     """The text of the line, for `--each`."""
+    earlier_ts: int = 0
+    """If an earlier run of the batch sent the line, the time at which it did."""
 
 
 def _report(summary: Summary, number: int, sent: Sent) -> None:

@@ -32,7 +32,7 @@ from fleettrio.core.model.topology import inbox_of
 from fleettrio.ids import Gid, HostId, WallMs
 from fleettrio.wire.bodies import PauseEntry
 from fleettrio.wire.fleet import Fleet
-from fleettrio.wire.selectors import parse_selector
+from fleettrio.wire.selectors import parse_selector, split_project
 from fleettrio.wire.signing import SKEW_FIX, skew_problem
 
 __all__ = (
@@ -466,6 +466,10 @@ class Roster:
             return [self._local_target(entity)] if entity is not None and host in ("", self._me.host) else []
         if selector := parse_selector(address):
             return [t for t in self._all() if (agent := self.find(t.gid)) and selector.matches(agent, t.host)]
+        if "#" in name:
+            plain, project = split_project(address)
+            candidates = self._matches(plain) if project and "#" not in plain else []
+            return [each for each in candidates if self.repo_and_head(each.gid)[0].startswith(project)]
         if host in ("", self._me.host) and (named := self.entities.named(name)):
             return [self._local_target(entity) for entity in named]
         return [

@@ -41,6 +41,7 @@ from fleettrio.daemon.api.mcp.endpoint import McpEndpoint
 from fleettrio.daemon.api.messages.ask import AskMethods
 from fleettrio.daemon.api.messages.erase import EraseMethods
 from fleettrio.daemon.api.messages.files import FileMethods
+from fleettrio.daemon.api.messages.heads import Heads
 from fleettrio.daemon.api.messages.history import HistoryMethods
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
@@ -93,7 +94,9 @@ async def run_local_socket(
     host_calls = HostCalls(executor)
     methods: dict[str, Handler] = {}
     attention = AttentionMethods(executor, ManagedHosts(executor, host_calls, methods))
-    messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
+    heads = Heads(executor, host_calls)
+    messages = InspectMethods(executor, heads)
+    operator = OperatorMethods(executor, notifier)
     attach, files = AttachMethods(executor, uses, environments), FileMethods(executor)
     activity = ActivityMethods(executor, traffic)
     relaunch = RelaunchMethods(executor, launches, environments)
@@ -138,7 +141,7 @@ async def run_local_socket(
         hooks,
     )
     methods |= {name: method for handler in handlers for name, method in handler.methods().items()}
-    methods |= team_methods(config.paths, executor, host_calls, launches)
+    methods |= team_methods(config.paths, executor, host_calls, launches, heads)
     methods |= {name: attach.reviving(methods[name]) for name in ("pull", "work")}
     methods["detach"] = relaunch.unmarking(methods["detach"])
     methods["send_many"] = activity.noting_batches(methods["send_many"])

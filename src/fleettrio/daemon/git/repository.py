@@ -3,7 +3,7 @@
 Invariants:
 
 1. Nothing here modifies a repository.
-2. Each operation takes at most `LIMIT_S`, however large the repository is.
+2. Each operation takes at most `LIMIT_S` by default, however large the repository is.
 3. git is only queried about commits. File contents are read by `git.files`, never through git.
 4. None means that there is nothing to compare: no repository, no commit, or another repository. A timeout or a failure
    always raises `GitError`, so that it cannot be mistaken for an unchanged worktree.
@@ -83,9 +83,9 @@ class WorktreeInfo(msgspec.Struct, frozen=True):
     """Empty if HEAD is detached or the name is too long to send."""
 
 
-async def inspect_worktree(cwd: str) -> WorktreeInfo | None:
+async def inspect_worktree(cwd: str, limit_s: float = 0.0) -> WorktreeInfo | None:
     """Describe the worktree that contains `cwd`."""
-    with trio.move_on_after(LIMIT_S):
+    with trio.move_on_after(limit_s or LIMIT_S):
         return await _inspect(cwd)
     raise GitError(TOO_SLOW)
 

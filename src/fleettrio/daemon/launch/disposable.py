@@ -13,10 +13,12 @@ import trio
 
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.projects.packs import opened
+from fleettrio.attachments.projects.side_work import side_work
 from fleettrio.attachments.scope import Scope
 from fleettrio.attachments.snapshot import take_snapshot
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import CHANGED, IGNORED, Checkout
+from fleettrio.daemon.launch.worktree_records import base_of
 
 __all__ = ("UNFETCHED", "without_disposable")
 
@@ -30,9 +32,9 @@ _MARKERS = ("CACHEDIR.TAG", "pyvenv.cfg")
 
 
 async def without_disposable(
-    worktree: Checkout, work: dict[str, list[str]], fetched: str, *, discard_ignored: bool
+    worktree: Checkout, work: dict[str, list[str]], fetched: list[str], *, discard_ignored: bool
 ) -> dict[str, list[str]]:
-    """Return what remains of `unsaved_work`. `fetched` is the commit that the requester has, if any."""
+    """Return what remains of `unsaved_work`. `fetched` is the result of `fetched_by`."""
     if fetched:
         changed = await trio.to_thread.run_sync(_unfetched, worktree.tree, fetched, work.get(CHANGED, []))
         if changed is None:
@@ -45,14 +47,14 @@ async def without_disposable(
     return {kind: names for kind, names in (work | {IGNORED: ignored}).items() if names}
 
 
-def _unfetched(tree: Path, fetched: str, changed: list[str]) -> list[str] | None:
-    """Return those of the `changed` paths that `fetched` lacks, or None if a fetch would now give another commit."""
+def _unfetched(tree: Path, fetched: list[str], changed: list[str]) -> list[str] | None:
+    """Return those of the `changed` paths that `fetched` lacks, or None if a fetch would now give other commits."""
     try:
         with opened(tree) as repo:
             snapshot = take_snapshot(repo, repo.folder, Scope())
-            if snapshot.commit != fetched:
+            if snapshot.commit != fetched[0] or side_work(repo, [base_of(tree), *fetched]).commits:
                 return None
-            taken = {change.path for change in repo.diff("diff-tree", "-r", repo.head, fetched)}
+            taken = {change.path for change in repo.diff("diff-tree", "-r", repo.head, snapshot.commit)}
             # git does not look at a file with one of these flags.
             hidden = {entry[2:] for entry in repo.git("ls-files", "-z", "-v").split("\0")[:-1] if entry[0] != "H"}
     except FileError as error:

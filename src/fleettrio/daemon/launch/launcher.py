@@ -12,6 +12,7 @@ Invariants:
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import shlex
@@ -31,7 +32,9 @@ from fleettrio.daemon.launch.herdr import HerdrRuntime
 from fleettrio.daemon.launch.projects import Projects
 from fleettrio.daemon.launch.ready import is_listening, until_ready
 from fleettrio.daemon.launch.sandbox import agent_command
-from fleettrio.daemon.launch.worktree import Worktree, find_worktree, make_worktree, remove_worktree
+from fleettrio.daemon.launch.worktree import Worktree, find_worktree, make_worktree
+from fleettrio.daemon.launch.worktree_records import record_groups
+from fleettrio.daemon.launch.worktree_removal import REMOVED, remove_worktree, repair_worktree
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.integrations.acp.command import ACP, AcpCommand
@@ -39,6 +42,7 @@ from fleettrio.integrations.harnesses import find_integration
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.panes.tmux import TmuxError
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
+from fleettrio.schema.spawns import Orphan
 from fleettrio.transports.process import find_program
 from fleettrio.wire.bodies import StartPoint
 
@@ -84,6 +88,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """If empty, the profile's working directory is used."""
     worktree: bool = False
     start: StartPoint | None = None
+    groups: tuple[str, ...] = ()
     token: str = ""
     env: Mapping[str, str] | None = None
     """The variables that the agent inherits, if not the daemon's."""
@@ -151,6 +156,8 @@ class Launcher:
         if spec.worktree:
             async with self._worktree_lock:  # git's commands fail on a worktree that another is still creating
                 created = await make_worktree(folder, self.worktree_folder, name, self._env, spec.start)
+            with contextlib.suppress(OSError):
+                record_groups(created.path, spec.groups)
         try:
             return await self._start(spec, folder, created)
         except LaunchError:
@@ -272,15 +279,21 @@ class Launcher:
         return launched.started > 0 and Process(launched.pid, launched.started).is_alive
 
     async def end(
-        self, spawn_id: Gid, *, worktree: str = "", recorded: Launched | None = None, discard_ignored: bool = False
+        self,
+        spawn_id: Gid,
+        *,
+        worktree: str = "",
+        recorded: Launched | None = None,
+        host: str = "",
+        discard_ignored: bool = False,
     ) -> str:
         """Stop the agent started under `spawn_id`, even if it was never recorded, and return a note on its worktree.
 
-        This is idempotent. After cancellation the agent may still be running; call `end` again.
+        `host` is the one that asks. After cancellation the agent may still be running; call `end` again.
         """
         await self.terminate(spawn_id, recorded)
         folder = Path(worktree) if worktree else self._worktree_of(spawn_id)
-        return await self.drop_worktree(folder, discard_ignored=discard_ignored) if folder is not None else ""
+        return await self.drop_worktree(folder, host, discard_ignored=discard_ignored) if folder is not None else ""
 
     async def terminate(self, spawn_id: Gid, recorded: Launched | None) -> None:
         """Stop the agent as `end` does, but keep its worktree."""
@@ -297,13 +310,22 @@ class Launcher:
         return {Gid(pane.mark): pane for pane in await self._tmux.panes() if pane.mark}
 
     def worktrees(self) -> tuple[Path, ...]:
-        """List all worktrees that were created for agents. Blocks briefly."""
-        return tuple(sorted(folder for folder in self.worktree_folder.glob("*-*") if folder.is_dir()))
+        """List the worktrees that were created for agents, including partly removed ones. Blocks briefly."""
+        folders = (folder for folder in self.worktree_folder.glob("*-*") if folder.is_dir())
+        return tuple(sorted({folder.with_name(folder.name.removesuffix(REMOVED)) for folder in folders}))
 
-    async def drop_worktree(self, path: Path, *, discard_ignored: bool = False) -> str:
-        """Remove a worktree unless work would be lost. Return an unsanitised note on what was kept or removed."""
+    async def drop_worktree(self, path: Path, host: str, *, discard_ignored: bool = False) -> str:
+        """Remove a worktree unless `host` would lose work. Return an unsanitised note on what was kept or removed."""
         async with self._worktree_lock:
-            return await remove_worktree(path, discard_ignored=discard_ignored)
+            return await remove_worktree(path, host, discard_ignored=discard_ignored)
+
+    async def repair_worktree(self, path: Path) -> None:
+        async with self._worktree_lock:
+            await trio.to_thread.run_sync(repair_worktree, path)
+
+    async def prune_projects(self, *, remove: bool) -> list[Orphan]:
+        async with self._worktree_lock:
+            return await self.projects.prune(remove=remove)
 
     async def end_pane(self, pane: Pane) -> None:
         """Kill a pane's session in the private tmux server and terminate its processes."""

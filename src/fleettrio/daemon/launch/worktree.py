@@ -5,11 +5,8 @@ fall outside the profile's roots.
 
 Invariants:
 
-1. A worktree is removed only if nothing of value exists only there (`git.unsaved`, `launch.disposable`), and its branch
-   only if another branch or tag has all its commits. Commits that only their reflogs lead to are first saved as refs.
-   If in doubt, both are kept. One that began at a requester's commit, or was ever fetched, stays until all is fetched.
-2. A failed creation leaves the repository as it was.
-3. Only creation runs the repository's filters, and not for a requester's commit, whose attributes would choose them.
+1. A failed creation leaves the repository as it was.
+2. Only creation runs the repository's filters, and not for a requester's commit, whose attributes would choose them.
    Afterwards git runs no configured program (`git.command`), and only on the git directory that was recorded at
    creation, outside the agent's reach. Without such a record, as after an upgrade, the links between the worktree and
    its git directory must agree, and no ref is created.
@@ -21,7 +18,7 @@ import contextlib
 import os
 import shutil
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -29,36 +26,19 @@ import trio
 
 from fleettrio._util.environment import without_secrets
 from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, find_worktree_root, is_owner_refused, without_programs
-from fleettrio._util.processes import environment_of, working_in
-from fleettrio.daemon.git.command import GitError
-from fleettrio.daemon.git.unsaved import Checkout, linked_git_dir, read_link, unsaved_work
-from fleettrio.daemon.launch.disposable import without_disposable
+from fleettrio.daemon.git.unsaved import linked_git_dir
+from fleettrio.daemon.launch import worktree_records as records
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.schema.spawns import BRANCH_PREFIX
 from fleettrio.wire.bodies import StartPoint
-from fleettrio.wire.causal import is_object_id, is_tree_path
+from fleettrio.wire.causal import is_tree_path
 
-__all__ = (
-    "Worktree",
-    "base_of",
-    "check_source",
-    "find_worktree",
-    "make_worktree",
-    "record_fetched",
-    "remove_worktree",
-    "run_git",
-)
+__all__ = ("LIMIT_S", "Worktree", "check_source", "find_worktree", "make_worktree", "run_git")
 
 LIMIT_S = 60.0
 """Timeout for a checkout, an inspection or a removal. Each is slow in a large repository."""
-EXIT_LIMIT_S = 3.0
-"""Timeout for the agent's last processes to exit, after which its worktree is kept. A waiting hook takes up to 2 s."""
-SAVED_PREFIX = "refs/fleettrio/"
-_AGENT_MARKS = frozenset({"FLEETTRIO_NAME", "FLEETTRIO_MSG_ID"})
 _TICK_S = 0.02
 """More than one tick of the clock that stamps files."""
-_BASE, _FETCHED = ".base", ".fetched"
-_MAX_NAMES, _MAX_NAME_LENGTH = 3, 40
 
 
 class Worktree(msgspec.Struct, frozen=True):
@@ -73,51 +53,15 @@ class Worktree(msgspec.Struct, frozen=True):
     @property
     def ref_anchor(self) -> Path:
         """A file that git ignores, and that keeps `git gc` from deleting the branch's folder while it is mounted."""
-        return _ref_anchor(self.git_dir, self.path.name)
-
-
-def _ref_anchor(git_dir: Path, name: str) -> Path:
-    return git_dir.parent.parent / "refs" / "heads" / f"{BRANCH_PREFIX}{name}.mounted.lock"
-
-
-def _record_of(path: Path, suffix: str = "") -> Path:
-    """Return the file that names the git directory of the worktree `path`, or else one of its commits."""
-    return path.parent.with_name(f"{path.parent.name}-git") / f"{path.name}{suffix}"
-
-
-def base_of(path: Path) -> str:
-    """Return the commit at which a worktree was created, or "" if that was not recorded."""
-    return _recorded_commit(path, _BASE)
-
-
-def record_fetched(path: Path, commit: str) -> None:
-    """Record that a worktree's requester has this commit. Raises `OSError`."""
-    _record_of(path).parent.mkdir(mode=0o700, exist_ok=True)
-    _record_of(path, _FETCHED).write_text(commit)
-
-
-def _recorded_commit(path: Path, suffix: str) -> str:
-    with contextlib.suppress(OSError, ValueError):
-        if is_object_id(commit := _record_of(path, suffix).read_text()):
-            return commit
-    return ""
-
-
-def _trusted_git_dir(path: Path) -> Path | None:
-    """Return the git directory of an agent's worktree, or None if the link to it has been changed."""
-    git_dir, record = linked_git_dir(path), _record_of(path)
-    return git_dir if not record.exists() or read_link(record) == git_dir else None
+        return self.git_dir.parent.parent / "refs" / "heads" / f"{self.branch}.mounted.lock"
 
 
 def find_worktree(path: Path, cwd: Path) -> Worktree:
     """Return an agent's existing worktree. Raises `LaunchError` if its link to the repository cannot be trusted."""
-    git_dir = _trusted_git_dir(path)
+    git_dir = records.trusted_git_dir(path)
     if git_dir is None:
         raise LaunchError("worktree", f"{path} is no longer linked to the repository that it was created from")
     return Worktree(path, BRANCH_PREFIX + path.name, cwd, git_dir)
-
-
-# --- creation
 
 
 async def make_worktree(
@@ -138,6 +82,8 @@ async def make_worktree(
     if inner.parts and not await run_git(top, env, "--literal-pathspecs", "ls-tree", commit, "--", f"{inner}/"):
         raise _not_checked_out(top / inner)
     env = await _without_programs(top, env, filters=bool(start))
+    if clash := await run_git(top, env, "branch", "--list", "--format=%(refname:lstrip=2)", BRANCH_PREFIX.rstrip("/")):
+        raise LaunchError("worktree", f"{top} has a branch {clash}, so it cannot have {branch}; rename that branch")
     if await trio.Path(path).exists():
         raise LaunchError("worktree", f"{path} already exists; spawn the agent again")
     await trio.Path(parent).mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -151,19 +97,16 @@ async def make_worktree(
             raise LaunchError("worktree", f"cannot find the git directory of {path}")
         if not await trio.Path(path / inner).is_dir():  # as in a sparse checkout
             raise _not_checked_out(folder)
-        record = _record_of(path)
-        record.parent.mkdir(mode=0o700, exist_ok=True)
-        record.write_bytes(os.fsencode(git_dir))
-        _record_of(path, _BASE).write_text(await run_git(path, env, "rev-parse", "HEAD"))
+        records.record_creation(path, git_dir, await run_git(path, env, "rev-parse", "HEAD"))
         if start:
-            record_fetched(path, commit)
+            records.require_fetch(path)
         await trio.sleep(_TICK_S)
         os.utime(git_dir / "index")  # now newer than every file, so the timestamps in it can be relied on
         await run_git(path, env, "branch", "--no-track", branch)
     except BaseException:
         with trio.CancelScope(shield=True), contextlib.suppress(LaunchError):
             await trio.to_thread.run_sync(shutil.rmtree, path, True)  # no agent has run in it
-            _forget(path)
+            records.forget(path)
             await run_git(top, env, "worktree", "remove", "--force", "--force", str(path))
         raise
     await run_git(path, env, "symbolic-ref", "HEAD", f"refs/heads/{branch}")
@@ -185,7 +128,7 @@ def check_source(folder: Path, parent: Path) -> None:
     if folder == parent or not folder.is_relative_to(parent):
         return
     path = parent / folder.relative_to(parent).parts[0]
-    if find_worktree_root(str(folder)) != str(path) or _trusted_git_dir(path) is None:
+    if find_worktree_root(str(folder)) != str(path) or records.trusted_git_dir(path) is None:
         raise LaunchError("worktree", f"an agent may have configured the repository at {folder}; use your own checkout")
 
 
@@ -224,122 +167,3 @@ async def _end_group(git: trio.Process) -> None:
         os.killpg(git.pid, signal.SIGTERM)
         await trio.sleep(5)
         os.killpg(git.pid, signal.SIGKILL)
-
-
-# --- removal
-
-
-async def remove_worktree(path: Path, *, discard_ignored: bool = False) -> str:
-    """Remove a worktree unless work would be lost. Return what was kept or removed and why, or "" if there is none.
-
-    The note contains file names, so sanitise it before display. Calls must not overlap, or two branches could each be
-    deleted because the other has its commits.
-    """
-    if not await trio.Path(path).is_dir():
-        was_recorded = _record_of(path).exists()
-        _forget(path)
-        return f"the worktree no longer exists; its branch {BRANCH_PREFIX}{path.name} was kept" if was_recorded else ""
-    git_dir = _trusted_git_dir(path)
-    if git_dir is None:
-        return _kept("its link to the repository has been changed, so git is not safe to run in it", path)
-    worktree, shared = Checkout(path, git_dir), Checkout(git_dir.parent.parent, git_dir.parent.parent)
-    try:
-        with trio.fail_after(LIMIT_S):
-            if pids := await _agent_processes(path):
-                return _kept(f"the agent's process {pids[0]} is still running in it", path)
-            _remove_file(_ref_anchor(git_dir, path.name))
-            fetched, found = _recorded_commit(path, _FETCHED), await unsaved_work(worktree)
-            work = await without_disposable(worktree, found, fetched, discard_ignored=discard_ignored)
-            head, current = (await worktree.git("rev-parse", "HEAD", "--symbolic-full-name", "HEAD")).split()
-            abandoned = await _abandoned_commits(worktree, shared, head)
-            if (head in abandoned and not fetched) or (abandoned and not _record_of(path).exists()):
-                work["commits that are on no branch"] = [commit[:12] for commit in abandoned]
-            if work:
-                kinds = (f"{kind} ({_some(names)})" if names else kind for kind, names in work.items())
-                return _kept(f"it has {', '.join(kinds)}", path)
-            for commit in abandoned:
-                await shared.git("update-ref", f"{SAVED_PREFIX}{path.name}/{commit[:12]}", commit)
-    except (GitError, OSError, ValueError, RecursionError, trio.TooSlowError) as error:
-        return _kept(f"it could not be checked for unsaved work ({str(error) or 'timed out'})", path)
-    try:
-        with trio.fail_after(LIMIT_S):
-            # Without --force, git would run `git status`, and refuse a worktree that has submodules.
-            await shared.git("worktree", "remove", "--force", str(path))
-    except (GitError, trio.TooSlowError) as error:
-        return f"worktree {path.name} has no unsaved work, but its removal failed ({str(error) or 'timed out'}): {path}"
-    was_fetched = fetched not in ("", base_of(path))
-    _forget(path)
-    own = BRANCH_PREFIX + path.name
-    dropped = await _drop_branch(shared, own)
-    why = "its work was fetched" if was_fetched else "no unsaved work" if found else "no unsaved or ignored files"
-    notes = [f"worktree removed ({why})", "" if fetched and current == f"refs/heads/{own}" else dropped]
-    if current.startswith("refs/heads/") and current != f"refs/heads/{own}":
-        notes.insert(1, f"the agent's work is on the branch {current.removeprefix('refs/heads/')}")
-    if abandoned:
-        notes.append(f"commits that the agent amended or abandoned are saved under {SAVED_PREFIX}{path.name}/")
-    return "; ".join(filter(None, notes))
-
-
-def _kept(reason: str, path: Path) -> str:
-    """Put the name and the reason first, because some displays and receipts shorten the note."""
-    return f"worktree {path.name} kept because {reason}: {path}"
-
-
-def _some(names: Sequence[str]) -> str:
-    shown = [name if len(name) <= _MAX_NAME_LENGTH else f"…{name[-_MAX_NAME_LENGTH:]}" for name in names[:_MAX_NAMES]]
-    return ", ".join(shown) + (f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else "")
-
-
-async def _agent_processes(path: Path) -> list[int]:
-    """Return the agent's processes that still run in the worktree, such as a command that outlasts `stop`."""
-
-    def find() -> list[int]:
-        return [pid for pid in working_in(os.path.realpath(path)) if _AGENT_MARKS & environment_of(pid).keys()]
-
-    deadline = trio.current_time() + EXIT_LIMIT_S
-    while True:
-        pids = await trio.to_thread.run_sync(find, abandon_on_cancel=True)
-        if not pids or trio.current_time() >= deadline:
-            return pids
-        await trio.sleep(EXIT_LIMIT_S / 10)
-
-
-async def _abandoned_commits(worktree: Checkout, shared: Checkout, head: str) -> list[str]:
-    """Return `head` if no lasting ref has it, and the newest such commits in the reflogs of the worktree and branch."""
-    branch = f"refs/heads/{BRANCH_PREFIX}{worktree.tree.name}"
-    visited = await worktree.git("rev-list", "--ignore-missing", "--walk-reflogs", "HEAD", branch, "--")
-    visited += await worktree.git("rev-parse", "--quiet", "--verify", "ORIG_HEAD^{commit}", codes=(0, 1))
-    lasting = ("--branches", "--tags", "--remotes", f"--glob={SAVED_PREFIX}*")
-    listed = await shared.git("rev-list", "--parents", "--stdin", "--not", *lasting, lines=(head, *visited.split()))
-    commits = [line.split() for line in listed.splitlines()]
-    parents = {parent for _, *own in commits for parent in own} - {head}
-    return [commit for commit, *_ in commits if commit not in parents]
-
-
-async def _drop_branch(shared: Checkout, branch: str) -> str:
-    """Delete `branch` if another branch, a tag or a checkout has all of its commits. Return a note on the result."""
-    ref = f"refs/heads/{branch}"
-    with contextlib.suppress(GitError), trio.move_on_after(LIMIT_S):
-        tip = (await shared.git("rev-parse", "--quiet", "--verify", ref, codes=(0, 1))).strip()
-        if not tip:
-            return ""
-        direct = "--format=%(if)%(symref)%(then)%(else)%(refname)%(end)"
-        others = await shared.git("for-each-ref", "--contains", tip, direct, "refs/heads", "refs/tags", "refs/remotes")
-        checkouts = await shared.git("worktree", "list", "--porcelain")
-        if not set(others.split()) - {ref} and f"\nHEAD {tip}\ndetached\n" not in checkouts:
-            return f"commits kept on the branch {branch}"
-        await shared.git("branch", "--quiet", "-D", branch)
-        return f"branch {branch} deleted (no commits of its own)"
-    return f"branch {branch} kept because it could not be deleted"
-
-
-def _forget(path: Path) -> None:
-    for suffix in (_BASE, _FETCHED, ""):
-        _remove_file(_record_of(path, suffix))
-    with contextlib.suppress(OSError):
-        _record_of(path).parent.rmdir()
-
-
-def _remove_file(file: Path) -> None:
-    with contextlib.suppress(OSError):
-        file.unlink()

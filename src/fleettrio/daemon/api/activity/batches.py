@@ -11,6 +11,7 @@ import dataclasses
 import sqlite3
 from collections.abc import Iterable, Sequence
 
+from fleettrio.client.line_keys import key_prefix
 from fleettrio.daemon.store.history.progress import keys_between
 from fleettrio.ids import Gid
 from fleettrio.schema import Sent
@@ -58,7 +59,7 @@ class Batches:
 
     def note(self, sender: Gid, session: str, key: str, results: Sequence[Sent]) -> None:
         """Add the results of one call, whose first request had the idempotency key `key`."""
-        prefix = _prefix(key)
+        prefix = key_prefix(key)
         batch = self._find(sender, session, prefix) or Batch(sender, prefix)
         batch.add([status.msg_id for sent in results for status in sent.messages])
         batch.refused += sum(not sent.messages for sent in results)
@@ -98,14 +99,9 @@ def stored_batches(connection: sqlite3.Connection, since: int, before: int) -> l
     """Group the messages whose numbered keys were stored between two times."""
     batches: dict[tuple[Gid, str], list[Batch]] = {}
     for key, sender, ids in keys_between(connection, since, before):
-        if prefix := _prefix(key):
+        if prefix := key_prefix(key):
             parts = batches.setdefault((sender, prefix), [])
             if not parts or parts[-1].size >= MAX_MESSAGES:
                 parts.append(Batch(sender, prefix))
             parts[-1].add(ids)
     return [batch for parts in batches.values() for batch in parts]
-
-
-def _prefix(key: str) -> str:
-    prefix, _, number = key.rpartition("-")
-    return prefix if number.isdecimal() else ""

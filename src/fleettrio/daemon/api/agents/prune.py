@@ -1,4 +1,4 @@
-"""The `prune` method: find the panes, git worktrees and broker queues of agents that no longer exist.
+"""The `prune` method: find the panes, git worktrees, projects and broker queues of agents that no longer exist.
 
 Stopping an agent normally removes these. They remain if the daemon crashed meanwhile, the broker was unreachable or a
 worktree had unsaved work. By default, `prune` only lists them.
@@ -42,6 +42,7 @@ class PruneMethods:
 
     async def prune(self, params: schema.Prune, _caller: Caller, _connection: Connection) -> schema.Pruned:
         orphans = [*await self._panes(params.take), *await self._worktrees(params.take)]
+        orphans += await self._launcher.prune_projects(remove=params.take)
         if session := self._executor.session:
             orphans += await self._inboxes(session, params.take)
         return schema.Pruned(orphans)
@@ -62,14 +63,17 @@ class PruneMethods:
         paths = await trio.to_thread.run_sync(self._launcher.worktrees)  # first, or a new agent's could be included
         rows = (row for row in self._gateway.spawns.rows.values() if row.state is not SpawnState.ENDED)
         alive = {gid[:8] for row in rows for gid in self._former_gids.all_of(row.spawn_id)}
+        spawners = {row.tree: row.host for row in self._gateway.spawns.rows.values()}
+        me = self._gateway.settings.me.host
         found = []
         for path in paths:
             if path.name.rpartition("-")[2] in alive:
                 continue
             orphan = schema.Orphan("worktree", str(path), "its agent no longer exists")
-            if remove:
-                orphan.detail = describe_removal(await self._launcher.drop_worktree(path)) or "removed"
-                orphan.gone = not await trio.Path(path).exists()
+            for host in dict.fromkeys((spawners.get(str(path), me), me)):  # either may have fetched it
+                if remove and not orphan.gone:
+                    orphan.detail = describe_removal(await self._launcher.drop_worktree(path, host)) or "removed"
+                    orphan.gone = path not in self._launcher.worktrees()
             found.append(orphan)
         return found
 

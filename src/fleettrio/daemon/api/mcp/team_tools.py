@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from fleettrio.attachments.omissions import name_list
 from fleettrio.attachments.projects.fetching import describe_fetched
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
@@ -45,14 +46,17 @@ async def fetch(call: Call, params: args.FetchArgs) -> ToolResult:
         raise Refusal("usage", "no agent was named", "pass a name or group:NAME as agents")
     results = (await call.run_job(call, Job(cwd=call.cwd, fetch=agents))).fetched
     text = "\n".join(line for result in results for line in describe_fetched(result))
-    is_error = any(result.outcome == "failed" for result in results)
+    outcomes = {result.outcome for result in results}
+    is_error = "failed" in outcomes or outcomes == {"skipped"}
     return ToolResult({"agents": msgspec.to_builtins(results)}, text, is_error=is_error)
 
 
 async def stop(call: Call, params: args.StopArgs) -> ToolResult:
     if not params.target.startswith("group:"):
         ordered: ControlResult = await call.request("stop", target=params.target, reason=params.reason)
-        return await _await_outcome(call, ordered, params.wait_s)
+        result = await _await_outcome(call, ordered, params.wait_s)
+        is_self = ordered.gid == ordered.message.sender_gid
+        return await _with_queued(call, result, [] if result.is_error or is_self else [ordered.gid])
     team: Members = await call.request("team", addresses=[params.target])
     fields = {"reason": params.reason, "as_member": True, **({"project": team.project} if team.project else {})}
     results: dict[str, ToolResult] = {}
@@ -62,11 +66,21 @@ async def stop(call: Call, params: args.StopArgs) -> ToolResult:
             results[member.address] = await _await_outcome(call, ordered, params.wait_s)
         except Refusal as refusal:
             results[member.address] = refusal.to_result(call.interface)
-    return ToolResult(
+    combined = ToolResult(
         {"agents": {address: result.data for address, result in results.items()}},
         "\n".join(f"{address}: {result.text}" for address, result in results.items()),
         is_error=any(result.is_error for result in results.values()),
     )
+    return await _with_queued(call, combined, [each.gid for each in team.members if not results[each.address].is_error])
+
+
+async def _with_queued(call: Call, result: ToolResult, stopped: list[str]) -> ToolResult:
+    """Add the caller's pool tasks that these agents leave behind."""
+    queued = (await call.request("stranded", without=stopped)).queued if stopped else []
+    if not (ids := [short for tasks in queued for short in tasks.ids]):
+        return result
+    text = f"{result.text}\nStill queued, with no member left: {name_list(ids)}. fleet_cancel abandons a task."
+    return ToolResult({**result.data, "queued": ids}, text, is_error=result.is_error)
 
 
 async def _await_outcome(call: Call, ordered: ControlResult, wait_s: float) -> ToolResult:

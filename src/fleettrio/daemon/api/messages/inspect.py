@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 
 import trio
 
 from fleettrio import schema
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.kinds import RECALLABLE_KINDS
+from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.rows import InboxRow, SentRow, SentState
 from fleettrio.daemon.api.agents.steering import SteeringMethods
 from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.messages.keys import KeyMethods
+from fleettrio.daemon.api.messages.heads import Heads
+from fleettrio.daemon.api.messages.keys import KeyMethods, is_unfinished
 from fleettrio.daemon.api.messages.send import SendMethods
 from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
@@ -24,8 +27,9 @@ from fleettrio.daemon.api.views.messages import Viewer, sent_view
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.framing import frame_for_display
-from fleettrio.errors import FAILED
+from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.ids import MsgId, WallMs, short_id
+from fleettrio.schema.keys import CancelKey, KeyCancelled
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.text.frame import quote
@@ -47,7 +51,7 @@ _SHOW_HINTS = ("fleettrio show {id}", "fleet_trace with id {id}")
 class InspectMethods:
     """Handlers for inspecting messages. `methods` also includes the send and wait handlers."""
 
-    def __init__(self, executor: Executor) -> None:
+    def __init__(self, executor: Executor, heads: Heads | None = None) -> None:
         self._executor = executor
         self._gateway = executor.gateway
         self._store = executor.store
@@ -55,7 +59,7 @@ class InspectMethods:
         self._viewer = Viewer(executor, self._lookup)
         self.steering = SteeringMethods(executor)
         self.waiting = WaitMethods(executor, self._lookup, self._viewer)
-        self.sending = SendMethods(executor, self._lookup, self._viewer)
+        self.sending = SendMethods(executor, self._lookup, self._viewer, heads)
 
     def methods(self) -> dict[str, Handler]:
         return {
@@ -66,6 +70,7 @@ class InspectMethods:
             "body": self.body,
             "framed": self.framed,
             "cancel": self.cancel,
+            "cancel_key": self.cancel_key,
             **self.waiting.methods(),
         }
 
@@ -77,19 +82,48 @@ class InspectMethods:
             text = f"{short} is a {kind} request and cannot be cancelled"
             hint, tool_hint = (template.format(id=short) for template in _UNDO_HINTS.get(kind, _SHOW_HINTS))
             raise CallError(FAILED, "not-called-back", text, hint, tool_hint)
-        for row in rows:
-            await self._executor.request(ask.CancelRequested(NEW_CALL, row), session=connection.session)
-        rows = [await self._lookup.refresh(row) for row in rows]
-        if any(row.recalling for row in rows):
-            sender, session = rows[0].sender, connection.session
-            with contextlib.suppress(trio.TooSlowError):
-                event = ask.WaitRequested(NEW_CALL, session, sender, tuple(rows), "final")
-                await self._executor.request(event, session=session, limit_s=CANCEL_WAIT_S)
-            rows = [await self._lookup.refresh(row) for row in rows]
+        rows = await self._recall(rows, connection)
         interrupted = await self.steering.interrupt_tasks(rows, identity_of(caller)) if params.interrupt else []
         rows = [await self._lookup.refresh(row) for row in rows]
         views = await self._viewer.sent(rows, tools=caller.uses_tools)
         return schema.Shown(views, await self._viewer.journal([rows[0].msg_id]), interrupted)
+
+    async def cancel_key(self, params: CancelKey, caller: Caller, connection: Connection) -> KeyCancelled:
+        gid = identity_of(caller)
+        numbered = await self._store.rows_by_prefix(params.key, gid)
+        stored = [*await self.sending.rows_for_key(params.key, gid), *itertools.chain(*numbered.values())]
+        if not stored:
+            text = f"you have no message with the key {params.key[:64]!r}"
+            raise CallError(FAILED, "unknown-key", text, "use the key that the batch printed, as the same sender")
+        latest = (self._gateway.outbox.latest(row) for row in stored if row.kind in RECALLABLE_KINDS)
+        # The queued ones go first, or a member that becomes free would take the next.
+        rows = await self._recall(
+            sorted(filter(is_unfinished, latest), key=lambda row: not row.is_unassigned), connection
+        )
+        result = KeyCancelled()
+        try:
+            await self.steering.interrupt_tasks(rows if params.interrupt else [], gid)
+        except FleetTrioError as error:
+            result.problem = str(error)
+        for row in [await self._lookup.refresh(row) for row in rows]:
+            if is_unfinished(row):
+                (result.pending if row.recalling else result.started).append(short_id(row.msg_id))
+            elif outcome_of(row) not in (Outcome.ANSWERED, Outcome.DELIVERED):
+                result.cancelled.append(short_id(row.msg_id))
+        return result
+
+    async def _recall(self, rows: list[SentRow], connection: Connection) -> list[SentRow]:
+        """Recall messages, wait briefly for their recipients' hosts, and return the rows as they then are."""
+        session = connection.session
+        for row in rows:
+            await self._executor.request(ask.CancelRequested(NEW_CALL, row), session=session)
+        rows = [await self._lookup.refresh(row) for row in rows]
+        if any(row.recalling for row in rows):
+            with contextlib.suppress(trio.TooSlowError):
+                event = ask.WaitRequested(NEW_CALL, session, rows[0].sender, tuple(rows), "final")
+                await self._executor.request(event, session=session, limit_s=CANCEL_WAIT_S)
+            rows = [await self._lookup.refresh(row) for row in rows]
+        return rows
 
     # --- queries
 

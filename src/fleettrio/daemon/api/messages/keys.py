@@ -1,23 +1,31 @@
-"""The methods with which a client compares a batch with its earlier runs, before it sends anything."""
+"""The methods with which a client compares a batch with its earlier runs, and finds its abandoned tasks."""
 
 from __future__ import annotations
+
+import functools
+import sqlite3
+import sys
+from collections import defaultdict
 
 import msgspec
 
 from fleettrio._accel import leaf_of
+from fleettrio.client.line_keys import key_prefix
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
+from fleettrio.core.model.rows import SentRow
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.attachments import body_for
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.views.messages import PREVIEW
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.store.history.progress import keys_between
 from fleettrio.errors import USAGE
-from fleettrio.ids import short_id
+from fleettrio.ids import Gid, short_id
 from fleettrio.schema import keys as schema
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("KeyMethods",)
+__all__ = ("KeyMethods", "is_unfinished")
 
 
 class KeyMethods:
@@ -28,7 +36,7 @@ class KeyMethods:
         self._gateway = executor.gateway
 
     def methods(self) -> dict[str, Handler]:
-        return {"check_keys": self.check_keys, "open_keys": self.open_keys}
+        return {"check_keys": self.check_keys, "open_keys": self.open_keys, "stranded": self.stranded}
 
     async def check_keys(self, params: schema.CheckKeys, caller: Caller, connection: Connection) -> schema.KeysChecked:
         known = await self._store.rows_by_key({item.key for item in params.items}, identity_of(caller))
@@ -45,6 +53,35 @@ class KeyMethods:
             schema.OpenTask(key, short_id(row.msg_id), one_line(row.preview_and_size[0], PREVIEW))
             for key, rows in known.items()
             for row in map(self._gateway.outbox.latest, rows)
-            if may_get_reply(row) and (row.wants_reply or outcome_of(row) is Outcome.PENDING)
+            if is_unfinished(row)
         ]
         return schema.OpenKeysFound(tasks)
+
+    async def stranded(self, params: schema.Stranded, caller: Caller, connection: Connection) -> schema.StrandedFound:
+        gid = identity_of(caller)
+
+        @functools.cache
+        def has_member(pool: str, sender: Gid) -> bool:
+            return any(
+                each.gid not in params.without for each in self._gateway.pools.members.of(pool.split(","), sender)
+            )
+
+        tasks = (row for row in self._gateway.outbox.tasks.values() if caller.is_operator or row.sender == gid)
+        rows = [row for row in tasks if outcome_of(row) is Outcome.PENDING and not has_member(row.pool, row.sender)]
+        if not rows:
+            return schema.StrandedFound([])
+        ids = {row.msg_id for row in rows if row.sender == gid}
+
+        def batches(store: sqlite3.Connection) -> dict[str, str]:
+            keys = keys_between(store, min(row.ts for row in rows), sys.maxsize)
+            return {msg_id: key_prefix(key) for key, _, listed in keys for msg_id in listed if msg_id in ids}
+
+        keys = await self._store.history.read(batches, flush=True)
+        found = defaultdict(list)
+        for row in rows:
+            found[row.pool, keys.get(row.msg_id, "")].append(short_id(row.msg_id))
+        return schema.StrandedFound([schema.StrandedTasks(*batch, shorts) for batch, shorts in found.items()])
+
+
+def is_unfinished(row: SentRow) -> bool:
+    return may_get_reply(row) and (row.wants_reply or outcome_of(row) is Outcome.PENDING)

@@ -1,4 +1,11 @@
-"""Keep a task in its sender's project, or warn that it leaves. A project is a repository, known by its root commit."""
+"""Keep a task in its sender's project, or warn that it leaves. A project is a repository, known by its root commit.
+
+Rules:
+1. `same_project` limits each role and group to the sender's project.
+2. Unless that option is false, a pool is limited too if a member works in that project, and each in some repository.
+   Its tasks can wait for days, during which agents of another project may get the same group or names.
+3. A task whose key was used before keeps its limit, and the later tasks of a batch get that of the earlier ones.
+"""
 
 from __future__ import annotations
 
@@ -8,49 +15,130 @@ from collections.abc import Sequence
 import msgspec
 
 from fleettrio import schema
+from fleettrio.attachments.omissions import name_list
+from fleettrio.client.line_keys import key_prefix
+from fleettrio.core.fleet.roster import Target
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.drift import WorktreeSnapshot
+from fleettrio.core.model.rows import SentRow
 from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.messages.heads import Heads
 from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.repository import inspect_worktree
 from fleettrio.errors import USAGE
 from fleettrio.ids import Gid
-from fleettrio.wire.selectors import parse_selector
+from fleettrio.wire.gids import is_name
+from fleettrio.wire.selectors import parse_selector, split_project, with_project
 
-__all__ = ("project_of", "within_project")
+__all__ = ("ProjectRules", "position_of")
 
-_MAX_NAMES = 3
+_INSPECT_S = 10.0
+"""Longer than for a snapshot, since a missing answer here lets a command reach other projects."""
+_MAX_BATCHES = 1_024
 
 
-async def project_of(caller: Caller, directory: str, gateway: Gateway) -> str:
-    """Return the project of the operator's `directory`, or that of an agent's own. Return "" if there is none."""
+async def position_of(caller: Caller, directory: str, gateway: Gateway) -> tuple[str, str]:
+    """Return the project and HEAD of the operator's `directory`, or of an agent's own. Both may be empty."""
     if not caller.is_operator:
-        return gateway.roster.repo_and_head(Gid(caller.gid))[0]
+        return gateway.roster.repo_and_head(Gid(caller.gid))
     with contextlib.suppress(GitError):
-        if directory and (worktree := await inspect_worktree(directory)):
-            return worktree.repo
-    return ""
+        if directory and (worktree := await inspect_worktree(directory, _INSPECT_S)):
+            return worktree.repo, worktree.head
+    return "", ""
 
 
-def within_project(params: schema.Send, project: str, gateway: Gateway, warnings: list[str]) -> Sequence[str]:
-    """Return the recipients, with each role and group limited to `project` if that is wanted. Raises `CallError`."""
-    if params.same_project and not project:
-        text = "cannot tell your project: you are not in a git repository with its whole history"
-        raise CallError(USAGE, "no-work-tree", text, "omit --same-project", "omit same_project")
-    is_limited = gateway.settings.same_project if params.same_project is msgspec.UNSET else params.same_project
-    roster, to = gateway.roster, list[str]()
-    for address in params.to:
-        selector = parse_selector(address)
-        to.append(str(selector.within(project)) if selector and is_limited and project else address)
-        is_task = params.wants_reply is not False and project and "@" not in address and not roster.knows(Gid(address))
-        targets = roster.matching(to[-1]) if is_task else ()
-        others = [each for each in targets if roster.repo_and_head(each.gid)[0] not in ("", project)]
-        if others:
-            names = ", ".join(f"{each.name}@{each.host}" for each in others[:_MAX_NAMES]) + ", …" * (
-                len(others) > _MAX_NAMES
-            )
-            remedy = "--same-project keeps it in this one" if selector else f"address it as {names} if that is intended"
-            warnings.append(
-                f"this task may run in another repository, where {names} work{'s' * (len(others) == 1)}; {remedy}"
-            )
-    return to
+class ProjectRules:
+    """Applies the rules to the recipients of sends."""
+
+    def __init__(self, gateway: Gateway, heads: Heads | None) -> None:
+        self._gateway = gateway
+        self._roster = gateway.roster
+        self._heads = heads
+        self._limited: dict[tuple[str, ...], None] = {}
+        """The sender, project, key prefix and addresses of the latest batches that rule 2 has limited."""
+
+    async def recipients(
+        self,
+        params: schema.Send,
+        caller: Caller,
+        snapshot: WorktreeSnapshot | None,
+        known: Sequence[SentRow],
+        warnings: list[str],
+    ) -> Sequence[str]:
+        """Return the addresses to send to, and add to `warnings`. `known` are the key's rows. Raises `CallError`."""
+        is_default = params.same_project is msgspec.UNSET
+        is_asked = self._gateway.settings.same_project if is_default else params.same_project
+        repos = {repo for address in params.to for repo in self._repos(address).values()}
+        if not (is_asked or known or any(repos)):
+            return params.to
+        if snapshot:
+            project, head = snapshot.repo, snapshot.head
+        else:
+            directory = params.directory or (params.cwd if params.any else "")
+            project, head = await position_of(caller, directory, self._gateway)
+        if params.same_project and not project:
+            text = "cannot tell your project: you are not in a git repository with its whole history"
+            raise CallError(USAGE, "no-work-tree", text, "omit --same-project", "omit same_project")
+
+        to = params.to
+        if project and is_asked:
+            to = [with_project(address, project) if parse_selector(address) else address for address in to]
+        if (
+            project
+            and params.any
+            and params.same_project is not False
+            and self._is_ours(params, caller, project, repos)
+        ):
+            to = [
+                with_project(address, project) if self._follows(address, project, repos) else address for address in to
+            ]
+        if known and params.any and is_default:
+            to = _as_before(to, known[0].pool.split(","))
+        if project and params.wants_reply is not False:
+            warnings += filter(None, (self._warning(address, project) for address in to))
+            if self._heads and not params.files and (params.rerun_failed or not known):
+                warnings += await self._heads.warnings(to, project, head)
+        return to
+
+    def _repos(self, address: str) -> dict[Target, str]:
+        return {target: self._roster.repo_and_head(target.gid)[0] for target in self._roster.matching(address)}
+
+    def _is_ours(self, params: schema.Send, caller: Caller, project: str, repos: set[str]) -> bool:
+        """Return whether the pool, whose members are in `repos`, belongs to the sender's project."""
+        prefix = key_prefix(params.key)
+        batch = (caller.gid, project, prefix, *params.to)
+        if project not in repos or "" in repos:
+            return batch in self._limited
+        if prefix:
+            self._limited[batch] = None
+        if len(self._limited) > _MAX_BATCHES:
+            del self._limited[next(iter(self._limited))]
+        return True
+
+    def _follows(self, address: str, project: str, repos: set[str]) -> bool:
+        """Return whether an address gets its pool's limit. Another project's agent can be named beside one's own."""
+        if "#" in address or parse_selector(address):
+            return "#" not in address
+        return is_name(address.partition("@")[0]) and (project not in repos or project in self._repos(address).values())
+
+    def _warning(self, address: str, project: str) -> str:
+        if "@" in address or self._roster.knows(Gid(address)):
+            return ""
+        others = [
+            f"{each.name}@{each.host}" for each, repo in self._repos(address).items() if repo not in ("", project)
+        ]
+        if not others:
+            return ""
+        names = name_list(others)
+        remedy = (
+            "--same-project keeps it in this one" if ":" in address else f"address it as {names} if that is intended"
+        )
+        return f"this task may run in another repository, where {names} work{'s' * (len(others) == 1)}; {remedy}"
+
+
+def _as_before(now: list[str], before: list[str]) -> list[str]:
+    """Return the pool that a key was first used with, if at most the presence of a project differs."""
+    plain = [split_project(address)[0] for address in now]
+    projects = {split_project(address)[1] for address in (*now, *before)} - {""}
+    return before if plain == [split_project(address)[0] for address in before] and len(projects) < 2 else now

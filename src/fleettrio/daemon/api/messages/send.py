@@ -14,6 +14,7 @@ import msgspec
 
 from fleettrio import schema
 from fleettrio._accel import leaf_of
+from fleettrio._util.durations import format_duration
 from fleettrio.client.earlier_runs import unknown_key
 from fleettrio.core.control.claims import split_key
 from fleettrio.core.fleet.roster import Target
@@ -26,7 +27,8 @@ from fleettrio.daemon.api.agents.claims import check_key
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.attachments import Attachments, body_for
 from fleettrio.daemon.api.messages.causal import WorktreeSnapshots
-from fleettrio.daemon.api.messages.projects import project_of, within_project
+from fleettrio.daemon.api.messages.heads import Heads
+from fleettrio.daemon.api.messages.projects import ProjectRules
 from fleettrio.daemon.api.server.jsonrpc import failure
 from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
@@ -60,6 +62,8 @@ _DELAYS = {
     "--remind": ("a reminder", ("--remind 30m", "remind_s=1800")),
 }
 _MAX_DELAY_MS = 365 * 86_400_000
+_RETRY_MS = 600_000
+"""For this long, a repeated key is taken for a retry. Later, its result could be mistaken for a new one."""
 _FORMATTED_RANGE_MS = (1000, 10**12)
 
 _NO_ROWS: tuple[SentRow, ...] = ()
@@ -102,13 +106,14 @@ def _validate_duration(seconds: float, subject: str, max_ms: int, example: tuple
 class SendMethods:
     """Handlers for sends, broadcasts, replies and retries."""
 
-    def __init__(self, executor: Executor, lookup: Lookup, viewer: Viewer) -> None:
+    def __init__(self, executor: Executor, lookup: Lookup, viewer: Viewer, heads: Heads | None = None) -> None:
         self._executor = executor
         self._gateway = executor.gateway
         self._lookup = lookup
         self._viewer = viewer
         self._attachments = Attachments(executor)
         self._snapshots = WorktreeSnapshots(executor)
+        self._projects = ProjectRules(executor.gateway, heads)
 
     def methods(self) -> dict[str, Handler]:
         return {
@@ -228,9 +233,8 @@ class SendMethods:
             else await self._snapshots.for_send(params, caller, warnings.setdefault(call, []))
         )
         addresses: Sequence[str] = params.to
-        if snapshot or params.same_project or params.directory or self._gateway.settings.same_project:
-            project = snapshot.repo if snapshot else await project_of(caller, params.directory or "", self._gateway)
-            addresses = within_project(params, project, self._gateway, warnings.setdefault(call, []))
+        if snapshot or params.any or params.same_project or params.directory or self._gateway.settings.same_project:
+            addresses = await self._projects.recipients(params, caller, snapshot, known, warnings.setdefault(call, []))
         to = self._unique_recipients(self._expand_roles(addresses) if params.claim else addresses)
         if params.on_stale == "drop":
             warnings.setdefault(call, []).extend(self._snapshots.unchecked(to))
@@ -267,6 +271,11 @@ class SendMethods:
             known=known,
             replaces=self._failed_rows(params.key, known) if params.rerun_failed else None,
         )
+        if known and not request.replaces and (age_ms := wall - known[0].ts) > _RETRY_MS:
+            text = (
+                f"this was sent {format_duration(age_ms // 60_000 * 60)} ago with the same key, and is not sent again"
+            )
+            warnings.setdefault(call, []).append(text)
         return ask.ScheduleRequested(call, request, after_ms) if after_ms else request
 
     def _failed_rows(self, key: str, known: Sequence[SentRow]) -> tuple[SentRow, ...]:

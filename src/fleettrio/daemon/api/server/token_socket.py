@@ -22,7 +22,7 @@ ALLOWED = frozenset(
     {
         *("hello", "status", "list", "ping", "beside", "agent_state"),
         *("send", "send_many", "broadcast", "coord", "reply", "retry", "ask", "answer", "check_keys", "open_keys"),
-        *("wait", "watch", "pull", "confirm", "ack", "work", "wake", "cancel", "interrupt"),
+        *("wait", "watch", "pull", "confirm", "ack", "work", "wake", "cancel", "cancel_key", "interrupt"),
         *("inbox", "show", "body", "framed", "history", "trace"),
         *("upload", "files", "download"),
         *("claim", "release", "claims"),

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
-import os
+import contextlib
+from pathlib import Path
 
 import msgspec
 import trio
 
 from fleettrio.core.fleet.roster import Target, UnknownRecipient
 from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.messages.projects import project_of
+from fleettrio.daemon.api.messages.heads import Heads
+from fleettrio.daemon.api.messages.projects import position_of
 from fleettrio.daemon.api.server.host_calls import HostCalls, Origin
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.teams.worktrees import agent_worktrees
+from fleettrio.daemon.git.command import GitError
+from fleettrio.daemon.git.repository import inspect_worktree
+from fleettrio.daemon.launch.launcher import Launcher
+from fleettrio.daemon.launch.worktree_records import recorded_git_dir
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId
@@ -20,7 +27,7 @@ from fleettrio.schema import Empty
 from fleettrio.schema.teams import Member, Members, Team
 from fleettrio.wire.bodies import TEAMS
 from fleettrio.wire.gids import is_gid, is_name
-from fleettrio.wire.selectors import parse_selector
+from fleettrio.wire.selectors import PROJECT_CHARS, parse_selector
 
 __all__ = ("MemberMethods",)
 
@@ -31,6 +38,12 @@ class _Stopped(msgspec.Struct):
     gid: str
     name: str
     groups: tuple[str, ...]
+    project: str = ""
+    """The start of its root commit. Release 0.4.0 does not send it."""
+
+    def is_named(self, address: str, host: str) -> bool:
+        wanted, _, where = address.partition("@")
+        return where in ("", host) and wanted in (self.name, *(f"group:{group}" for group in self.groups))
 
 
 class _StoppedAgents(msgspec.Struct):
@@ -40,7 +53,9 @@ class _StoppedAgents(msgspec.Struct):
 class MemberMethods:
     """Resolves addresses from the roster, and asks hosts for the stopped agents that left a worktree."""
 
-    def __init__(self, executor: Executor, calls: HostCalls) -> None:
+    def __init__(self, executor: Executor, calls: HostCalls, launcher: Launcher, heads: Heads) -> None:
+        self._launcher = launcher
+        self._heads = heads
         self._clock = executor.clock
         self._gateway = executor.gateway
         self._roster = executor.gateway.roster
@@ -52,26 +67,34 @@ class MemberMethods:
         return {"team": self.team}
 
     async def team(self, params: Team, caller: Caller, _: Connection) -> Members:
-        by, result, found = identity_of(caller), Members([]), dict[str, Member]()
-        stopped = await self._ask_hosts(params, by, result.unanswered) if params.stopped else []
+        project, head = await position_of(caller, params.cwd, self._gateway)
+        result = Members([], project=project)
+        found: dict[str, Member] = {}
+        stopped = await self._ask_hosts(params, identity_of(caller), result.unanswered) if params.stopped else []
         for address in params.addresses:
             selector = parse_selector(address)
             single = (self._roster.resolve_local if params.local else self._roster.resolve)(address)
             targets = self._roster.matching(address) if selector else [single] if isinstance(single, Target) else []
-            members = [
-                self._member(Target(*each[:3], ""), is_stopped=True) for each in stopped if _names(address, each)
+            members = [(self._member(each), self._roster.repo_and_head(each.gid)[0]) for each in targets]
+            members += [
+                (self._member(Target(Gid(each.gid), host, each.name, ""), is_stopped=True), each.project)
+                for host, each in stopped
+                if each.is_named(address, host)
             ]
             is_ambiguous = not (selector or targets) and self._roster.matching(address)
-            if is_ambiguous or not (targets or members):
+            may_exist = any(address.partition("@")[2] in ("", host) for host in result.unanswered)
+            if is_ambiguous or not (members or may_exist):
                 assert isinstance(single, UnknownRecipient)
                 raise CallError(FAILED, "no-such-recipient", single.message, single.hint, single.tool_hint)
-            for member in (*map(self._member, targets), *members):
+            _mark_foreign(members, project)
+            for member, _project in members:
                 member.in_group = selector is not None and (member.gid not in found or found[member.gid].in_group)
                 found[member.gid] = member
         result.members = sorted(
             found.values(), key=lambda each: (each.is_stopped, each.host, len(each.name), each.name)
         )
-        result.project = await project_of(caller, params.cwd, self._gateway)
+        if params.cwd and not params.local:
+            result.warnings = await self._heads.warnings(found, project, head)
         return result
 
     def _member(self, target: Target, *, is_stopped: bool = False) -> Member:
@@ -83,6 +106,7 @@ class MemberMethods:
             address=f"{target.name}@{target.host}",
             is_stopped=is_stopped,
             problem=f"{target.host} is not responding" if is_silent else "",
+            sends_side_work=self._calls.has_release(target.host, "0.5"),
         )
 
     def _is_offline(self, host: HostId) -> bool:
@@ -90,14 +114,10 @@ class MemberMethods:
 
     async def _ask_hosts(self, params: Team, by: Gid, unanswered: dict[str, str]) -> list[_Found]:
         """Ask the hosts that the addresses name. One without a host stands for those on which this host may spawn."""
-        fleet, found = self._gateway.fleet, list[_Found]()
-        named = {address.partition("@")[2] for address in params.addresses}
-        may_spawn = any(grant.startswith("spawn:") for grant in fleet.grants(self._me))
-        is_anywhere = any("@" not in each and (parse_selector(each) or not params.local) for each in params.addresses)
-
-        def is_wanted(host: HostId) -> bool:
-            is_implied = is_anywhere and (may_spawn or fleet.manages(self._me, host)) and not self._is_offline(host)
-            return host in named or host == self._me or is_implied
+        found: list[_Found] = []
+        named = {self._me, *(address.partition("@")[2] for address in params.addresses)}
+        anywhere = [each for each in params.addresses if "@" not in each and (parse_selector(each) or not params.local)]
+        is_open_ended = any(parse_selector(each) or not self._roster.matching(each) for each in anywhere)
 
         async def ask(host: HostId) -> None:
             try:
@@ -106,27 +126,57 @@ class MemberMethods:
                 unanswered[host] = str(error)
                 return
             valid = (each for each in listed.agents if is_gid(each.gid) and is_name(each.name))
-            found.extend((Gid(each.gid), host, each.name, each.groups) for each in valid)
+            found.extend((host, each) for each in valid)
 
         async with trio.open_nursery() as nursery:
             for host in {self._me, *self._roster.peers}:
-                if self._roster.announces(host, TEAMS) and is_wanted(host):
+                if not self._roster.announces(host, TEAMS) or not (
+                    host in named or (anywhere and self._spawns_on(host))
+                ):
+                    continue
+                if host in named or not self._is_offline(host):
                     nursery.start_soon(ask, host)
+                elif is_open_ended:
+                    unanswered[host] = f"{host} is offline, and may have the work of stopped agents"
         return found
 
-    async def _stopped(self, _params: Empty, origin: Origin) -> _StoppedAgents:
-        rows = [row for row in self._gateway.spawns.rows.values() if row.tree and not row.state.is_in_use]
-        rows = [row for row in rows if self._gateway.may_fetch(row.spawn_id, origin.host, origin.by)]
-        kept = await trio.to_thread.run_sync(lambda: [row for row in rows if os.path.isdir(row.tree)])
-        return _StoppedAgents(
-            [_Stopped(row.spawn_id, row.name or os.path.basename(row.tree)[:-9], row.groups) for row in reversed(kept)]
+    def _spawns_on(self, host: HostId) -> bool:
+        """Return whether this host may have started agents on another."""
+        fleet = self._gateway.fleet
+        profiles = {grant[6:] for grant in fleet.grants_on(self._me, host) if grant.startswith("spawn:")}
+        if self._is_offline(host):
+            profiles &= set(self._roster.peers[host].profiles)
+        return (
+            fleet.trusts(host) and host not in self._roster.bridged and bool(profiles or fleet.manages(self._me, host))
         )
 
+    async def _stopped(self, _params: Empty, origin: Origin) -> _StoppedAgents:
+        trees = agent_worktrees(self._gateway, self._launcher)
+        return _StoppedAgents(
+            [
+                _Stopped(gid, tree.name, tree.groups, await self._project_of(tree.path))
+                for gid, tree in trees.items()
+                if tree.is_stopped and self._gateway.may_fetch(gid, origin.host, origin.by)
+            ]
+        )
 
-_Found = tuple[Gid, HostId, str, tuple[str, ...]]
-"""A stopped agent's gid, host, name and groups."""
+    async def _project_of(self, path: Path) -> str:
+        if (git_dir := recorded_git_dir(path)) and (project := self._launcher.projects.id_of(git_dir)):
+            return project
+        with contextlib.suppress(GitError):
+            if (worktree := await inspect_worktree(str(path))) and worktree.tree == str(path):
+                return worktree.repo
+        return ""
 
 
-def _names(address: str, agent: _Found) -> bool:
-    (_, host, name, groups), (wanted, _, where) = agent, address.partition("@")
-    return where in ("", host) and wanted in (name, *(f"group:{group}" for group in groups))
+_Found = tuple[HostId, _Stopped]
+
+
+def _mark_foreign(members: list[tuple[Member, str]], own: str) -> None:
+    """Mark the agents of one address, each given with its project, that may be outside the caller's project `own`."""
+    projects = {project[:PROJECT_CHARS] or member.gid for member, project in members}
+    for member, project in members:
+        if own and project:
+            member.is_foreign = not own.startswith(project)
+        else:
+            member.is_foreign = member.is_stopped and len(projects) > 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from fleettrio.config.paths import Paths
+from fleettrio.daemon.api.messages.heads import Heads
 from fleettrio.daemon.api.server.host_calls import HostCalls
 from fleettrio.daemon.api.server.listener import Handler
 from fleettrio.daemon.api.teams.keeping import KeepMethods
@@ -16,10 +17,12 @@ from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 __all__ = ("team_methods",)
 
 
-def team_methods(paths: Paths, executor: Executor, calls: HostCalls, launches: LaunchRunner) -> dict[str, Handler]:
+def team_methods(
+    paths: Paths, executor: Executor, calls: HostCalls, launches: LaunchRunner, heads: Heads
+) -> dict[str, Handler]:
     """Serve the host calls, and return the socket methods."""
     return {
-        **MemberMethods(executor, calls).methods(),
+        **MemberMethods(executor, calls, launches.launcher, heads).methods(),
         **ProjectMethods(executor, calls, launches, paths.packs_dir / "in").methods(),
         **WorkMethods(executor, calls, launches, paths).methods(),
         **KeepMethods(executor, calls, launches).methods(),

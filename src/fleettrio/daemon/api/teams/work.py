@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -11,19 +12,24 @@ import msgspec
 import trio
 
 from fleettrio._util.sizes import format_size
+from fleettrio._util.usertext import escaped
 from fleettrio.attachments.omissions import describe, name_list
 from fleettrio.attachments.packing import Limit
 from fleettrio.attachments.projects.packs import opened, present, write_pack
-from fleettrio.attachments.scope import Scope
+from fleettrio.attachments.projects.side_work import SideWork, side_work
+from fleettrio.attachments.scope import Scope, project_scope
 from fleettrio.attachments.scratch_repository import ScratchRepository
-from fleettrio.attachments.snapshot import omissions_of, take_snapshot
+from fleettrio.attachments.snapshot import commit_tree, omissions_of, take_snapshot
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.host_calls import HostCalls, Origin
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.teams.transfers import CALL_S, Transfers, disk_errors
-from fleettrio.daemon.launch.worktree import base_of, find_worktree, record_fetched
+from fleettrio.daemon.api.teams.worktrees import AgentWorktree, agent_worktrees
+from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.daemon.launch.worktree import find_worktree
+from fleettrio.daemon.launch.worktree_records import base_of, record_fetched
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner, describe_removal
 from fleettrio.errors import FAILED, USAGE
@@ -44,6 +50,8 @@ _FIELDS = 32
 @dataclasses.dataclass(slots=True)
 class _Work:
     packed: Packed | None = None
+    commits: Sequence[str] = ()
+    """What to record once the caller has the pack."""
 
 
 class WorkMethods:
@@ -65,6 +73,8 @@ class WorkMethods:
         return {"work.pack": self.pack, "work.download": self.download, "work.fetched": self.fetched}
 
     async def pack(self, params: PackWork, caller: Caller, _: Connection) -> Packed:
+        if self._calls.has_release(self._calls.host(params.host), "0.5"):
+            params.limit = self._limit
         packed = await self._forward("work.pack", params, Packed, caller)
         if packed.size > self._limit:
             text = f"the work has {format_size(packed.size)}, but this host's limit is {format_size(self._limit)}"
@@ -86,27 +96,40 @@ class WorkMethods:
         return await self._calls.call(host, method, params, result, by=by, agent=Gid(params.agent), limit_s=CALL_S)
 
     async def _pack(self, params: PackWork, origin: Origin) -> Packed:
-        folder, base = self._folder_of(origin.agent)
+        tree = self._worktree_of(origin.agent)
+        folder = await self._folder_of(origin.agent, tree)
         with disk_errors(self._me):
             transfer = self._transfers.begin(origin, params.transfer, _Work())
         async with transfer.lock:
             if transfer.state.packed is None:
-                write = functools.partial(self._write_pack, folder, base, params, transfer.file, origin.room)
-                transfer.state.packed = await trio.to_thread.run_sync(write, abandon_on_cancel=True)
+                write = functools.partial(self._write_pack, folder, bool(tree), params, transfer.file, origin.room)
+                transfer.state = await trio.to_thread.run_sync(write, abandon_on_cancel=True)
             assert transfer.state.packed is not None
             return transfer.state.packed
 
-    def _folder_of(self, gid: Gid) -> tuple[Path, str]:
-        """Return the agent's worktree or else its working directory, and the commit at which the former began."""
-        spawn, entity = self._gateway.spawns.rows.get(gid), self._gateway.roster.entities.get(gid)
-        if spawn and spawn.tree and (tree := Path(spawn.tree)).is_dir():
-            return find_worktree(tree, tree).path, base_of(tree)
-        if entity is None or not entity.cwd:
-            raise CallError(FAILED, "no-work-tree", "it has no working directory", "")
-        return Path(entity.cwd), ""
+    def _worktree_of(self, gid: Gid) -> AgentWorktree | None:
+        return agent_worktrees(self._gateway, self._launches.launcher).get(gid)
 
-    def _write_pack(self, folder: Path, base: str, params: PackWork, file: Path, room: int) -> Packed:
-        have, thin = params.have, not params.is_partial
+    async def _folder_of(self, gid: Gid, tree: AgentWorktree | None) -> Path:
+        """Return the agent's worktree, or else its working directory."""
+        if tree is None:
+            entity = self._gateway.roster.entities.get(gid)
+            if entity is None or not entity.cwd:
+                raise CallError(FAILED, "no-work-tree", "it has no working directory", "")
+            return Path(entity.cwd)
+        if tree.is_stopped:
+            await self._launches.launcher.repair_worktree(tree.path)
+        try:
+            return find_worktree(tree.path, tree.path).path
+        except LaunchError as error:
+            error.hint = f"on {self._me}, copy what you need from that folder, and then delete it"
+            raise
+
+    def _write_pack(self, folder: Path, is_own: bool, params: PackWork, file: Path, room: int) -> _Work:
+        """Pack the work in `folder`. Unless that `is_own` worktree of the agent, the rest of it may be a person's."""
+        have = params.have
+        base = base_of(folder) if is_own else ""
+        limit = Limit(min(self._limit, params.limit or self._limit), "have the agent delete large files")
         with opened(folder, confined=self._launches.profiles.has_sandboxes) as repo:
             if not repo.head:
                 raise CallError(FAILED, "no-work-tree", "its repository has no commit", "")
@@ -119,14 +142,22 @@ class WorkMethods:
                     "`fleettrio list` shows its project; fetch from there",
                     "ask the agent for its directory, and fetch in a clone of that project",
                 )
-            limit = Limit(self._limit, "have the agent delete large files")
-            snapshot = take_snapshot(repo, repo.folder, Scope(self._private), limit)
-            size = write_pack(repo, [snapshot.commit], shared, file, limit, thin=thin)
+            scope = Scope(self._private) if is_own else project_scope(repo, folder, self._private, ())
+            snapshot = take_snapshot(repo, repo.folder, scope, limit)
             since = next(iter(present(repo, [base] * bool(base)) or shared), "") or repo.git("mktree")
             omitted = omissions_of(repo, snapshot, repo.diff("diff-tree", "-r", since, snapshot.commit))
-            return Packed(
-                snapshot.commit, repo.head, base, size, room - _FIELDS, [*describe(omitted), *_elsewhere(repo)]
-            )
+            packed = Packed(snapshot.commit, repo.head, base, 0, room - _FIELDS, describe(omitted))
+            commits = [snapshot.commit]
+            side = side_work(repo, [base])
+            if is_own and params.side_work:
+                packed.branches = {escaped(name): tip for name, tip in side.branches.items()}
+                packed.stashes = side.stashes
+                packed.abandoned = _joined(repo, side.abandoned)
+                commits += filter(None, (*side.commits, packed.abandoned))
+            else:
+                packed.omitted += _describe_omitted(side)
+            packed.size = write_pack(repo, commits, shared, file, limit, thin=not params.is_partial)
+            return _Work(packed, commits if have else ())  # an empty repository belongs to no project
 
     async def _download(self, params: DownloadWork, origin: Origin) -> Downloaded:
         with disk_errors(self._me), self._transfers.get(origin, params.transfer).file.open("rb") as file:
@@ -134,23 +165,27 @@ class WorkMethods:
             return Downloaded(await trio.to_thread.run_sync(file.read, min(params.length, origin.room - _FIELDS)))
 
     async def _fetched(self, params: WorkFetched, origin: Origin) -> Done:
-        transfer, spawn = self._transfers.get(origin, params.transfer), self._gateway.spawns.rows.get(origin.agent)
+        transfer = self._transfers.get(origin, params.transfer)
+        tree = self._worktree_of(origin.agent)
         with disk_errors(self._me):
             transfer.file.unlink(missing_ok=True)
-            if not (spawn and spawn.tree and transfer.state.packed and await trio.Path(spawn.tree).is_dir()):
+            if not (tree and transfer.state.commits):
                 return Done()
-            record_fetched(Path(spawn.tree), transfer.state.packed.commit)
-        if spawn.state.is_in_use:
+            record_fetched(tree.path, origin.host, transfer.state.commits)
+        if not tree.is_stopped or tree.spawner_host not in ("", origin.host):
             return Done()
-        return Done(describe_removal(await self._launches.launcher.drop_worktree(Path(spawn.tree))))
+        return Done(describe_removal(await self._launches.launcher.drop_worktree(tree.path, origin.host)))
 
 
-def _elsewhere(repo: ScratchRepository) -> list[str]:
-    """Describe the work that the agent has put aside, and that stays in its repository."""
-    visited = set(repo.query("rev-list", "--walk-reflogs", "HEAD").split())
-    listed = repo.query("for-each-ref", "--no-merged=HEAD", "--format=%(objectname) %(refname:short)", "refs/heads")
-    branches = [name for tip, name in map(str.split, listed.splitlines()) if tip in visited]
-    stashes = repo.query("rev-list", "--walk-reflogs", "--parents", "refs/stash", "--", empty_on=(128,)).splitlines()
-    count = sum(line.split()[1] in visited for line in stashes)
-    phrases = [f"omits other branches that it has worked on: {name_list(branches)}"] * bool(branches)
-    return phrases + [f"omits the repository's stash, of which {count} may be its own"] * bool(count)
+def _joined(repo: ScratchRepository, commits: list[str]) -> str | None:
+    """Return one commit that leads to all of these, however many they are."""
+    if len(commits) < 2:
+        return next(iter(commits), None)
+    return commit_tree(repo, f"{commits[0]}^{{tree}}", commits, "Abandoned commits")
+
+
+def _describe_omitted(side: SideWork) -> Iterator[str]:
+    if side.branches:
+        yield f"omits other branches that it has worked on: {name_list(side.branches)}"
+    if side.stashes:
+        yield f"omits the repository's stash, of which {len(side.stashes)} may be its own"

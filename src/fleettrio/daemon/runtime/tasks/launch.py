@@ -43,6 +43,7 @@ from fleettrio.transports.factory import open_transport, terminate_stream
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.transports.worker_token import worker_token
+from fleettrio.wire.kinds import Kind
 
 __all__ = ("LaunchRunner", "describe_failure", "describe_removal")
 
@@ -219,6 +220,7 @@ class LaunchRunner:
                 cwd=row.cwd,
                 worktree=row.worktree,
                 start=action.start,
+                groups=row.groups,
                 token=worker_token(self.operator_token, entity, started=True),
             )
         )
@@ -293,13 +295,22 @@ class LaunchRunner:
                 if entity is not None and entity.transport == "stream":  # before its worktree is inspected
                     await terminate_stream(entity, self.env)
                 note = await self.launcher.end(
-                    self._started_as(row), worktree=row.tree, recorded=recorded, discard_ignored=discard_ignored
+                    self._started_as(row),
+                    worktree=row.tree,
+                    recorded=recorded,
+                    host=self._stopping_host(row),
+                    discard_ignored=discard_ignored,
                 )
             except (FleetTrioError, OSError) as error:
                 log.error("failed to stop agent", spawn_id=row.spawn_id, problem=str(error))
                 note = f"the agent's program could not be stopped: {error}"
                 may_be_running = isinstance(error, LaunchError) and error.reason == NOT_STOPPED
         return AgentEnded(row.spawn_id, outcome.error or describe_removal(note), may_be_running)
+
+    def _stopping_host(self, row: SpawnRow) -> str:
+        """Return the host that has asked to stop the agent, or else the one that spawned it."""
+        requests = (each for each in self._executor.gateway.ledger.rows.values() if each.kind == Kind.STOP)
+        return next((each.from_host for each in requests if each.to == row.spawn_id), row.host)
 
     def _started_as(self, row: SpawnRow) -> Gid:
         """Return the agent's first gid, which marks its pane."""

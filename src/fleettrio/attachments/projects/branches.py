@@ -1,0 +1,80 @@
+"""Put a fetched commit on a branch of the caller's repository, without disturbing the caller's own work.
+
+Invariants:
+1. A branch only moves forward, unless it still is where the last fetch of the same work left it. Its earlier tip is
+   then saved under `refs/fleettrio/saved/`.
+2. A branch that cannot move, or that a worktree has checked out, is rebasing or is bisecting, stays. The commit then
+   goes to `NAME.2`, and so on.
+3. If a branch has the name of one of NAME's folders, the slashes in NAME become hyphens.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+from typing import NamedTuple
+
+from fleettrio.attachments.scratch_repository import ScratchRepository
+
+__all__ = ("SAVED", "Placed", "place", "resolve")
+
+SAVED = "refs/fleettrio/saved/"
+_OPERATIONS = ("rebase-merge/head-name", "rebase-merge/update-refs", "rebase-apply/head-name", "BISECT_START")
+"""The files in a worktree's git directory that name the branches to which an unfinished operation will return."""
+
+
+class Placed(NamedTuple):
+    """The branch that has a commit. `outcome` is `created`, `updated` or `unchanged`."""
+
+    branch: str
+    outcome: str
+    notes: list[str]
+
+
+def place(repo: ScratchRepository, name: str, commit: str, last_ref: str) -> Placed:
+    """Put `commit` on the first variant of the branch `name` that can take it. `last_ref` tracks the last fetch."""
+    placed = _place(repo, name, commit, resolve(repo, last_ref))
+    repo.write("update-ref", last_ref, commit)
+    return placed
+
+
+def resolve(repo: ScratchRepository, ref: str) -> str:
+    return repo.query("rev-parse", "-q", "--verify", ref, empty_on=(1,))
+
+
+def _place(repo: ScratchRepository, name: str, commit: str, last: str) -> Placed:
+    # The disk may ignore case.
+    existing = repo.query("for-each-ref", "--format=%(refname:lstrip=2)", "refs/heads").casefold().split("\n")
+    if any(name.casefold().startswith(f"{other}/") for other in existing):
+        name = name.replace("/", "-")
+    in_use = _in_use(repo)
+    notes: list[str] = []
+    for number in itertools.count(1):
+        branch = name + f".{number}" * (number > 1)
+        if any(other.startswith(f"{branch.casefold()}/") for other in existing):
+            continue
+        ref = f"refs/heads/{branch}"
+        tip = resolve(repo, ref)
+        base = repo.git("merge-base", tip, commit, empty_on=(1,)) if tip else ""
+        if tip == commit or (base == commit and tip != last):
+            return Placed(branch, "unchanged", notes)
+        is_free = branch not in in_use and not repo.query("symbolic-ref", "-q", ref, empty_on=(1,))
+        if is_free and tip in (base, last):
+            break
+        notes.append(f"{branch} was left alone: it {'has other commits' if is_free else 'is in use in a worktree'}")
+    if tip != base:
+        repo.write("update-ref", saved := f"{SAVED}{branch}/{tip[:12]}", tip)
+        notes.append(f"its earlier tip is saved as {saved}")
+    repo.write("update-ref", "--create-reflog", "-m", "fleettrio fetch", ref, commit, tip)
+    return Placed(branch, "updated" if tip else "created", notes)
+
+
+def _in_use(repo: ScratchRepository) -> set[str]:
+    """Return the branches that `git branch --force` would refuse to move."""
+    lines = repo.query("worktree", "list", "--porcelain").split("\n")
+    names = [line.removeprefix("branch ") for line in lines if line.startswith("branch ")]
+    for git_dir, file in itertools.product((repo.common_dir, *repo.common_dir.glob("worktrees/*")), _OPERATIONS):
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            names += os.fsdecode((git_dir / file).read_bytes()).split("\n")
+    return {name.removeprefix("refs/heads/") for name in names}
