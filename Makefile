@@ -10,7 +10,6 @@ CORES := $(shell getconf _NPROCESSORS_ONLN)
 QUICK_WORKERS := $(shell expr $(CORES) + 2)
 WORKERS := $(shell expr $(CORES) + 3)
 RESUME :=
-ROTATE :=
 PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -p tests.support.plugins.journal --journal $@ \
 	$(if $(RESUME),--resume) --maxprocesses 8 --dist loadfile --no-loadscope-reorder -m 'not timing'
 
@@ -33,7 +32,7 @@ $(READY): requirements.lock pyproject.toml setup.py $(FAST) scripts/dev.sh
 test-tools: dev ## also install the system packages that only the tests need, such as Chromium
 	@bash scripts/dev.sh test-tools
 
-mirror: dev ## download the wheels and conda-forge packages that the tests install (230 MB, once)
+mirror: dev ## download the wheels and conda-forge packages that the tests install (300 MB, once)
 	@$(BIN)/python scripts/mirror.py
 
 demo: dev ## run a demo fleet on this machine
@@ -43,8 +42,8 @@ QUICK := tests/api tests/unit/core
 test: test-tools ## run tests/api and tests/unit/core
 	$(PYTEST) -n $(QUICK_WORKERS) $(QUICK)
 
-test-slow: test-tools mirror ## run the other folders, with real processes, RabbitMQ, tmux and ssh; ROTATE=1 selects CI's part of tests/e2e
-	$(PYTEST) -n $(WORKERS) $(addprefix --ignore=,$(QUICK) tests/architecture) $(if $(ROTATE),-p tests.support.plugins.rotation) tests
+test-slow: test-tools mirror ## run the other folders, with real processes, RabbitMQ, tmux and ssh
+	$(PYTEST) -n $(WORKERS) $(addprefix --ignore=,$(QUICK) tests/architecture) tests
 
 COMMIT :=
 ifeq ($(COMMIT),)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import itertools
 import os
@@ -60,6 +61,14 @@ def _freeze_older_objects() -> None:
     """Keep the garbage collector from rescanning the collected tests and the caches of earlier modules."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _outside_the_checkout(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Keep daemons from running git in this repository, and from taking it for their agents' project."""
+    has_daemons = request.path.relative_to(Path(__file__).parent).parts[0] in ("api", "compat", "e2e", "faults")
+    with contextlib.chdir(tmp_path_factory.mktemp("cwd") if has_daemons else "."):
+        yield
 
 
 @pytest.fixture(autouse=True)

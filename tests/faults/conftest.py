@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -38,10 +37,3 @@ def coarse_floods(monkeypatch: pytest.MonkeyPatch) -> None:
     """Ping less often than the benchmark does, and forward throttled data in larger pieces."""
     monkeypatch.setattr(flood, "_PING_INTERVAL_S", 1.0)
     monkeypatch.setattr(proxy, "_TURN_S", 0.05)
-
-
-@pytest.fixture(scope="module", autouse=True)
-def _outside_the_checkout(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Keep each restarted daemon from running git for agents that were attached in this repository."""
-    with contextlib.chdir(tmp_path_factory.mktemp("cwd")):
-        yield

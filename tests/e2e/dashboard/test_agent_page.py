@@ -1,6 +1,7 @@
 """An agent's page in Chromium, against two real hosts. Alpha has every grant, and beta has none to begin with."""
 
 import json
+import os
 import secrets
 
 import pytest
@@ -39,7 +40,7 @@ class Printer:
         self.address = f"{name}@{host}"
         self.file.write_text("started\n")
         other = fleet["alpha" if host == "beta" else "beta"]
-        command = ["sh", "-c", 'cat >/dev/null; exec tail -n +1 -f "$0"', str(self.file)]
+        command = ["sh", "-c", f'cat >/dev/null; exec tail -n +1 --pid={os.getpid()} -f "$0"', str(self.file)]
         attach(fleet[host], name, command=command, seen_from=other, **fields)
 
     def print(self, data):
@@ -132,7 +133,7 @@ def assert_inert(page):
 def test_page_is_linked_survives_a_reload_and_sends_messages(fleet, page, printer):
     first = send(fleet["alpha"], printer.address, "first task")
     send(fleet["beta"], printer.address, "from another host")
-    page.locator(f"[data-agent='{printer.address}'] a").click()
+    page.locator(f"[data-agent='{printer.address}'] a.agent").click()
     page.reload()
     expect(card(page, "summary").locator(".badge[data-value=working]")).to_be_visible()
     expect(page.locator("#output")).to_contain_text("started")
