@@ -74,6 +74,7 @@ class Takers:
 
         One that was never delivered waits as a new task does: also for an absent member, or for the pool's first.
         """
+        members = [member for member in members if not self._roster.is_cut_off(member.host)]
         allowed = [member for member in members if self.allows(member, needs, row)]
         if attempts_of(row):
             return not any(self._members.may_become_free(member, now) for member in allowed)

@@ -57,6 +57,8 @@ SETTLED_S = 2.0
 """How long an agent without hooks must stay idle. A screen can look idle briefly between two steps of a turn."""
 GRACE_S = 10.0
 """How long a hook event may be late."""
+UNSEEN_S = 120.0
+"""How long an unconfirmed task stays open at an idle agent that has shown neither work nor hooks."""
 MAX_TYPED_TURNS = 8
 MAX_WORK = 256
 """Subagents and background commands remembered per agent."""
@@ -469,6 +471,8 @@ class TaskTracker:
             self._set_deadline(task, GRACE_S, now)
         elif task.worked or (is_unconfirmed and is_run_here):
             self._set_deadline(task, SETTLED_S, now)
+        elif is_unconfirmed:
+            self._set_deadline(task, UNSEEN_S, now)
 
     def _turn_ended(self, event: TurnEnded, now: Now) -> list[Action]:
         agent = self._agents[event.gid]

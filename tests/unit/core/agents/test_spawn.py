@@ -11,6 +11,7 @@ from fleettrio.core.model.rows import SpawnState
 from fleettrio.ids import MsgId
 from fleettrio.wire.bodies import Failed, Outcome
 from fleettrio.wire.envelope import Kind
+from fleettrio.wire.kinds import RECEIPT_KINDS
 from tests.support.core.builders import Host, agent, summarise
 from tests.support.core.messages import signed_query
 from tests.support.core.spawning import (
@@ -159,6 +160,22 @@ def test_prompt_survives_a_crash_before_the_broker_has_it() -> None:
     assert Kind.SEND in [publish.envelope.kind for publish in alpha.pop_publishes()]
     alpha.start()
     alpha.open()
+    world.settle()
+    assert [beta.bodies[one.row.key] for one in beta.deliveries] == [b"count the tests"]
+
+
+def test_prompt_survives_a_store_failure_at_its_release() -> None:
+    world, alpha, beta = hosts()
+    spawn(alpha, brief=b"count the tests")
+    world.settle()
+    ready(beta)
+    (receipt,) = (beta.signed(each) for each in beta.pop_publishes() if each.envelope.kind in RECEIPT_KINDS)
+    writes = [action for action in alpha.receive(receipt) if isinstance(action, do.StoreAction)]
+    (prompt,) = (each for each in alpha.pop_publishes() if each.envelope.kind == Kind.SEND)
+    alpha.run(ev.StoreFailed("full", tuple(reversed(writes)), ()), ev.PublishNotWritten(prompt.id, "store", "full"))
+    alpha.run(ev.StoreRecovered())
+    alpha.open()
+    alpha.receive(receipt)
     world.settle()
     assert [beta.bodies[one.row.key] for one in beta.deliveries] == [b"count the tests"]
 

@@ -136,7 +136,7 @@ def test_link_that_is_off_does_not_hide_a_host_with_another_route():
 def test_revoked_host_does_not_blame_a_link_for_the_silence_of_others():
     world, *_, gamma = linked("alpha", "gamma")
     world.clock.advance(HOUR_S)
-    wall = world.clock.now().wall
+    wall = world.clock.now.wall
     assert gamma.gateway.ssh.outage("beta", wall)
     gamma.trust(fleet_of(("alpha", "beta", "gamma"), revoked=["gamma"], rev=2))
     assert gamma.gateway.ssh.outage("beta", wall) is None

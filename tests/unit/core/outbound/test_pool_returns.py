@@ -6,6 +6,7 @@ import pytest
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.wire.envelope import Kind
+from tests.support.core.builders import fleet_of
 from tests.support.core.files import FileWorld, content_of, some_bytes
 from tests.support.core.pools import ModelPool, run
 
@@ -110,6 +111,19 @@ def test_task_goes_to_a_member_that_has_room_for_its_files(tmp_path, full, resul
     world.pass_time(1)
     assert (alpha.sent(task).to_host, alpha.sent_state(task)) == ("gamma", result)
     assert full == 2 or gamma.file("alpha", data) == data
+
+
+def test_refused_task_does_not_wait_for_a_revoked_member(tmp_path):
+    world = FileWorld(tmp_path)
+    alpha, beta, _ = world.hosts
+    beta.file_limits = msgspec.structs.replace(beta.file_limits, store_bytes=1_000)
+    beta.start()
+    beta.open()
+    world.pass_time(10)
+    alpha.trust(fleet_of(("alpha", "beta", "gamma"), revoked=["gamma"], rev=2))
+    task = file_task(world, some_bytes(5_000))
+    world.pass_time(1)
+    assert alpha.sent_state(task) == "failed(files-quota)"
 
 
 def test_files_go_along_to_the_next_attempt(tmp_path):

@@ -9,6 +9,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import WaitResult
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.tasks.tracker import UNSEEN_S
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, World, agent, pair, summarise
 from tests.support.core.turns import observe, start_task
@@ -57,6 +58,20 @@ def test_task_lapses_if_the_daemon_restarts_just_after_its_agent_went_idle() -> 
     go_idle(beta)
     world.settle()
     assert alpha.sent(task).answer == "ended"
+
+
+def test_unconfirmed_task_ends_although_its_agent_has_shown_neither_work_nor_hooks() -> None:
+    world, alpha, beta = pair()
+    task = alpha.send("worker@beta", sender="lead")
+    world.settle()
+    beta.ready(task, "worker")
+    beta.start()
+    beta.open()
+    observe(beta, "idle")
+    world.settle()
+    beta.wait(UNSEEN_S)
+    world.settle()
+    assert (alpha.sent_state(task), alpha.sent(task).answer) == ("unconfirmed(crashed)", "ended")
 
 
 def test_reply_after_turn_end_still_answers_the_task() -> None:
