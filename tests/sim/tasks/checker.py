@@ -108,10 +108,11 @@ class Checker:
         results = (
             one for one in self._history.arrivals.values() if (one.row.re, one.row.gid) == (msg_id, model.party.gid)
         )
-        return min([model.heard.get(msg_id, math.inf), *(one.lost_at for one in results if self._is_lost(one))])
+        return min([model.heard.get(msg_id, math.inf), *(one.lost_at for one in results if self._is_lost(one, model))])
 
-    def _is_lost(self, result):
-        is_revoked = result.loss == "failed" and result.row.from_host in self._history.cut_off
+    def _is_lost(self, result, model):
+        hosts = {result.row.from_host, model.party.host}
+        is_revoked = result.loss == "failed" and len(hosts) == 2 and not hosts.isdisjoint(self._history.cut_off)
         return result.loss == "unconfirmed" or is_revoked
 
     def _check_task(self, model, task, sent):
