@@ -16,7 +16,7 @@ from fleettrio.attachments.scratch_repository import ScratchRepository
 __all__ = ("NO_LIMIT", "Limit", "check_untracked", "pack_objects")
 
 _COMPRESSION = 4
-"""How many times larger than the limit the untracked files may be before compression."""
+"""The factor by which untracked files may exceed the limit before compression."""
 _MAX_NAMES = 3
 _CHUNK = 64 * 1024
 

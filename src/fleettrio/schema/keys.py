@@ -76,7 +76,7 @@ class CancelKey(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class KeyCancelled(msgspec.Struct):
-    """The short ids of a key's unfinished messages, by what became of them."""
+    """The short ids of a key's unfinished messages, by outcome."""
 
     cancelled: list[str] = []
     """These will not be delivered, or were interrupted."""
@@ -89,10 +89,10 @@ class KeyCancelled(msgspec.Struct):
 
 
 class Stranded(msgspec.Struct, forbid_unknown_fields=True):
-    """List the caller's queued pool tasks that no member is left for. The operator gets all of this host's."""
+    """List the caller's queued pool tasks that only these agents can take. The operator gets all of this host's."""
 
-    without: list[Line] = []
-    """The global ids of the agents that are being stopped."""
+    agents: list[Line]
+    """The addresses of the agents that are about to be stopped."""
 
 
 class StrandedTasks(msgspec.Struct):
@@ -102,6 +102,8 @@ class StrandedTasks(msgspec.Struct):
     key: str
     """The key of the caller's batch, if they belong to one."""
     ids: list[str]
+    members: list[str]
+    """The global ids of the pool's members."""
 
 
 class StrandedFound(msgspec.Struct):

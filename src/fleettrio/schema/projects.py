@@ -111,7 +111,7 @@ class Packed(msgspec.Struct):
     piece: _Piece
     """The size of the largest piece."""
     omitted: list[str]
-    """A phrase for each kind of omission."""
+    """A phrase for each kind of omission, and for likely secrets that the work adds."""
     branches: dict[str, Commit] = {}
     stashes: list[Commit] = []
     abandoned: Commit | None = None

@@ -14,7 +14,7 @@ from fleettrio.ssh.description import Description
 from fleettrio.ssh.links import Link
 from fleettrio.ssh.platforms import has_stable_name
 from fleettrio.ssh.shell import ConnectError
-from fleettrio.wire.fleet import fleet_wide_control
+from fleettrio.wire.fleet import fleet_wide_control, limited_to
 
 __all__ = ("GrantChange", "Plan", "Request", "control_of", "grant_changes", "make_plan")
 
@@ -152,15 +152,14 @@ def grant_changes(own: bool | None, plan: Plan, me: Description, peer: Descripti
     else:
         changes = [GrantChange(plan.host, over(plan.peer, peer) - mine)]
     if own is False:
-        wide = fleet_wide_control(theirs)
         removed = control_of(owner, plan.peer, plan.host) - {"own"}
-        # The other host keeps its control over the hosts that it manages, where `manage` implies the rest.
+        # The other host keeps its control over the hosts that it manages.
         managed = [host for host in owner.members if host != plan.host and f"manage:{host}" in theirs]
-        kept = frozenset(f"{each}@{host}" for each in wide if each.startswith(("pause", "spawn:")) for host in managed)
+        kept = limited_to(managed, theirs)
         if can_limit or not kept:
             changes.append(GrantChange(plan.peer, kept - theirs))
         else:
-            removed -= wide
+            removed -= fleet_wide_control(theirs)
         changes.append(GrantChange(plan.peer, removed, removes=True))
         member = plan.peer if plan.is_owner else plan.host
         changes.append(GrantChange(member, owner.members[member].grants & {"own"}, removes=True))

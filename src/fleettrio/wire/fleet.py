@@ -30,6 +30,7 @@ __all__ = (
     "fleet_wide_control",
     "grant_for",
     "is_grant",
+    "limited_to",
     "needs_grant",
     "series_of",
     "solo_fleet",
@@ -246,3 +247,9 @@ def fleet_wide_control(grants: Iterable[str]) -> frozenset[str]:
     """Select the grants that let a host control the agents of every other host."""
     control = ("peek", "interrupt", "approve", "stop", "pause", "spawn:")
     return frozenset(each for each in grants if each.startswith(control) and "@" not in each)
+
+
+def limited_to(managed: Iterable[str], grants: frozenset[str]) -> frozenset[str]:
+    """Return what replaces the `fleet_wide_control` among `grants` on these hosts, where `manage` implies the rest."""
+    needed = [each for each in fleet_wide_control(grants) if each.startswith(("pause", "spawn:"))]
+    return frozenset(f"{grant}@{host}" for host in managed for grant in needed)

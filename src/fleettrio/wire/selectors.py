@@ -34,6 +34,13 @@ class Selector(NamedTuple):
     project: str
     host: str
 
+    def __str__(self) -> str:
+        return f"{self.kind}:{self.name}" + f"#{self.project}" * bool(self.project) + f"@{self.host}" * bool(self.host)
+
+    def within(self, repo: str) -> Selector:
+        """Limit the selector to the repository with this root commit."""
+        return self._replace(project=repo[:PROJECT_CHARS])
+
     def matches(self, agent: _Agent, host: str) -> bool:
         return self.host in ("", host) and self.name in self._labels(agent) and agent.repo.startswith(self.project)
 

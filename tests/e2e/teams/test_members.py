@@ -140,7 +140,11 @@ def test_a_lead_does_the_job_through_its_tools_but_reads_no_other_work(laptop, b
         wait_until("it is listed", lambda: laptop.agent(f"{group}@box"))
         own, refused = mcp.call("fleet_fetch", agents=[f"group:{group}", other])["structuredContent"]["agents"]
         assert (own["commit"], refused["reason"]) == (commit, "not-a-person")
-        assert not mcp.call("fleet_stop", target=f"group:{group}")["isError"]
+        laptop.ok("stop", f"{group}@box", "--keep")
+        wait_until("it is away", lambda: laptop.agent(f"{group}@box").status == "away")
+        task = send(laptop, f"group:{group}", token=token, any=True)
+        stopped = mcp.call("fleet_stop", target=f"group:{group}")
+        assert (stopped["isError"], stopped["structuredContent"]["queued"]) == (False, [task.short])
     assert repo.git("rev-parse", f"fleet/box/{group}") == commit
     assert not tree.folder.exists()
 

@@ -40,8 +40,8 @@ def test_a_stopped_teams_tasks_wait_for_their_own_project(laptop, repo, agent, n
     laptop.ok("send", to, "--any", "true", "--wait", cwd=blog.folder)
     assert {view(laptop, each).state for each in ids} == {"queued"}
     assert run(laptop, blog, to, lines, "--key", name)[0].code == USAGE
-    assert run(laptop, repo, to, ["a later line"], "--key", name)[0].code == FAILED
-    stop(laptop, blog, agent)
+    assert run(laptop, repo, to, ["a later batch"])[0].code == FAILED
+    assert stop(laptop, blog, agent, "--discard-ignored", "--json").json()["queued"] == []
 
     spawn_here(laptop, repo, "--name", name, "--group", name)
     done, results = run(laptop, Repo(tmp_path), to, lines, "--key", name)

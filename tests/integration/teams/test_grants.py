@@ -1,5 +1,7 @@
 """A grant that names a host applies to no other."""
 
+import re
+
 from fleettrio.errors import FAILED
 from tests.support.e2e.calls import attach
 from tests.support.e2e.teams import PROFILE, grant
@@ -7,9 +9,7 @@ from tests.support.in_process import InProcessFleet
 
 
 def surplus(host):
-    return [
-        check["name"] for check in host.cli("doctor", "--json").json()["checks"] if "surplus-grants" in check.values()
-    ]
+    return [check for check in host.cli("doctor", "--json").json()["checks"] if "surplus-grants" in check.values()]
 
 
 def test_limited_grants_reach_only_their_host_and_doctor_names_wider_ones():
@@ -22,5 +22,10 @@ def test_limited_grants_reach_only_their_host_and_doctor_names_wider_ones():
             assert hub.cli("spawn", f"shell@{host}", token=lead).code == code
             assert [hub.cli(command, f"worker@{host}").code for command in ("peek", "pause", "stop")] == [code] * 3
         assert surplus(fleet["laptop"]) == []
-        grant(fleet, "hub", "peek", "interrupt", "approve", "pause", "stop")
-        assert surplus(fleet["laptop"]) == ["grants hub"]
+        grant(fleet, "hub", "peek", "interrupt", "approve", "pause", "stop", "spawn:other")
+        [check] = surplus(fleet["laptop"])
+        for command in re.findall("`fleettrio (.*?)`", check["fix"]):
+            hub.ok(*command.split())
+        grant(fleet, "hub", "send")
+        assert surplus(fleet["laptop"]) == []
+        assert "spawn:other@box" in hub.ok("host", "list", "--json").text

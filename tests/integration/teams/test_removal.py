@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -87,10 +88,16 @@ def test_oversize_side_work_blocks_only_the_removal(laptop, repo, agent, tree):
     assert tree.folder.exists()
 
 
-def test_a_project_with_a_commit_that_nobody_fetched_is_kept(laptop, box, repo, agent, tree):
-    tree.git("branch", "unvisited", tree.git("commit-tree", "-m", "work", "HEAD^{tree}"))
+@pytest.mark.parametrize("kind", ["branch", "tag"])
+def test_a_project_with_a_ref_that_nobody_fetched_is_kept(laptop, box, repo, agent, tree, kind):
+    tree.git(kind, "unvisited", "HEAD" if kind == "tag" else tree.git("commit-tree", "-m", "work", "HEAD^{tree}"))
     stop(laptop, repo, agent)
     assert prune(box, repo, "--yes") is False
+
+
+def test_a_project_is_kept_for_a_worktree_whose_link_is_broken(box, repo, tree):
+    Path(tree.git("rev-parse", "--absolute-git-dir"), "gitdir").write_text("/moved/.git\n")
+    assert prune(box, repo, "--yes") is None
 
 
 def test_an_offline_host_is_named(laptop, box, repo, agent, tree, name):
@@ -126,8 +133,10 @@ def test_a_worktree_that_the_store_does_not_know_can_be_fetched(repo, tmp_path):
 
 @pytest.mark.parametrize("left", ["renamed", "unlinked"])
 def test_an_interrupted_removal_is_completed(laptop, box, repo, agent, tree, name, left):
-    tree.write(1, build__a_txt="ignored")
+    tree.commit(1, "agent", build__a_txt="ignored")
+    fetch(laptop, repo, agent)
     stop(laptop, repo, agent)
+    assert "build/" in box.cli("prune", "--yes").text
     for folder in ("build", "src"):
         shutil.rmtree(tree.folder / folder)
     (tree.folder / ".git").unlink()

@@ -47,7 +47,7 @@ def send_project(
 ) -> SentProject:
     """Give the host of `spawn` what it lacks of the worktree that contains `directory`. Raises `FleetTrioError`.
 
-    `note` is told what is included and omitted, before any of it leaves this host. `confined` is as for
+    `note` receives the inclusions and omissions, before any file leaves this host. `confined` is as for
     `attachments.handover.build_handover`.
     """
     host = spawn.host or "this host"

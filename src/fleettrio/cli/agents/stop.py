@@ -22,7 +22,7 @@ from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option, timeout_option
 from fleettrio.cli.common.output import echo, note, print_json
 from fleettrio.cli.common.paths import reportable_directory
-from fleettrio.client.connection import CallFailed, Client, ConnectionLost
+from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import is_failure
 from fleettrio.schema import ControlResult, Prune, Pruned, Stop
 from fleettrio.schema.keys import Stranded, StrandedTasks
@@ -67,10 +67,13 @@ def stop(
         raise click.UsageError("--keep cannot be combined with --discard-ignored")
     request = Stop(targets[0], reason, discard_ignored=discard_ignored or msgspec.UNSET)
     with connect() as client:
+        queued: list[StrandedTasks] = []
+        with contextlib.suppress(CallFailed):  # an earlier daemon lacks the method, and `stop` reports any other error
+            queued = client.call("stranded", Stranded(list(targets))).queued
         if len(targets) == 1 and not (keep or discard_ignored or targets[0].startswith("group:")):
             sent: ControlResult = client.call("stop", request)
             code = report_outcome(client, sent, timeout, wait=wait, as_json=as_json)
-            _name_queued(client, [] if is_failure(code) else [sent.gid])
+            _name_queued(queued, set() if is_failure(code) else {sent.gid})
             return code
         query = Team(list(targets), stopped=discard_ignored, local=True, cwd=reportable_directory(required=False))
         team: Members = client.call("team", query)
@@ -84,7 +87,7 @@ def stop(
             if not as_json:
                 print_result(results[-1])
         ended = (each.gid for each, result in zip(members, results, strict=True) if result.outcome not in _NOT_STOPPED)
-        queued = _name_queued(client, [*ended])
+        queued = _name_queued(queued, set(ended))
     results += (TeamResult(agent=f"@{host}", outcome="failed", detail=why) for host, why in team.unanswered.items())
     if as_json:
         print_json(TeamReport(results, queued=queued))
@@ -114,11 +117,9 @@ def _stop(client: Client, member: Member, project: str, request: Stop | None, de
     return msgspec.structs.replace(result, outcome="skipped") if result.reason in SKIPPED else result
 
 
-def _name_queued(client: Client, stopped: list[str]) -> list[StrandedTasks]:
-    """Print and return the pool tasks that these agents leave behind."""
-    queued: list[StrandedTasks] = []
-    with contextlib.suppress(CallFailed, ConnectionLost):  # an earlier daemon, or an agent that has stopped itself
-        queued = client.call("stranded", Stranded(stopped)).queued if stopped else []
+def _name_queued(queued: list[StrandedTasks], stopped: set[str]) -> list[StrandedTasks]:
+    """Print and return the pool tasks whose members have all been stopped."""
+    queued = [tasks for tasks in queued if stopped.issuperset(tasks.members)]
     for tasks in queued:
         command = f"fleettrio cancel --key {shlex.quote(tasks.key)}" if tasks.key else "fleettrio cancel ID"
         note(one_line(f"{len(tasks.ids)} still queued for {tasks.pool}: {name_list(tasks.ids)}", 600))
@@ -149,12 +150,12 @@ def prune(yes: bool, as_json: bool) -> int:
     if as_json:
         print_json(pruned)
     for orphan in pruned.orphans if not as_json else ():
-        state = "removed" if orphan.gone else "kept"
+        state = "removed" if orphan.gone else "kept" if yes else "found"
         echo(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 1500), indent="  ")
     if not pruned.orphans:
         note("nothing to prune")
     elif not yes:
-        note("nothing was removed; `fleettrio prune --yes` removes these, except those with unsaved work")
+        note("nothing was removed; `fleettrio prune --yes` removes those without unsaved work, then unused projects")
     elif any(orphan.kind in ("worktree", "project") and not orphan.gone for orphan in pruned.orphans):
         note("hint: fetch or copy the work that you need, then delete the folder: rm -rf PATH")
     return 3 if yes and not all(orphan.gone for orphan in pruned.orphans) else 0

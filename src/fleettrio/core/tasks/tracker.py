@@ -58,7 +58,7 @@ SETTLED_S = 2.0
 GRACE_S = 10.0
 """How long a hook event may be late."""
 UNSEEN_S = 120.0
-"""How long an unconfirmed task stays open at an idle agent that has shown neither work nor hooks."""
+"""The timeout for an unconfirmed task at an idle agent that has shown neither work nor hooks."""
 MAX_TYPED_TURNS = 8
 MAX_WORK = 256
 """Subagents and background commands remembered per agent."""

@@ -22,7 +22,7 @@ from fleettrio.attachments.omissions import name_list
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import Checkout, read_link
 from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.worktree import run_git
+from fleettrio.daemon.launch.worktree import disable_programs, run_git
 from fleettrio.schema.spawns import Orphan
 from fleettrio.wire.causal import is_object_id
 from fleettrio.wire.selectors import PROJECT_CHARS
@@ -67,8 +67,7 @@ class Projects:
         async with self._creation:
             for path in sorted(self._folder.glob("*")):
                 is_draft = path.name.startswith(_DRAFT)
-                links = (read_link(file) for file in path.glob(".git/worktrees/*/gitdir"))
-                if not (is_draft or (path / ".git").is_dir()) or any(link and link.parent.exists() for link in links):
+                if path.is_symlink() or not (is_draft or (path / ".git").is_dir()) or self._has_worktree(path):
                     continue
                 found.append(orphan := Orphan("project", str(path), ""))
                 try:
@@ -83,6 +82,14 @@ class Projects:
                     orphan.detail = str(error)
         return found
 
+    def _has_worktree(self, path: Path) -> bool:
+        """Return whether any worktree may need the repository, even one whose link a move of the home has broken."""
+        for entry in path.glob(".git/worktrees/*"):
+            link = read_link(entry / "gitdir")
+            if link is None or link.parent.exists() or (self._folder.with_name("worktrees") / entry.name).exists():
+                return True
+        return False
+
     def _find(self, project: str) -> Path | None:
         return min(self._folder.glob(f"*-{project[:PROJECT_CHARS]}"), default=None)
 
@@ -92,7 +99,8 @@ class Projects:
         draft = Path(tempfile.mkdtemp(dir=self._folder, prefix=_DRAFT))
         try:
             hashing = "sha1" if len(project) == 40 else "sha256"
-            await run_git(draft, self._env, "init", "--quiet", "--template=", f"--object-format={hashing}")
+            env = await disable_programs(draft, self._env, filters=False)
+            await run_git(draft, env, "init", "--quiet", "--template=", f"--object-format={hashing}")
             return Path(await trio.Path(draft).rename(self._folder / f"{name}-{project[:PROJECT_CHARS]}"))
         finally:
             shutil.rmtree(draft, ignore_errors=True)
@@ -111,6 +119,8 @@ async def _unreturned(path: Path) -> str:
     if files := set(os.listdir(path)) - {".git"}:
         return f"it has files: {name_list(files)}"
     repository = Checkout(path, path / ".git")
+    if tags := await repository.git("for-each-ref", "--format=%(refname:short)", "refs/tags", "refs/notes"):
+        return f"it has tags or notes, which `fetch` does not take: {name_list(tags.split())}"
     returned: list[str] = []
     with contextlib.suppress(FileNotFoundError):
         returned = read_regular(repository.git_dir / _RETURNED, 2**26).decode("ascii").split()

@@ -33,7 +33,7 @@ from fleettrio.schema.spawns import BRANCH_PREFIX
 from fleettrio.wire.bodies import StartPoint
 from fleettrio.wire.causal import is_tree_path
 
-__all__ = ("LIMIT_S", "Worktree", "check_source", "find_worktree", "make_worktree", "run_git")
+__all__ = ("LIMIT_S", "Worktree", "check_source", "disable_programs", "find_worktree", "make_worktree", "run_git")
 
 LIMIT_S = 60.0
 """Timeout for a checkout, an inspection or a removal. Each is slow in a large repository."""
@@ -81,7 +81,7 @@ async def make_worktree(
         inner = Path(start.folder)
     if inner.parts and not await run_git(top, env, "--literal-pathspecs", "ls-tree", commit, "--", f"{inner}/"):
         raise _not_checked_out(top / inner)
-    env = await _without_programs(top, env, filters=bool(start))
+    env = await disable_programs(top, env, filters=bool(start))
     if clash := await run_git(top, env, "branch", "--list", "--format=%(refname:lstrip=2)", BRANCH_PREFIX.rstrip("/")):
         raise LaunchError("worktree", f"{top} has a branch {clash}, so it cannot have {branch}; rename that branch")
     if await trio.Path(path).exists():
@@ -90,7 +90,7 @@ async def make_worktree(
     try:
         # The branch is created last, so that a failure leaves none.
         await run_git(top, env, "worktree", "add", "--quiet", "--detach", "--no-checkout", str(path), commit)
-        env = await _without_programs(path, env, filters=bool(start))  # `includeIf` can add settings for this path
+        env = await disable_programs(path, env, filters=bool(start))  # `includeIf` can add settings for this path
         await run_git(path, env, "reset", "--quiet", "--hard", "--no-recurse-submodules")
         git_dir = linked_git_dir(path)
         if git_dir is None:
@@ -113,7 +113,8 @@ async def make_worktree(
     return Worktree(path, branch, path / inner, git_dir)
 
 
-async def _without_programs(folder: Path, env: Mapping[str, str], *, filters: bool) -> dict[str, str]:
+async def disable_programs(folder: Path, env: Mapping[str, str], *, filters: bool) -> dict[str, str]:
+    """Add the variables that disable the hooks, and optionally the filters, that are configured in `folder`."""
     keys = await run_git(folder, env, "config", "-z", "--name-only", "--list")
     return without_programs({**os.environ, **env}, keys.split("\0"), filters=filters)
 

@@ -23,7 +23,7 @@ from fleettrio._util.processes import environment_of, working_in
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.projects.packs import opened
 from fleettrio.daemon.git.command import GitError
-from fleettrio.daemon.git.unsaved import Checkout, read_link, unsaved_work
+from fleettrio.daemon.git.unsaved import IGNORED, Checkout, read_link, unsaved_work
 from fleettrio.daemon.launch import worktree_records as records
 from fleettrio.daemon.launch.disposable import without_disposable
 from fleettrio.daemon.launch.errors import LaunchError
@@ -77,7 +77,8 @@ async def remove_worktree(path: Path, host: str = "", *, discard_ignored: bool =
                 work["commits that are on no branch"] = [commit[:12] for commit in abandoned]
             if work:
                 kinds = (f"{kind} ({_some(names)})" if names else kind for kind, names in work.items())
-                return _kept(f"it has {', '.join(kinds)}", path)
+                remedy = ", which `stop --discard-ignored` deletes" * (set(work) == {IGNORED})
+                return _kept(f"it has {', '.join(kinds)}{remedy}", path)
             for commit in abandoned:
                 await shared.git("update-ref", f"{SAVED_PREFIX}{path.name}/{commit[:12]}", commit)
     except (GitError, OSError, ValueError, RecursionError, trio.TooSlowError) as error:

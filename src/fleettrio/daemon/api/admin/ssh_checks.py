@@ -10,7 +10,7 @@ from fleettrio.ids import HostId, Now
 from fleettrio.schema import Check
 from fleettrio.schema.links import LinkView
 from fleettrio.states import LINK_NEEDS_OPERATOR, link_advice, link_text
-from fleettrio.wire.fleet import Fleet, fleet_wide_control
+from fleettrio.wire.fleet import Fleet, fleet_wide_control, limited_to
 
 __all__ = ("BRIEF_S", "ssh_checks", "surplus_grants", "unreadable_links", "upgrade_advice")
 
@@ -54,9 +54,10 @@ def surplus_grants(fleet: Fleet) -> Iterator[Check]:
         wide = " ".join(sorted(fleet_wide_control(grants)))
         if managed and grants >= {"pause", "stop"} and (others or "approve" in grants):
             detail = f"{host} manages {', '.join(managed)}, but these grants apply to every host: {wide}"
+            kept = " ".join(sorted(limited_to(managed, grants)))
             fix = (
-                f"on the fleet owner's host, run `fleettrio host grant {host} {wide} --remove`; "
-                "`fleettrio connect` then gives each link only what it needs"
+                f"to limit them, run `fleettrio host grant {host} {kept}` and then "
+                f"`fleettrio host grant {host} {wide} --remove` on the fleet owner's host"
             )
             yield Check(f"grants {host}", True, detail, fix, "surplus-grants", warning=True)
 

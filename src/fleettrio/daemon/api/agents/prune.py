@@ -70,7 +70,7 @@ class PruneMethods:
             if path.name.rpartition("-")[2] in alive:
                 continue
             orphan = schema.Orphan("worktree", str(path), "its agent no longer exists")
-            for host in dict.fromkeys((spawners.get(str(path), me), me)):  # either may have fetched it
+            for host in dict.fromkeys((me, spawners.get(str(path), me))):  # either's fetch counts; report the last
                 if remove and not orphan.gone:
                     orphan.detail = describe_removal(await self._launcher.drop_worktree(path, host)) or "removed"
                     orphan.gone = path not in self._launcher.worktrees()

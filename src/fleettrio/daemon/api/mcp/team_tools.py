@@ -14,6 +14,7 @@ from fleettrio.daemon.api.mcp.formatting import all_failed, report
 from fleettrio.daemon.api.mcp.waiting import wait_for
 from fleettrio.integrations.mcp_files import Job
 from fleettrio.schema import ControlResult, Spawn
+from fleettrio.schema.keys import StrandedTasks
 from fleettrio.schema.teams import Members
 
 __all__ = ("fetch", "spawn", "stop")
@@ -52,11 +53,11 @@ async def fetch(call: Call, params: args.FetchArgs) -> ToolResult:
 
 
 async def stop(call: Call, params: args.StopArgs) -> ToolResult:
+    queued = (await call.request("stranded", agents=[params.target])).queued
     if not params.target.startswith("group:"):
         ordered: ControlResult = await call.request("stop", target=params.target, reason=params.reason)
         result = await _await_outcome(call, ordered, params.wait_s)
-        is_self = ordered.gid == ordered.message.sender_gid
-        return await _with_queued(call, result, [] if result.is_error or is_self else [ordered.gid])
+        return result if result.is_error else _with_queued(result, queued, {ordered.gid})
     team: Members = await call.request("team", addresses=[params.target])
     fields = {"reason": params.reason, "as_member": True, **({"project": team.project} if team.project else {})}
     results: dict[str, ToolResult] = {}
@@ -71,13 +72,12 @@ async def stop(call: Call, params: args.StopArgs) -> ToolResult:
         "\n".join(f"{address}: {result.text}" for address, result in results.items()),
         is_error=any(result.is_error for result in results.values()),
     )
-    return await _with_queued(call, combined, [each.gid for each in team.members if not results[each.address].is_error])
+    return _with_queued(combined, queued, {each.gid for each in team.members if not results[each.address].is_error})
 
 
-async def _with_queued(call: Call, result: ToolResult, stopped: list[str]) -> ToolResult:
-    """Add the caller's pool tasks that these agents leave behind."""
-    queued = (await call.request("stranded", without=stopped)).queued if stopped else []
-    if not (ids := [short for tasks in queued for short in tasks.ids]):
+def _with_queued(result: ToolResult, queued: list[StrandedTasks], stopped: set[str]) -> ToolResult:
+    """Add the pool tasks whose members have all been stopped."""
+    if not (ids := [short for tasks in queued if stopped.issuperset(tasks.members) for short in tasks.ids]):
         return result
     text = f"{result.text}\nStill queued, with no member left: {name_list(ids)}. fleet_cancel abandons a task."
     return ToolResult({**result.data, "queued": ids}, text, is_error=result.is_error)

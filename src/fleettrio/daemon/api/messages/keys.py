@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import sqlite3
 import sys
-from collections import defaultdict
 
 import msgspec
 
@@ -59,15 +58,15 @@ class KeyMethods:
 
     async def stranded(self, params: schema.Stranded, caller: Caller, connection: Connection) -> schema.StrandedFound:
         gid = identity_of(caller)
+        leaving = {each.gid for address in params.agents for each in self._gateway.roster.matching(address)}
 
         @functools.cache
-        def has_member(pool: str, sender: Gid) -> bool:
-            return any(
-                each.gid not in params.without for each in self._gateway.pools.members.of(pool.split(","), sender)
-            )
+        def last_members(pool: str, sender: Gid) -> list[str]:
+            members = {each.gid for each in self._gateway.pools.members.of(pool.split(","), sender)}
+            return sorted(members) if members <= leaving else []
 
         tasks = (row for row in self._gateway.outbox.tasks.values() if caller.is_operator or row.sender == gid)
-        rows = [row for row in tasks if outcome_of(row) is Outcome.PENDING and not has_member(row.pool, row.sender)]
+        rows = [row for row in tasks if outcome_of(row) is Outcome.PENDING and last_members(row.pool, row.sender)]
         if not rows:
             return schema.StrandedFound([])
         ids = {row.msg_id for row in rows if row.sender == gid}
@@ -77,10 +76,12 @@ class KeyMethods:
             return {msg_id: key_prefix(key) for key, _, listed in keys for msg_id in listed if msg_id in ids}
 
         keys = await self._store.history.read(batches, flush=True)
-        found = defaultdict(list)
+        found: dict[tuple[str, str], schema.StrandedTasks] = {}
         for row in rows:
-            found[row.pool, keys.get(row.msg_id, "")].append(short_id(row.msg_id))
-        return schema.StrandedFound([schema.StrandedTasks(*batch, shorts) for batch, shorts in found.items()])
+            key = keys.get(row.msg_id, "")
+            empty = schema.StrandedTasks(row.pool, key, [], last_members(row.pool, row.sender))
+            found.setdefault((row.pool, key), empty).ids.append(short_id(row.msg_id))
+        return schema.StrandedFound([*found.values()])
 
 
 def is_unfinished(row: SentRow) -> bool:

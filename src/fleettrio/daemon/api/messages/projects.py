@@ -4,7 +4,7 @@ Rules:
 1. `same_project` limits each role and group to the sender's project.
 2. Unless that option is false, a pool is limited too if a member works in that project, and each in some repository.
    Its tasks can wait for days, during which agents of another project may get the same group or names.
-3. A task whose key was used before keeps its limit, and the later tasks of a batch get that of the earlier ones.
+3. A task whose key was used before keeps its limit. So does a pool for as long as its sender has tasks queued for it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ import msgspec
 
 from fleettrio import schema
 from fleettrio.attachments.omissions import name_list
-from fleettrio.client.line_keys import key_prefix
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.drift import WorktreeSnapshot
@@ -35,7 +34,6 @@ __all__ = ("ProjectRules", "position_of")
 
 _INSPECT_S = 10.0
 """Longer than for a snapshot, since a missing answer here lets a command reach other projects."""
-_MAX_BATCHES = 1_024
 
 
 async def position_of(caller: Caller, directory: str, gateway: Gateway) -> tuple[str, str]:
@@ -55,8 +53,6 @@ class ProjectRules:
         self._gateway = gateway
         self._roster = gateway.roster
         self._heads = heads
-        self._limited: dict[tuple[str, ...], None] = {}
-        """The sender, project, key prefix and addresses of the latest batches that rule 2 has limited."""
 
     async def recipients(
         self,
@@ -69,7 +65,7 @@ class ProjectRules:
         """Return the addresses to send to, and add to `warnings`. `known` are the key's rows. Raises `CallError`."""
         is_default = params.same_project is msgspec.UNSET
         is_asked = self._gateway.settings.same_project if is_default else params.same_project
-        repos = {repo for address in params.to for repo in self._repos(address).values()}
+        repos = {repo for address in params.to for each, repo in self._repos(address).items() if each.gid != caller.gid}
         if not (is_asked or known or any(repos)):
             return params.to
         if snapshot:
@@ -83,16 +79,11 @@ class ProjectRules:
 
         to = params.to
         if project and is_asked:
-            to = [with_project(address, project) if parse_selector(address) else address for address in to]
-        if (
-            project
-            and params.any
-            and params.same_project is not False
-            and self._is_ours(params, caller, project, repos)
-        ):
-            to = [
-                with_project(address, project) if self._follows(address, project, repos) else address for address in to
-            ]
+            to = [str(found.within(project)) if (found := parse_selector(address)) else address for address in to]
+        if project and params.any and params.same_project is not False:
+            limited = [with_project(each, project) if self._follows(each, project, repos) else each for each in to]
+            if (project in repos and "" not in repos) or (tuple(limited), caller.gid) in self._gateway.pools.queues:
+                to = limited
         if known and params.any and is_default:
             to = _as_before(to, known[0].pool.split(","))
         if project and params.wants_reply is not False:
@@ -103,18 +94,6 @@ class ProjectRules:
 
     def _repos(self, address: str) -> dict[Target, str]:
         return {target: self._roster.repo_and_head(target.gid)[0] for target in self._roster.matching(address)}
-
-    def _is_ours(self, params: schema.Send, caller: Caller, project: str, repos: set[str]) -> bool:
-        """Return whether the pool, whose members are in `repos`, belongs to the sender's project."""
-        prefix = key_prefix(params.key)
-        batch = (caller.gid, project, prefix, *params.to)
-        if project not in repos or "" in repos:
-            return batch in self._limited
-        if prefix:
-            self._limited[batch] = None
-        if len(self._limited) > _MAX_BATCHES:
-            del self._limited[next(iter(self._limited))]
-        return True
 
     def _follows(self, address: str, project: str, repos: set[str]) -> bool:
         """Return whether an address gets its pool's limit. Another project's agent can be named beside one's own."""
@@ -140,5 +119,9 @@ class ProjectRules:
 def _as_before(now: list[str], before: list[str]) -> list[str]:
     """Return the pool that a key was first used with, if at most the presence of a project differs."""
     plain = [split_project(address)[0] for address in now]
-    projects = {split_project(address)[1] for address in (*now, *before)} - {""}
-    return before if plain == [split_project(address)[0] for address in before] and len(projects) < 2 else now
+    if plain != [split_project(address)[0] for address in before]:
+        return now
+    if now != before and len({split_project(address)[1] for address in (*now, *before)} - {""}) > 1:
+        text = "this key and text were already used in another project"
+        raise CallError(USAGE, "key-conflict", text, "use another key, or collect the result in that project")
+    return before

@@ -32,6 +32,7 @@ from fleettrio.wire.selectors import PROJECT_CHARS, parse_selector
 __all__ = ("MemberMethods",)
 
 ASK_S = 5.0
+_OFFLINE = "{} is not responding, and may have the work of stopped agents; try again when it is online"
 
 
 class _Stopped(msgspec.Struct):
@@ -123,7 +124,7 @@ class MemberMethods:
             try:
                 listed = await self._calls.call(host, "stopped", Empty(), _StoppedAgents, by=by, limit_s=ASK_S)
             except CallError as error:
-                unanswered[host] = str(error)
+                unanswered[host] = _OFFLINE.format(host) if error.reason == "host-silent" else str(error)
                 return
             valid = (each for each in listed.agents if is_gid(each.gid) and is_name(each.name))
             found.extend((host, each) for each in valid)
@@ -137,7 +138,7 @@ class MemberMethods:
                 if host in named or not self._is_offline(host):
                     nursery.start_soon(ask, host)
                 elif is_open_ended:
-                    unanswered[host] = f"{host} is offline, and may have the work of stopped agents"
+                    unanswered[host] = _OFFLINE.format(host)
         return found
 
     def _spawns_on(self, host: HostId) -> bool:

@@ -13,6 +13,7 @@ import trio
 
 from fleettrio._util.sizes import format_size
 from fleettrio._util.usertext import escaped
+from fleettrio.attachments.likely_secrets import by_name
 from fleettrio.attachments.omissions import describe, name_list
 from fleettrio.attachments.packing import Limit
 from fleettrio.attachments.projects.packs import opened, present, write_pack
@@ -145,8 +146,11 @@ class WorkMethods:
             scope = Scope(self._private) if is_own else project_scope(repo, folder, self._private, ())
             snapshot = take_snapshot(repo, repo.folder, scope, limit)
             since = next(iter(present(repo, [base] * bool(base)) or shared), "") or repo.git("mktree")
-            omitted = omissions_of(repo, snapshot, repo.diff("diff-tree", "-r", since, snapshot.commit))
+            changes = repo.diff("diff-tree", "-r", since, snapshot.commit)
+            omitted = omissions_of(repo, snapshot, changes)
             packed = Packed(snapshot.commit, repo.head, base, 0, room - _FIELDS, describe(omitted))
+            if named := [change.path for change in changes if change.status == "A" and by_name(Path(change.path))]:
+                packed.omitted.append(f"adds likely secrets, which you may not want to merge: {name_list(named)}")
             commits = [snapshot.commit]
             side = side_work(repo, [base])
             if is_own and params.side_work:

@@ -29,7 +29,7 @@ REWRITE_S = 15.0
 """How long commits may wait for the store to be rewritten. After 30 s they would stop the daemon."""
 RETRY_S = 60.0
 TURN_S = 2.0
-"""How long to wait for a turn's end, which may follow its reply, and the interval at which to look again."""
+"""The timeout for a turn's end, which may follow its reply, and the interval of later checks."""
 
 log = get_logger("store")
 
