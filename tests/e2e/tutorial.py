@@ -47,7 +47,7 @@ VOLATILE_PATTERNS = (
     (INVITATION, "INVITATION"),
     (r"\b(?:[0-9a-f]{8}|[0-9a-f]{32})\b", "ID"),
     (r"\b[0-9a-f]{12}\b", "COMMIT"),
-    (r"\bsent [\d.]+ \w+", "sent SIZE"),
+    (r"\bsending [\d.]+ \w+", "sending SIZE"),
     (r"created, with (?:no work yet|[^)]*\)\))", "created, with WORK"),
     (r"\bfleet-[0-9a-f]{6}\b", "FLEET"),
     (r"\b\d+:\d\d[ap]m \(\w+\)|\b\d\d:\d\d\b", "TIME"),
