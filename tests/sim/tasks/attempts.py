@@ -136,6 +136,9 @@ class Attempts:
             short_lifetime=message.expires_at < history.settled_at,
             large_skew=history.has_large_skew,
             revoked_host=history.cut_off,
+            spoiled_file=any(
+                host == message.sender.host and file in message.files for host, file, _ in history.spoiled
+            ),
             lost_store=any(host.stores_lost_at for host in self._world.hosts),
         ):
             return []
