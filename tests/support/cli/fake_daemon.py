@@ -45,6 +45,7 @@ class FakeDaemon:
             "attention": schema.attention.Attention([]),
             "places": schema.teams.Places([]),
             "status": status(),
+            "stranded": schema.keys.StrandedFound([]),
         }
         self._started = threading.Event()
         self._thread = threading.Thread(target=trio.run, args=(self._main,))

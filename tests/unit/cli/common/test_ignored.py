@@ -12,6 +12,7 @@ from fleettrio import schema
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.ignored import RULES, warn_about_ignored_options
 from fleettrio.cli.main import cli as root
+from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.schema.attention import OnHostResult
 from fleettrio.schema.claims import Claimed, Claims
 from fleettrio.schema.files import Uploaded
@@ -44,6 +45,7 @@ VALUES = {
     "--file": __file__,
     "--attach": __file__,
     "--base": "HEAD",
+    "--count": "2",
 }
 IMPLIED = {("send", "--lines", "--json"), ("broadcast", "--wait", "--reply")}
 """The first option already does what the second one asks for."""
@@ -92,6 +94,8 @@ def answering(daemon, monkeypatch):
         "pause": Paused("w", []),
         "team": schema.teams.Members([schema.teams.Member(gid="gid-w", name="w", host="alpha", address="w@alpha")]),
         "keep": schema.Done(),
+        "peek": CallError(3, "not-granted", "no grant", ""),
+        "project.offer": lambda params: schema.projects.Offered("transfer", params.commits, 2**20, 2**10),
         "on_host": lambda params: OnHostResult(msgspec.to_builtins(daemon.answers[params.method])),
     }
     return daemon
@@ -112,6 +116,7 @@ def test_no_option_is_silently_ignored_beside_another(cli, answering, name, tmp_
     def outcome(*options):
         answering.calls.clear()
         result = cli(name, *COMMANDS[name], *options, stdin=b'{"to": "w", "text": "x"}')
+        assert {method for method, _ in answering.calls} <= answering.answers.keys()  # or the output has a timestamp
         calls = [(method, without_elapsed_time(params)) for method, params in answering.calls]
         return result, repr((calls, result.out))
 
