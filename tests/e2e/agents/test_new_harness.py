@@ -58,7 +58,7 @@ def station(room, tmp_path):
     with station:
         station.host.paths.harness_dir.mkdir()
         (station.host.paths.harness_dir / "murmur.toml").write_text(SCREEN)
-        station.host.begin()
+        station.host.up()
         yield station
 
 
