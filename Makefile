@@ -10,6 +10,7 @@ CORES := $(shell getconf _NPROCESSORS_ONLN)
 QUICK_WORKERS := $(shell expr $(CORES) + 2)
 WORKERS := $(shell expr $(CORES) + 3)
 RESUME :=
+ROTATE :=
 PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -p tests.support.plugins.journal --journal $@ \
 	$(if $(RESUME),--resume) --maxprocesses 8 --dist loadfile --no-loadscope-reorder -m 'not timing'
 
@@ -42,8 +43,8 @@ QUICK := tests/api tests/unit/core
 test: test-tools ## run tests/api and tests/unit/core
 	$(PYTEST) -n $(QUICK_WORKERS) $(QUICK)
 
-test-slow: test-tools mirror ## run the other folders, with real processes, RabbitMQ, tmux and ssh
-	$(PYTEST) -n $(WORKERS) $(addprefix --ignore=,$(QUICK) tests/architecture) tests
+test-slow: test-tools mirror ## run the other folders, with real processes, RabbitMQ, tmux and ssh; ROTATE=1 selects CI's part of tests/e2e
+	$(PYTEST) -n $(WORKERS) $(addprefix --ignore=,$(QUICK) tests/architecture) $(if $(ROTATE),-p tests.support.plugins.rotation) tests
 
 COMMIT :=
 ifeq ($(COMMIT),)

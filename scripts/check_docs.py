@@ -129,7 +129,7 @@ def check_bridge_page() -> Iterator[str]:
 
 
 def check_guarantees() -> Iterator[str]:
-    """Require that CI runs the tests which the guarantees cite. It runs every folder but `tests/real`."""
+    """Require that CI runs the tests which the guarantees cite. It selects them in every folder but `tests/real`."""
     for test in re.findall(r"`(tests/real/[\w/]+\.py[^`]*)`", read("docs/guarantees.md")):
         yield f"docs/guarantees.md: CI does not run {test}; cite a test that needs no real client"
 
