@@ -104,11 +104,11 @@ class Shim:
             if self._daemon is not None:
                 poll.register(self._daemon, select.POLLIN | (select.POLLOUT if self._to_daemon else 0))
             daemon = -1 if self._daemon is None else self._daemon.fileno()
-            for ready, events in poll.poll(_RETRY_S * 1000 if self._daemon is None else None):
-                if ready == daemon:
-                    self._serve_daemon(events)
-                elif not self._read_client(stdin):
-                    return
+            ready = dict(poll.poll(_RETRY_S * 1000 if self._daemon is None else None))
+            if daemon in ready:  # first, so that nothing is forwarded to a daemon that has died
+                self._serve_daemon(ready[daemon])
+            if stdin in ready and not self._read_client(stdin):
+                return
             if self._daemon is None and time.monotonic() >= self._connect_at:
                 self._connect()
             self._try_held()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -156,6 +157,19 @@ def test_request_with_invalid_id_is_refused_not_treated_as_notification(
         assert (response["id"], response["error"]["code"]) == (None, -32600), invalid_id
     shim.send(b'{"jsonrpc":"2.0","id":null,"error":{"code":-32600,"message":"what?"}}\n')
     assert shim.request("ping")["result"] == {}
+
+
+@pytest.mark.real_exec
+def test_a_line_is_not_forwarded_to_a_daemon_that_has_died(fleet, shim):
+    shim.request("ping")
+    shim.process.send_signal(signal.SIGSTOP)  # it will see the line and the disconnection together
+    os.waitid(os.P_PID, shim.process.pid, os.WSTOPPED)
+    fleet["solo"].kill()
+    shim.send(b'{"id": "invalid"}\n')
+    shim.begin("tools/call", name="fleet_list", arguments={})
+    shim.process.send_signal(signal.SIGCONT)
+    assert shim.read()["id"] == "invalid"
+    assert shim.read()["result"]["content"][0]["text"] != DAEMON_STOPPED
 
 
 def test_client_started_before_daemon_gets_tools_that_work_once_it_starts(stopped_host: Host, token: str) -> None:
