@@ -14,7 +14,7 @@ from fleettrio._util.processes import environment_of
 from fleettrio.daemon.git.repository import compare_worktree, take_snapshot
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.worktree import make_worktree
-from fleettrio.daemon.launch.worktree_removal import remove_worktree
+from fleettrio.daemon.launch.worktree_removal import REMOVED, remove_worktree
 from fleettrio.testing.agents.room import until
 from fleettrio.wire.causal import Causal
 from tests.integration.launch.conftest import AUTHOR, COMMITTER, LaunchHost, git
@@ -57,6 +57,13 @@ def files_of(folder: Path) -> dict[Path, bytes]:
 
 def state_of(repository: Path) -> tuple[str, str]:
     return git(repository, "for-each-ref"), git(repository, "worktree", "list", "--porcelain")
+
+
+async def test_the_remains_of_an_earlier_removal_do_not_skip_the_checks(host):
+    _, path = await worktree_of(host)
+    sh(path, f"echo work > unsaved; mkdir ../{path.name}{REMOVED}")
+    await remove_worktree(path)
+    assert (path / "unsaved").read_text() == "work\n"
 
 
 async def test_worktree_has_its_own_branch_and_the_requested_directory(host: LaunchHost) -> None:

@@ -49,10 +49,11 @@ async def remove_worktree(path: Path, host: str = "", *, discard_ignored: bool =
     `host` is the one that asks. The note contains file names, so sanitise it before display. Calls must not overlap, or
     two branches could each be deleted because the other has its commits.
     """
-    if await trio.Path(f"{path}{REMOVED}").is_dir():
+    exists = await trio.Path(path).is_dir()
+    if not exists and await trio.Path(f"{path}{REMOVED}").is_dir():
         return await _delete(path, records.recorded_git_dir(path)) or "worktree removed (its removal was interrupted)"
     was_recorded = records.recorded_git_dir(path) is not None
-    if not await trio.Path(path).is_dir():
+    if not exists:
         records.forget(path)
         return f"the worktree no longer exists; its branch {BRANCH_PREFIX}{path.name} was kept" if was_recorded else ""
     await trio.to_thread.run_sync(repair_worktree, path)
