@@ -27,12 +27,13 @@ from fleettrio.schema.files import Downloaded
 from fleettrio.schema.projects import DownloadWork, Fetched, Packed, PackWork, WorkFetched
 from fleettrio.schema.teams import Member, Members, Team
 
-__all__ = ("describe_fetched", "fetch_work")
+__all__ = ("describe_fetched", "fetch_failed", "fetch_work")
 
 _LAST = "refs/fleettrio/fetched/"
 _STASHES = "refs/fleettrio/stashes/"
 _MAX_SIDE_TIPS = 100
 _MAX_NAME = 60
+_PACK_FAILURES = frozenset({"files-oversize", "oversize", "git-failed"})
 
 
 def fetch_work(
@@ -68,6 +69,12 @@ def fetch_work(
             yield result
 
 
+def fetch_failed(results: list[Fetched]) -> bool:
+    """Return whether any agent failed, or all were skipped."""
+    outcomes = {result.outcome for result in results}
+    return "failed" in outcomes or outcomes == {"skipped"}
+
+
 def describe_fetched(result: Fetched) -> list[str]:
     """Return the lines that report one agent's result."""
     if not result.branch:
@@ -86,11 +93,7 @@ def _fetch(call: Call, repo: ScratchRepository, member: Member, progress: Progre
     try:
         packed = _download(call, repo, member, transfer, progress, side_work=member.sends_side_work)
     except FleetTrioError as error:  # a large file that the agent has reset away must not block the rest
-        if not member.sends_side_work or getattr(error, "reason", "") not in (
-            "files-oversize",
-            "oversize",
-            "git-failed",
-        ):
+        if not member.sends_side_work or getattr(error, "reason", "") not in _PACK_FAILURES:
             raise
         transfer = secrets.token_hex(16)
         packed = _download(call, repo, member, transfer, progress, side_work=False)

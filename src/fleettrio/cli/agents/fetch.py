@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from fleettrio.attachments.projects.fetching import describe_fetched, fetch_work
+from fleettrio.attachments.projects.fetching import describe_fetched, fetch_failed, fetch_work
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_error, print_json
@@ -46,5 +46,4 @@ def fetch(agents: tuple[str, ...], as_json: bool) -> int:
                     echo(f"  {one_line(note, 2_000)}", indent="    ")
     if as_json:
         print_json(report)
-    outcomes = {result.outcome for result in report.agents}
-    return FAILED if "failed" in outcomes or outcomes == {"skipped"} else 0
+    return FAILED if fetch_failed(report.agents) else 0

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from fleettrio.attachments.omissions import name_list
-from fleettrio.attachments.projects.fetching import describe_fetched
+from fleettrio.attachments.projects.fetching import describe_fetched, fetch_failed
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import all_failed, report
@@ -47,9 +47,7 @@ async def fetch(call: Call, params: args.FetchArgs) -> ToolResult:
         raise Refusal("usage", "no agent was named", "pass a name or group:NAME as agents")
     results = (await call.run_job(call, Job(cwd=call.cwd, fetch=agents))).fetched
     text = "\n".join(line for result in results for line in describe_fetched(result))
-    outcomes = {result.outcome for result in results}
-    is_error = "failed" in outcomes or outcomes == {"skipped"}
-    return ToolResult({"agents": msgspec.to_builtins(results)}, text, is_error=is_error)
+    return ToolResult({"agents": msgspec.to_builtins(results)}, text, is_error=fetch_failed(results))
 
 
 async def stop(call: Call, params: args.StopArgs) -> ToolResult:
