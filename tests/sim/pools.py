@@ -16,9 +16,8 @@ def run_pool_seed(seed):
 
 FINISHED_JOBS = (
     "SELECT id FROM due WHERE what = 'task'"
-    " AND id NOT IN (SELECT msg_id FROM outbox WHERE recalling AND state IN ('unknown', 'held'))"
+    " AND id NOT IN (SELECT msg_id FROM outbox WHERE recalling AND state = 'unknown')"
 )
-"""A task whose recall is unanswered has not finished. It stays `held` if that was its last receipt."""
 
 
 class _Waiting(Feature):
