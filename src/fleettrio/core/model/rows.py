@@ -16,6 +16,7 @@ from fleettrio.core.model.outage import Outage
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 
 __all__ = (
+    "ABSENT_STATUSES",
     "AUTO",
     "CALL",
     "COMMAND_TRANSPORTS",
@@ -26,6 +27,7 @@ __all__ = (
     "SIZE_SEPARATOR",
     "STARTING",
     "UNSENT_STATES",
+    "AgentStatus",
     "Answer",
     "BridgeStage",
     "Claim",
@@ -471,6 +473,24 @@ COMMAND_TRANSPORTS = ("process", "stream")
 """The transports that run the agent's program themselves, with one turn for each message."""
 
 
+class AgentStatus(enum.StrEnum):
+    """The statuses in `docs/reference/states.md`. Rows hold plain strings, because a later release may add one."""
+
+    __hash__ = str.__hash__
+
+    STARTING = "starting"
+    IDLE = "idle"
+    WORKING = "working"
+    BLOCKED = "blocked"
+    AWAY = "away"
+    STOPPING = "stopping"
+    GONE = "gone"
+
+
+ABSENT_STATUSES: frozenset[str] = frozenset({AgentStatus.AWAY, AgentStatus.STOPPING, AgentStatus.GONE})
+"""The agent's session has ended, or is being ended."""
+
+
 class Waits(enum.StrEnum):
     """The pending work of an agent's open tasks."""
 
@@ -521,7 +541,7 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[str, ...] = ()
     harness: str = ""
     status: str = "idle"
-    """`starting idle working blocked away stopping gone` (`docs/reference/states.md`)."""
+    """The value of an `AgentStatus`."""
     shown: bool = False
     """Whether `status` was observed on the agent's screen or reported by its harness, rather than inferred."""
     since: WallMs = WallMs(0)
@@ -594,9 +614,9 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def listed_status(self) -> str:
         """The status that people and other hosts see. An agent with pending work is idle only for delivery."""
-        if self.unavailable and self.status in ("idle", "working"):
+        if self.unavailable and self.status in (AgentStatus.IDLE, AgentStatus.WORKING):
             return "blocked"
-        return "working" if (self.waits or self.serving) and self.status == "idle" else self.status
+        return "working" if (self.waits or self.serving) and self.status == AgentStatus.IDLE else self.status
 
     @property
     def is_model(self) -> bool:
@@ -607,7 +627,7 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     def is_detached(self) -> bool:
         """Whether this agent was detached or has exited, so that only an attach can bring it back."""
         has_program = self.pid > 0 or self.transport in COMMAND_TRANSPORTS
-        return self.status == "away" and not self.wakes and self.takes == "push" and has_program
+        return self.status == AgentStatus.AWAY and not self.wakes and self.takes == "push" and has_program
 
     @property
     def outlives_detach(self) -> bool:

@@ -37,7 +37,7 @@ from fleettrio.core.model.actions import (
 )
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
-from fleettrio.core.model.rows import CALL, Entity, InboxRow, InboxState, ScheduledJob
+from fleettrio.core.model.rows import CALL, AgentStatus, Entity, InboxRow, InboxState, ScheduledJob
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, MsgId, Now, Seconds, WallMs
@@ -143,7 +143,10 @@ class Nudges:
             first_ms = BACKOFF_MS[0] if fetched else FIRST_DELAY_MS
             yield self._schedule(gid, WallMs(now.wall + first_ms), 0, now)
         elif (
-            entity.status == "idle" and cycle.job.at <= now.wall and cycle.in_flight is None and not cycle.is_exhausted
+            entity.status == AgentStatus.IDLE
+            and cycle.job.at <= now.wall
+            and cycle.in_flight is None
+            and not cycle.is_exhausted
         ):
             self._timers.set((NUDGE, gid), now.mono)  # the agent has just become idle
 
@@ -168,7 +171,7 @@ class Nudges:
 
     def _on_timer(self, gid: Gid, now: Now) -> list[Action]:
         cycle, entity = self._cycles.get(gid), self._roster.entities.get(gid)
-        if cycle is None or entity is None or cycle.in_flight is not None or entity.status != "idle":
+        if cycle is None or entity is None or cycle.in_flight is not None or entity.status != AgentStatus.IDLE:
             return []  # `_review` restarts the timer when the agent becomes idle
         if now.wall < cycle.job.at:  # the wall clock was set back
             self._arm(gid, now)
@@ -202,7 +205,9 @@ class Nudges:
 
 def _can_nudge(entity: Entity) -> bool:
     """Return whether the entity is a pull client with a pane to type into."""
-    return entity.takes == "pull" and bool(entity.target) and entity.status not in ("stopping", "gone")
+    return (
+        entity.takes == "pull" and bool(entity.target) and entity.status not in (AgentStatus.STOPPING, AgentStatus.GONE)
+    )
 
 
 def _step_of(job: ScheduledJob) -> int:

@@ -30,7 +30,7 @@ from fleettrio.core.model.events import Event, SshLink
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import UNDELIVERED_STATES, has_failed
-from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, Peer, PeerEntity, SentRow
+from fleettrio.core.model.rows import AgentStatus, Entity, InboxRow, InboxState, Key, Peer, PeerEntity, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.notify.attention import AttentionListed, NotificationLimit
 from fleettrio.core.notify.outages import OutageAlerts
@@ -122,7 +122,7 @@ class OperatorAlerts:
         self._listed_hosts = frozenset[HostId]()
         """The managed hosts whose items are notified from their own list."""
         self.handlers: Handlers = {AttentionListed: self._on_listed}
-        self._blocked = {e.gid for e in roster.entities.values() if e.status == "blocked"}
+        self._blocked = {e.gid for e in roster.entities.values() if e.status == AgentStatus.BLOCKED}
         self._offline = {p.host for p in roster.peers.values() if p.has_left}
         self.timer_handlers: TimerHandlers = {"silent": lambda name, now: self._on_timeout(HostId(name[0]), now)}
 
@@ -180,7 +180,7 @@ class OperatorAlerts:
     def _agent_changed(self, entity: Entity, now: Now) -> Iterator[Action]:
         if self._outages.concerns(entity):
             yield from self._outage_changed(entity, now)
-        if entity.status != "blocked":
+        if entity.status != AgentStatus.BLOCKED:
             self._blocked.discard(entity.gid)
         elif entity.gid not in self._blocked:
             self._blocked.add(entity.gid)

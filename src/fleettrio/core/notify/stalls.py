@@ -79,15 +79,14 @@ class Stalls:
                 text = f"tasks are queued for {row.pool}, but none of its members can work"
                 yield Stall(f"pool {row.pool}", NO_MEMBER, text, "see `fleettrio list`, and start or repair a member")
         for gid in self._members.rests.holders():
-            if self._roster.find(gid) and (absence := self._members.absence(gid, now)):
+            obstacle = self._members.obstacle(gid, now)
+            if self._roster.find(gid) and obstacle and obstacle.is_absence:
                 address = self._roster.address(gid, HostId(""))
-                text = f"{address} has a pool task without a result, and is {absence}"
+                text = f"{address} has a pool task without a result, and is {obstacle.reason}"
                 advice = "if its program has exited, start it again, or remove it with `fleettrio detach NAME --forget`"
-                yield Stall(f"member {address}", absence, text, advice)
+                yield Stall(f"member {address}", obstacle.reason, text, advice)
 
     def _is_expected(self, member: Target, now: Now) -> bool:
         """Return whether a member can work, or will at a known time."""
-        entity = self._roster.find(member.gid)
-        if entity is None or self._members.absence(member.gid, now) or not self._members.is_reachable(member, now):
-            return False
-        return bool(entity.unavailable.until) if entity.unavailable else entity.status != "blocked"
+        obstacle = self._members.obstacle(member.gid, now)
+        return self._members.is_reachable(member, now) and (obstacle is None or bool(obstacle.until))

@@ -25,8 +25,18 @@ from fleettrio.core.fleet.presence import DEBOUNCE_S
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model import outage
 from fleettrio.core.model.endings import SESSION_ENDED
+from fleettrio.core.model.obstacle import Obstacle, obstacle_of
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
-from fleettrio.core.model.rows import Entity, PeerEntity, SentRow, SentState, Source, Waits
+from fleettrio.core.model.rows import (
+    ABSENT_STATUSES,
+    AgentStatus,
+    Entity,
+    PeerEntity,
+    SentRow,
+    SentState,
+    Source,
+    Waits,
+)
 from fleettrio.core.model.timers import EARLIEST, NEVER
 from fleettrio.core.outbound.resting import Rests, Standing
 from fleettrio.core.state.open_requests import awaits_reply
@@ -34,9 +44,8 @@ from fleettrio.core.state.outcomes import is_open
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("DISCONNECTED", "HOLD_S", "Members")
+__all__ = ("HOLD_S", "Members")
 
-DISCONNECTED = "disconnected"
 HOLD_S = 10.0
 RETURN_S = 60.0
 """How long a disconnected client may take to fetch again after it has finished a task."""
@@ -44,7 +53,6 @@ MAX_BACKOFF_S = 60.0
 STATUS_LAG_S = DEBOUNCE_S + 0.5
 """The time after a receipt for which a remote agent's announcement may be out of date."""
 _CHANGES_STATUS = frozenset({SESSION_ENDED, *outage.REASONS})
-_ABSENT = ("away", "stopping", "gone")
 _MAX_RECORDS = 4_096
 
 Rank = tuple[bool, bool, bool, int, Seconds]
@@ -110,41 +118,37 @@ class Members:
         return 0 if has else min(spare, max(1, (held + 1) // 2))
 
     def may_become_free(self, member: Target | SentRow, now: Now) -> bool:
-        """Return whether a member needs nobody's help to take a task, however long that may take."""
-        entity = self._roster.find(member.gid)
-        if entity is None or self.absence(member.gid, now) or self._roster.is_cut_off(_host(member)):
-            return False
-        return entity.unavailable is None or entity.unavailable.is_transient
+        """Return whether a task should keep waiting for a member, however long that may take.
 
-    def absence(self, gid: Gid, now: Now) -> str:
-        """Return a word for why a member's program is not expected to take a task, if that is so.
-
-        A disconnected client is expected back while it may be working on a task from this host.
+        A dialog needs a person too, but it is an ordinary part of a turn, and no reason to fail a task.
         """
-        entity = self._roster.find(gid)
-        if entity is None or entity.status in _ABSENT:
-            return entity.status if entity else "gone"
-        if not entity.disconnected or self.rests.is_busy(gid, now):
-            return ""
-        return "" if now.mono < self._records.get(gid, _NO_RECORD).finished_at + RETURN_S else DISCONNECTED
+        if self._roster.is_cut_off(_host(member)):
+            return False
+        obstacle = self.obstacle(member.gid, now)
+        return obstacle is None or not obstacle.needs_person or obstacle.reason == AgentStatus.BLOCKED
+
+    def obstacle(self, gid: Gid, now: Now) -> Obstacle | None:
+        """Return why a member cannot work. A disconnected client is expected back during and just after a task."""
+        has_just_finished = now.mono < self._records.get(gid, _NO_RECORD).finished_at + RETURN_S
+        return obstacle_of(self._roster.find(gid), may_reconnect=has_just_finished or self.rests.is_busy(gid, now))
 
     def is_disconnected(self, member: Target | SentRow) -> bool:
         entity = self._roster.find(member.gid)
         return entity is not None and entity.disconnected
 
     def is_leaving(self, target: Target) -> bool:
-        return self._entity(target).status in ("stopping", "gone")
+        return self._entity(target).status in (AgentStatus.STOPPING, AgentStatus.GONE)
 
     def has_died(self, row: SentRow, now: Now) -> bool:
         """Return whether the host of a task's member, which is online, says that the member's session has ended."""
         entity = self._roster.find(row.gid)
-        is_absent = entity.status in _ABSENT if entity else self._roster.is_removed(row.gid)
+        is_absent = entity.status in ABSENT_STATUSES if entity else self._roster.is_removed(row.gid)
         return is_absent and self.is_reachable(row, now)
 
     def is_working_on(self, row: SentRow, now: Now) -> bool:
         """Return whether a task has been delivered to a member that is online and able to work."""
         entity = self._roster.find(row.gid)
-        is_able = entity is not None and not entity.unavailable and entity.status not in _ABSENT
+        is_able = entity is not None and not entity.unavailable and entity.status not in ABSENT_STATUSES
         return is_able and awaits_reply(row) and self.is_reachable(row, now)
 
     def working(self, members: Iterable[Target], now: Now) -> list[Target]:
@@ -190,7 +194,11 @@ class Members:
             return True
         if entity is None or self._records.get(row.gid, _NO_RECORD).finished_at > now.mono - HOLD_S:
             return False
-        return entity.takes == "pull" or entity.status in ("working", "blocked") or not self.is_reachable(row, now)
+        return (
+            entity.takes == "pull"
+            or entity.status in (AgentStatus.WORKING, AgentStatus.BLOCKED)
+            or not self.is_reachable(row, now)
+        )
 
     def on_task_changed(self, row: SentRow, now: Now) -> None:
         """Update the member that has the task of `row`."""
@@ -236,9 +244,13 @@ class Members:
         ):
             return False
         if entity.waits:
-            return entity.waits is Waits.REQUESTS and (isinstance(entity, PeerEntity) or entity.status == "idle")
+            return entity.waits is Waits.REQUESTS and (
+                isinstance(entity, PeerEntity) or entity.status == AgentStatus.IDLE
+            )
         may_lag = isinstance(entity, PeerEntity) and now.mono < record.finished_at + STATUS_LAG_S
-        return entity.status == "idle" or (entity.status == "working" and (may_lag or entity.room > 0))
+        return entity.status == AgentStatus.IDLE or (
+            entity.status == AgentStatus.WORKING and (may_lag or entity.room > 0)
+        )
 
     def _room(self, gid: Gid) -> int:
         entity = self._roster.find(gid)

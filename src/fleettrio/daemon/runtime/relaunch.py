@@ -13,7 +13,7 @@ from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio._util.observe import get_logger
 from fleettrio.config.settings import Config
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, AgentStatus, Entity
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.records import LaunchRecords
 from fleettrio.daemon.launch.variables import SETTINGS
@@ -57,7 +57,7 @@ class ExitTracker:
         """Follow the agent's process until it has ended. Run this in a new task whenever the attachment changes."""
         entity = self._gateway.roster.entities.get(gid)
         with isolated("exit tracking", gid):
-            if entity is None or entity.status == "stopping":
+            if entity is None or entity.status == AgentStatus.STOPPING:
                 self._watched.pop(gid, None)
                 self._records.remove(gid)
             elif (process := process_of_agent(entity, self._gateway)) is None:

@@ -17,7 +17,7 @@ import trio
 
 from fleettrio.core.control.pause import ALL
 from fleettrio.core.model.notices import request_of
-from fleettrio.core.model.rows import CALL, SIZE_SEPARATOR, InboxRow, InboxState
+from fleettrio.core.model.rows import CALL, SIZE_SEPARATOR, AgentStatus, InboxRow, InboxState
 from fleettrio.core.tasks.availability import needs_person
 from fleettrio.core.tasks.states import end_reason
 from fleettrio.daemon.api.attention.wording import PREVIEW
@@ -95,7 +95,7 @@ class LocalItems:
                     until=outage.until or 0,
                     preview=outage.text,
                 )
-            elif entity.status == "blocked":
+            elif entity.status == AgentStatus.BLOCKED:
                 yield item(id=_id("blocked", entity.gid), kind="blocked", since=entity.since)
 
     def _held(self) -> Iterator[AttentionItem]:

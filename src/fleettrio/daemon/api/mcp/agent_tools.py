@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from fleettrio.core.model.obstacle import UNAVAILABLE
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import sent_entries
-from fleettrio.daemon.api.views.outages import UNAVAILABLE, outage_cause
+from fleettrio.daemon.api.views.outages import outage_cause
 from fleettrio.ids import WallMs
 from fleettrio.schema import AgentView, Fleet, HostView, MessageView, Traced
 from fleettrio.schema.claims import Claimed

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from fleettrio.core.control.pause import PAUSED
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.obstacle import DISCONNECTED, UNAVAILABLE, obstacle_of
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
-from fleettrio.core.model.rows import Key, SentRow, SentState
+from fleettrio.core.model.rows import AgentStatus, Key, SentRow, SentState
 from fleettrio.core.outbound.pool import NO_MEMBER
-from fleettrio.core.outbound.pool_members import DISCONNECTED
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR, hold_of, with_hold
 from fleettrio.daemon.api.views.members import PoolState, pool_state
-from fleettrio.daemon.api.views.outages import UNAVAILABLE, is_paused_in_task, outage_cause, unavailable_view
+from fleettrio.daemon.api.views.outages import is_paused_in_task, outage_cause, unavailable_view
 from fleettrio.daemon.api.views.status_text import NO_BROKER, why_unreachable
 from fleettrio.ids import Now
 from fleettrio.schema import MessageView
@@ -39,8 +39,11 @@ class Awaited:
     def status(self, row: SentRow) -> Status:
         if row.is_head or not may_get_reply(row):
             return ORDINARY
-        held, why = hold_of(row, self._gateway, self._now), self._reason(row)
-        if held and (why[0] != UNAVAILABLE or held.reason in NEEDS_OPERATOR or held.is_on_reply(row)):
+        held = hold_of(row, self._gateway, self._now)
+        why = self._reason(row)
+        agent = self._gateway.roster.find(row.gid)
+        is_outage_hold = agent and agent.unavailable and why[0] in (UNAVAILABLE, AgentStatus.AWAY)
+        if held and (not is_outage_hold or held.reason in NEEDS_OPERATOR or held.is_on_reply(row)):
             why = held.reason, held.detail
         return *why, row.waits_for, row.progress
 
@@ -71,12 +74,12 @@ class Awaited:
         agent = roster.find(row.gid)
         if outcome in (Outcome.UNKNOWN, Outcome.UNCONFIRMED):
             return str(outcome), ""
-        if agent and agent.unavailable and (outage := unavailable_view(agent, self._gateway, now)):
-            return UNAVAILABLE, outage_cause(outage, now)
-        if agent and agent.takes == "push" and agent.status == "blocked":
-            return "blocked", ""
-        if agent and agent.takes == "push" and agent.status == "away" and outcome is Outcome.PENDING:
-            return "away", ""
+        if agent and (obstacle := obstacle_of(agent)):
+            if outage := unavailable_view(agent, self._gateway, now):
+                return UNAVAILABLE, outage_cause(outage, now)
+            awaits_return = obstacle.reason == AgentStatus.AWAY and outcome is Outcome.PENDING
+            if agent.takes == "push" and (awaits_return or obstacle.reason == AgentStatus.BLOCKED):
+                return obstacle.reason, ""
         if row.waits_for:
             return PAUSED if is_paused_in_task(row, self._gateway) else "pending-work", ""
         return DISCONNECTED if agent and agent.disconnected else "", ""

@@ -8,10 +8,11 @@ from collections.abc import Sequence
 
 from fleettrio.client.tracker import losers
 from fleettrio.core.control.claims import CLAIMED_BY
+from fleettrio.core.model.obstacle import UNAVAILABLE
 from fleettrio.core.model.rows import AUTO, CALL, Entity, PeerEntity, SentRow
 from fleettrio.core.notify.failures import MAX_PER_SENDER, FailuresReported
 from fleettrio.daemon.api.views.messages import sent_view
-from fleettrio.daemon.api.views.outages import UNAVAILABLE, outage_cause, unavailable_view
+from fleettrio.daemon.api.views.outages import outage_cause, unavailable_view
 from fleettrio.daemon.api.views.status_text import sent_status_text
 from fleettrio.daemon.api.views.times import ago
 from fleettrio.daemon.runtime.executor import Executor

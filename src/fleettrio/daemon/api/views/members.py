@@ -62,13 +62,12 @@ def _obstacle(member: Target, gateway: Gateway, now: WallMs) -> tuple[str, int] 
         if down := gateway.ssh.outage(member.host, now):
             return down.text, 0
         return f"host {member.host} is offline" if gateway.link.is_open else "this host has no broker connection", 0
-    agent = gateway.roster.find(member.gid)
-    if outage := unavailable_view(agent, gateway, now):
-        address = f"{member.name}@{member.host}"
-        return outage_text(address, outage.reason, until=until_text(outage, now)), outage.until or 0
+    address = f"{member.name}@{member.host}"
     checked = Now(mono=gateway.pools.checked_at, wall=now)
-    if why := "blocked" if agent and agent.status == "blocked" else gateway.pools.members.absence(member.gid, checked):
-        return f"{member.name}@{member.host} is {why}", 0
+    if outage := unavailable_view(gateway.roster.find(member.gid), gateway, now):
+        return outage_text(address, outage.reason, until=until_text(outage, now)), outage.until or 0
+    if obstacle := gateway.pools.members.obstacle(member.gid, checked):
+        return f"{address} is {obstacle.reason}", 0
     if rest := resting_view(member.gid, gateway, checked):
-        return rest_text(f"{member.name}@{member.host}", rest.failures, dated(rest.until, now)), rest.until
+        return rest_text(address, rest.failures, dated(rest.until, now)), rest.until
     return None

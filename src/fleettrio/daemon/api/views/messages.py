@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from fleettrio.core.erasure import ERASED_TEXT, redacted
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.envelopes import claim_of
+from fleettrio.core.model.obstacle import UNAVAILABLE
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.rows import Answer, InboxRow, InboxState, JournalRow, SentRow, SentState
 from fleettrio.core.receipts.hold_reports import NOT_READY
@@ -22,7 +23,7 @@ from fleettrio.daemon.api.views.erasures import erasure_views
 from fleettrio.daemon.api.views.files import file_views, hold_text
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.api.views.lookup import Lookup
-from fleettrio.daemon.api.views.outages import UNAVAILABLE, outage_cause, unavailable_view
+from fleettrio.daemon.api.views.outages import outage_cause, unavailable_view
 from fleettrio.daemon.api.views.reasons import HELD
 from fleettrio.daemon.api.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.daemon.api.views.times import dated

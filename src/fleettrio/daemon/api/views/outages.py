@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.model.outage import LOGIN, MAX_TEXT
+from fleettrio.core.model.obstacle import UNAVAILABLE, obstacle_of
+from fleettrio.core.model.outage import MAX_TEXT
 from fleettrio.core.model.rows import Entity, InboxRow, PeerEntity, SentRow
 from fleettrio.daemon.api.views.times import dated
 from fleettrio.ids import WallMs
@@ -11,23 +12,20 @@ from fleettrio.schema import CLOCK_WARN_MS, Unavailable
 from fleettrio.states import outage_advice, outage_text
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("UNAVAILABLE", "is_paused_in_task", "outage_cause", "outage_sentence", "unavailable_view", "until_text")
+__all__ = ("is_paused_in_task", "outage_cause", "outage_sentence", "unavailable_view", "until_text")
 
-UNAVAILABLE = "unavailable"
-"""Reason code: the message waits until its recipient's model can be used."""
 _SHORT_TEXT = 160
 """How much of the client's text a sentence quotes, so that the advice after it is never cut."""
 
 
 def unavailable_view(agent: Entity | PeerEntity | None, gateway: Gateway, now: WallMs) -> Unavailable | None:
-    """Return an agent's outage, by this host's clock. If the agent is away or its host offline, it may have ended.
+    """Return an agent's outage, by this host's clock, unless its host is offline or it has another obstacle.
 
-    But a missing login can be the reason why a program does not start. A reset time that has passed is left out: the
-    client may still take a while to continue.
+    A reset time that has passed is left out: the client may still take a while to continue.
     """
-    if agent is None or (outage := agent.unavailable) is None or agent.status == "stopping":
+    if agent is None or (outage := agent.unavailable) is None:
         return None
-    if agent.status == "away" and not (agent.wakes and outage.reason == LOGIN):
+    if (obstacle := obstacle_of(agent)) and obstacle.reason != UNAVAILABLE:
         return None
     until: int = outage.until
     if isinstance(agent, PeerEntity):

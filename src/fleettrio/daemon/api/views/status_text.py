@@ -21,6 +21,7 @@ from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.rows import (
     CALL,
     DELIVERED_STATES,
+    AgentStatus,
     Answer,
     BridgeStage,
     Entity,
@@ -201,13 +202,17 @@ def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools
     is_known = row.wants_reply and not why_unreachable(row.to_host, gateway, now)
     if is_known and agent and agent.unavailable and (why := _outage(agent, recipient, gateway, now, tools)):
         return f"the task stays open, but {why}"
-    if is_known and agent and agent.status == "blocked" and (question := _open_question(row, gateway)):
+    if is_known and agent and agent.status == AgentStatus.BLOCKED and (question := _open_question(row, gateway)):
         short = short_id(question.msg_id)
         commands = f"`fleettrio show {short}`, then `fleettrio answer {short} TEXT`"
         how = f'fleet_read(id="{short}"), then fleet_answer' if tools else commands
         return f"{recipient} waits for your answer to its question: {how}"
-    if is_known and agent and (agent.status == "blocked" or (agent.status == "working" and not row.waits_for)):
-        doing = "working on it" if agent.status == "working" else "blocked at a dialog"
+    if (
+        is_known
+        and agent
+        and (agent.status == AgentStatus.BLOCKED or (agent.status == AgentStatus.WORKING and not row.waits_for))
+    ):
+        doing = "working on it" if agent.status == AgentStatus.WORKING else "blocked at a dialog"
         since = max(agent.since, row.at)
         return f"{recipient} is {doing} ({ago(since, now)}){_peek_hint(recipient, agent, since, now, tools)}"
     return _unfinished(row, recipient, gateway) if row.waits_for else _delivered(row, recipient)
@@ -358,7 +363,12 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
 def _with_workers(row: SentRow, name: str, gateway: Gateway, now: WallMs) -> str:
     """Describe a message to busy workers on another host, which reports only the end of a task."""
     other = gateway.roster.remote_entities.get(row.gid)
-    if other is None or not other.room or other.status != "working" or why_unreachable(row.to_host, gateway, now):
+    if (
+        other is None
+        or not other.room
+        or other.status != AgentStatus.WORKING
+        or why_unreachable(row.to_host, gateway, now)
+    ):
         return ""
     return f"queued or running: {name} is working, {ago(other.since, now)}"
 

@@ -11,7 +11,7 @@ import msgspec
 import trio
 
 from fleettrio.config.paths import Paths
-from fleettrio.core.model.rows import InboxRow
+from fleettrio.core.model.rows import AgentStatus, InboxRow
 from fleettrio.core.state.receipt_queue import progress_of
 from fleettrio.daemon.git.place import project_and_branch
 from fleettrio.daemon.launch.launcher import attach_command
@@ -51,15 +51,15 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
     turn, queue = gateway.turns.current(gid, executor.clock.now()), gateway.ledger.queue(gid)
     task, waiting = _tasks(gid, executor)
     dialog = request or executor.permissions.current(gid) or question
-    if dialog is not None and not dialog.request and entity.status == "working":  # it was answered in the terminal
-        dialog = None
+    if dialog is not None and not dialog.request and entity.status == AgentStatus.WORKING:
+        dialog = None  # it was answered in the terminal
     is_asking = question is not None or executor.agent_states.screen_problems.get(gid) == AT_QUESTION
-    if dialog is None and (entity.status == "blocked" or is_asking) and acp is None:
+    if dialog is None and (entity.status == AgentStatus.BLOCKED or is_asking) and acp is None:
         dialog = DialogView(request="", text="")
     may = [grant for grant in ("interrupt", "approve") if gateway.trust.may_steer(host, grant)]
     # A command runs before its delivery is reported.
-    outage = entity.unavailable if entity.listed_status == "blocked" else None
-    is_starting = entity.status == "idle" and outage is None
+    outage = entity.unavailable if entity.listed_status == AgentStatus.BLOCKED else None
+    is_starting = entity.status == AgentStatus.IDLE and outage is None
     status, since = ("working", turn.since) if turn and is_starting else (entity.listed_status, entity.since)
     peeked = Peeked(
         agent=f"{entity.name}@{me}",
