@@ -1,18 +1,15 @@
-"""Bind each task to the agent's turns, and decide what the end of a turn means for it.
+"""Bind each task to the agent's turns, and apply their results.
 
 Rules:
 1. A task is bound to a turn by evidence from the harness (`HookDeliveryObserved`), never by timing. `TurnEnded`
    concerns only the tasks of the turn that it names.
 2. A task with pending work outlives its turn (`core.tasks.waiting`). A later turn belongs to it only if its own result,
    notice or background work starts that turn.
-3. The final message is the answer only if the turn completed, nothing is pending, the operator typed nothing in it, and
-   the reply mode is `auto`. A reply that goes to several tasks says so. Mode `nag` reminds the agent once of each task;
-   `manual` does nothing. The final message belongs to the host whose message came first in the turn. Any other host
-   gets it only if it may peek at the agent.
+3. `core.tasks.completion` decides the result. The final message belongs to the host whose message came first in the
+   turn. A reply that goes to several tasks says so. The reply mode `nag` reminds the agent once of each task.
 4. If no end is reported, the task ends without an answer: `GRACE_S` after the agent became idle or began another turn.
    An agent without hooks must have been seen working first, since many programs never show that they work; it then has
    to stay idle for `SETTLED_S`. An unconfirmed task ends likewise, but late evidence still lets a turn answer it.
-5. `core.tasks.availability` decides whether a task outlives a turn that an outage has ended.
 """
 
 from __future__ import annotations
@@ -44,8 +41,9 @@ from fleettrio.core.model.requests import ReplyReminderRequested
 from fleettrio.core.model.rows import AUTO, COMMAND_TRANSPORTS, Entity, InboxRow, InboxState
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.tasks.availability import Availability
+from fleettrio.core.tasks.completion import Answer, Facts, Fail, Wait, decide
 from fleettrio.core.tasks.open_tasks import LAPSE_TIMER, OpenTasks, Task
-from fleettrio.core.tasks.states import ERROR, STILL_RUNNING, TaskState, Trigger
+from fleettrio.core.tasks.states import STILL_RUNNING, TaskState, Trigger
 from fleettrio.core.tasks.turn_owners import TurnOwner, TurnOwners
 from fleettrio.core.tasks.turns import Turn, Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
@@ -480,8 +478,6 @@ class TaskTracker:
         self._turns.end(event.gid, event.turn)
         turn, tasks = event.turn or agent.turn, self._tasks_of(event.gid, event.turn)
         is_typed, outage = turn in agent.typed, event.outage
-        how = "typed" if is_typed and event.how == _DONE else event.how
-        output = event.final_output if not is_typed and self._reply_mode(event.gid) == AUTO else None
         stalls, recorded = self._availability.on_turn_ended(event, now)
         actions += recorded
         if outage and (tasks or is_typed or turn == agent.turn):  # or else it was reported twice
@@ -495,24 +491,31 @@ class TaskTracker:
         if agent.work:
             agent.work = {work: None if began == event.turn else began for work, began in agent.work.items()}
         actions += [*self._record_background(event.gid), *self._owners.on_ended(event.gid, turn)]
-        first, ids = (tasks[0].joined or tasks[0].row.from_host) if tasks else HostId(""), iter(event.ids)
+        ids = iter(event.ids)
         for task in tasks:
-            may_read = self._may_read(task, first)
-            if outage and stalls and not is_typed:
-                task.pending.outage = outage.reason
-                actions += self._suspend(task, None, now)
-            elif outage or event.problem:
-                reason, problem = outage.reason if outage else ERROR, _problem(event, output if may_read else None)
-                actions += self._tasks.fail(task, Trigger.FAIL, reason, problem, now)
-            elif how == _DONE and output is not None and not may_read:
-                actions += self._tasks.end(task, Trigger.FAIL, "joined", now)
-            elif how == _DONE and task.pending.has_work:
-                actions += self._suspend(task, output, now)
-            elif how == _DONE and output is not None and (msg_id := next(ids, None)):
-                actions += self._tasks.answer(task, AutoReply(msg_id, _answer(output, len(tasks))), now)
-            else:
-                actions += self._tasks.end(task, Trigger.FAIL, how, now)
+            facts = Facts(
+                is_auto=self._reply_mode(event.gid) == AUTO,
+                is_typed=is_typed,
+                may_read=self._may_read(task, tasks[0].joined or tasks[0].row.from_host),
+                has_work=task.pending.has_work,
+                stalls=stalls,
+            )
+            actions += self._complete(task, decide(event, facts), now, next(ids, None), len(tasks))
         return actions
+
+    def _complete(
+        self, task: Task, result: Answer | Wait | Fail, now: Now, reply: MsgId | None = None, task_count: int = 1
+    ) -> list[Action]:
+        match result:
+            case Answer(text) if reply:
+                return self._tasks.answer(task, AutoReply(reply, _answer(text, task_count)), now)
+            case Wait(progress, outage):
+                task.pending.outage = outage
+                task.hop = task.hop or self._depths.current(task.row.gid)
+                return self._waiting.suspend(task, progress, now)
+            case Fail(reason, problem) if problem:
+                return self._tasks.fail(task, Trigger.FAIL, reason, problem, now)
+        return self._tasks.end(task, Trigger.FAIL, result.how if isinstance(result, Fail) else _DONE, now)
 
     def _record_background(self, gid: Gid) -> list[Action]:
         """Store the work of past turns, which a harness may list again when a later turn ends."""
@@ -523,10 +526,6 @@ class TaskTracker:
         if earlier == entity.background:
             return []
         return [RecordEntity(self._roster.put_unannounced(msgspec.structs.replace(entity, background=earlier)))]
-
-    def _suspend(self, task: Task, output: bytes | None, now: Now) -> list[Action]:
-        task.hop = task.hop or self._depths.current(task.row.gid)
-        return self._waiting.suspend(task, output, now)
 
     def interrupted(self, gid: Gid, turn: Turn, now: Now) -> list[Action]:
         """End the tasks of a turn that this host has interrupted. The harness may report that late, or not at all."""
@@ -567,9 +566,7 @@ class TaskTracker:
         how = how if task.turn else task.pending.withheld or how
         if task.state is TaskState.UNCONFIRMED:
             return self._tasks.end(task, Trigger.GIVE_UP, "unproven", now)
-        if how == _DONE and task.pending.has_work:
-            return self._suspend(task, None, now)
-        return self._tasks.end(task, Trigger.FAIL, how, now)
+        return self._complete(task, decide(TurnEnded(gid, None, how), Facts(has_work=task.pending.has_work)), now)
 
     def _end(self, tasks: Iterable[Task], trigger: Trigger, how: str, now: Now) -> list[Action]:
         return [action for task in tasks for action in self._tasks.end(task, trigger, how, now)]
@@ -605,9 +602,3 @@ def _answer(output: bytes, task_count: int) -> bytes:
 def _starts_turn(row: InboxRow) -> bool:
     """Return whether a message was given to an idle agent, rather than to a turn that was running."""
     return row.when == "idle" and row.via not in (HOOK, POLL) and row.state is not InboxState.WAITING
-
-
-def _problem(event: TurnEnded, output: bytes | None) -> str:
-    """Describe a failed turn, with its unfinished output."""
-    problem = event.problem or (event.outage.text or event.outage.reason if event.outage else "")
-    return f"{problem}; it had written: {' '.join(output.decode('utf-8', 'replace').split())}" if output else problem
