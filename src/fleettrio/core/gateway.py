@@ -276,11 +276,11 @@ class Gateway:
 
     def current_turn(self, gid: Gid) -> str:
         """Return the id of the agent's current turn."""
-        return self.components.task_tracker.turn_of(gid)
+        return self.turns[gid].name
 
     def has_queued_prompt(self, gid: Gid) -> bool:
         """Return whether the operator has typed a prompt that the model has yet to receive."""
-        return self.components.task_tracker.has_queued_prompt(gid)
+        return self.turns[gid].owner.has_queued_prompt
 
     def unreported_messages(self, gid: Gid) -> list[MsgId]:
         """Return the messages that start or continue a task, and that no turn has reported receiving."""
@@ -296,7 +296,7 @@ class Gateway:
 
     def background_work(self, gid: Gid) -> list[str]:
         """Return the ids of the agent's subagents and background commands whose end has not been reported."""
-        return self.components.task_tracker.background_of(gid)
+        return [*self.turns[gid].work]
 
     def tasks_continued_by(self, row: InboxRow) -> list[Task]:
         """Return the open tasks that a message is for: as the result of a request, or as this gateway's notice."""
@@ -429,7 +429,7 @@ class Gateway:
         return []
 
     def _injected(self, event: ev.Injected, now: Now) -> list[Action]:
-        self.turns.on_write(event.gid, now)
+        self.turns[event.gid].on_write(now)
         actions = [
             *self.components.inbox.push_delivery.injected(event, now),
             *self.components.stops.on_write_finished(event.gid, now),

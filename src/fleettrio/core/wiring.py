@@ -382,7 +382,7 @@ class Components:
         self.auto_replier = AutoReplier(
             me, self.roster, self.links, self.outbox, self.inbox, self.backlog, self.depths, settings.body_limit
         )
-        self.turns = Turns(settings.epoch, self.inbox.push_delivery.current_injection)
+        self.turns = Turns(self.roster, settings.epoch, self.inbox.push_delivery.current_injection)
         self.withdrawals = Withdrawals(self.roster)
         self.tasks = OpenTasks(self.ledger, self.receipts, self.timers, self.auto_replier.send, self.withdrawals.add)
         self.worker_failures = WorkerFailures(self.roster, self.inbox, self.tasks)
@@ -837,7 +837,7 @@ class Components:
         return [*self.pending_asks.on_agent_seen(before, event, now), *self.task_tracker.on_agent_seen(event, now)]
 
     def current_turn(self, gid: Gid) -> str:
-        return self.task_tracker.turn_of(gid)
+        return self.turns[gid].name
 
     def message_injected(self, row: InboxRow, now: Now, turn: str) -> list[Action]:
         return self.task_tracker.on_delivered(row, now, turn)

@@ -220,7 +220,7 @@ class Steering:
         return self._open_tasks.save(task, now)
 
     def _end_withdrawal(self, body: SteerBody, now: Now) -> list[Action]:
-        """Let a later interrupt be an ordinary one, if the task has outlived this one."""
+        """Clear the pending withdrawal if the task is still open."""
         if not body.withdraw or (task := self._open_tasks.get(body.agent, body.task)) is None:
             return []
         task.pending.withdrawal = None
@@ -306,7 +306,7 @@ class Steering:
             raise Refused(NOT_INTERRUPTIBLE, "it fetches its messages itself")
         if turn is None:
             raise Refused("no-turn", "it is not running a turn")
-        if self._turns.is_receiving(self._roster.entities[body.agent]):
+        if self._turns[body.agent].is_receiving():
             raise Refused(NOT_STARTED, "a message is still being delivered to it")
         if body.op == INTERRUPT and body.agent in self._interrupting:
             raise Refused("busy", "it is already being interrupted")
@@ -319,8 +319,8 @@ class Steering:
         own = [row for row in received if is_own(row) and row.kind not in ANSWER_KINDS]
         if turn is None or not own:
             return _NO_OWN_TASK
-        affected = (*self._tasks.in_progress(gid), *filter(None, map(self._turns.joined_by, own)))
-        if self._tasks.is_typed_in(gid, turn) or not all(map(is_own, affected)):
+        affected = (*self._tasks.in_progress(gid), *filter(None, map(self._turns[gid].joined_by, own)))
+        if turn.name in self._turns[gid].typed or not all(map(is_own, affected)):
             return "it is working for someone else in the same turn"
         return ""
 
@@ -344,7 +344,7 @@ class Steering:
         tasks = [task for msg_id, task in known.items() if {msg_id, task.pending.carrier} & turn.messages.keys()]
         suspended = [task for task in tasks if task.state is TaskState.WAITING]
         if not response.reason:
-            is_unexplained = not turn.messages and not self._tasks.is_typed_in(body.agent, turn)
+            is_unexplained = not turn.messages and turn.name not in self._turns[body.agent].typed
             waiting = self._waiting(body.agent) if is_unexplained else []  # their work may be what kept it busy
             response = SteeredBody(result={"tasks": [*turn.messages, *(task.row.msg_id for task in waiting)]})
             actions = [self._journal(request, row) for row in turn.messages.values() or (None,)]

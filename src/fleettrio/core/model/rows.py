@@ -579,7 +579,7 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     background: tuple[str, ...] = ()
     """The subagents and background commands that were running when its last turn ended. No later task owns them."""
     turn_owner: str = ""
-    """Whose turn it is running (`core.tasks.turn_owners`)."""
+    """Whose turn it is running (`core.tasks.turns`)."""
     unavailable: Outage | None = None
     """Why its model cannot be used (`core.tasks.availability`)."""
     outage_tries: int = 0

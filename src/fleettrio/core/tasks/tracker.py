@@ -15,15 +15,12 @@ Rules:
 from __future__ import annotations
 
 import itertools
-from collections import defaultdict
 from collections.abc import Callable, Iterable
-
-import msgspec
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.hook_delivery import HOOK, POLL
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, AutoReply, RecordEntity, RecordInbox, Resolve
+from fleettrio.core.model.actions import Action, AutoReply, RecordInbox, Resolve
 from fleettrio.core.model.calls import Unanswered
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.events import (
@@ -44,8 +41,7 @@ from fleettrio.core.tasks.availability import Availability
 from fleettrio.core.tasks.completion import Answer, Facts, Fail, Wait, decide
 from fleettrio.core.tasks.open_tasks import LAPSE_TIMER, OpenTasks, Task
 from fleettrio.core.tasks.states import STILL_RUNNING, TaskState, Trigger
-from fleettrio.core.tasks.turn_owners import TurnOwner, TurnOwners
-from fleettrio.core.tasks.turns import Turn, Turns
+from fleettrio.core.tasks.turns import MAX_WORK, Turn, Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 
@@ -57,28 +53,10 @@ GRACE_S = 10.0
 """How long a hook event may be late."""
 UNSEEN_S = 120.0
 """The timeout for an unconfirmed task at an idle agent that has shown neither work nor hooks."""
-MAX_TYPED_TURNS = 8
-MAX_WORK = 256
-"""Subagents and background commands remembered per agent."""
 NAG = "nag"
 SHARED_REPLY_HEADER = b"[shared reply: the agent received %d messages in this turn and ended it with the text below]\n"
 _DONE = "done"
 _UNBOUND = (TaskState.UNCONFIRMED, TaskState.DELIVERED)
-
-
-class _Agent(msgspec.Struct):
-    turn: str = ""
-    """The running turn, if the harness named one."""
-    typed: list[str] = msgspec.field(default_factory=list)
-    """The latest turns in which the operator typed."""
-    work: dict[str, str | None] = msgspec.field(default_factory=dict)
-    """The turn in which each subagent and background command began, or None once that turn is over."""
-    inherited: TurnOwner | None = None
-    """The owner of the running turn, if that began under an earlier daemon."""
-    has_hooks: bool = False
-    is_working: bool = False
-    is_left_running: bool = False
-    """Its latest absence is a detach that did not end its program."""
 
 
 class TaskTracker:
@@ -107,8 +85,6 @@ class TaskTracker:
         self._tasks = tasks
         self._waiting = waiting
         self._availability = availability
-        self._agents = defaultdict[Gid, _Agent](_Agent)
-        self._owners = TurnOwners(roster)
         self._reply_mode = reply_mode
         self._may_peek = may_peek
         self.handlers: Handlers = {
@@ -128,12 +104,7 @@ class TaskTracker:
         """Restore the open tasks, whose turns may still be running. Call this after the inbox has started."""
         entities = self._roster.entities
         for entity in entities.values():
-            agent, owner = self._agents[entity.gid], self._owners.get(entity.gid)
-            is_busy = entity.status in ("working", "blocked")
-            agent.is_working, agent.work = entity.shown and is_busy, dict.fromkeys(entity.background)
-            agent.inherited = owner if is_busy or owner.turn else None
-            if owner.is_typed or owner.has_queued_prompt:
-                agent.turn, agent.typed = owner.turn, [owner.turn] if owner.is_typed else []
+            self._turns[entity.gid].restore(entity)
         for row in sorted((self._ledger.get(row.key) or row for row in rows), key=lambda row: row.at):
             if not row.wants_reply or row.gid not in entities or (row.answer and not row.pending):
                 continue
@@ -144,35 +115,22 @@ class TaskTracker:
         for row in delivered:
             if self._waiting.continued_by(row) and not self._ledger.get(row.key):
                 self._ledger.put(row)
-        self._turns.start([task.row for task in self._tasks if task.is_in_turn], entities.values())
 
     def _restore(self, task: Task) -> None:
-        row, agent = task.row, self._agents[task.row.gid]
+        row, agent = task.row, self._turns[task.row.gid]
         agent.work.update(dict.fromkeys(task.pending.work))
         agent.has_hooks |= _has_session_hooks(self._roster.entities[row.gid])
         if task.pending.is_between_turns:
             task.state = TaskState.OVERDUE if row.answer else TaskState.WAITING
-        elif row.turn_id:
-            task.turn = agent.turn = row.turn_id
-            agent.has_hooks = True
+        else:
+            task.turn = row.turn_id
+            agent.restore_task(row)
 
     # --- queries
 
     def is_ending(self, gid: Gid) -> bool:
         """Return whether a task will lapse unless the agent is seen working."""
         return any(task.is_ending for task in self._tasks.of(gid))
-
-    def turn_of(self, gid: Gid) -> str:
-        """Return the running turn, or "" if none is known."""
-        return self._agents[gid].turn
-
-    def has_queued_prompt(self, gid: Gid) -> bool:
-        """Return whether the operator has typed a prompt that the model has yet to receive."""
-        return self._owners.get(gid).has_queued_prompt
-
-    def background_of(self, gid: Gid) -> list[str]:
-        """Return the ids of the subagents and background commands whose end has not been reported."""
-        return [*self._agents[gid].work]
 
     def unreported(self, gid: Gid) -> list[MsgId]:
         """Return the messages that start or continue a task, and that no turn has reported receiving."""
@@ -189,7 +147,7 @@ class TaskTracker:
 
     def working_on(self, gid: Gid) -> list[Task]:
         """Return the tasks for which the agent is acting. A quick one acts before its transport reports a delivery."""
-        turn = self._agents[gid].turn
+        turn = self._turns[gid].name
         tasks = [task for task in self._tasks.of(gid) if task.is_in_turn and task.turn in ("", turn)]
         row = self._inbox.push_delivery.current_injection(gid)
         if row is None or (tasks and row.when == "now"):
@@ -201,21 +159,19 @@ class TaskTracker:
         tasks = self._tasks_of(gid, turn)
         return [(self._tasks.row(task), _answer(output, len(tasks))) for task in tasks if not task.pending.has_work]
 
-    def is_typed_in(self, gid: Gid, turn: Turn) -> bool:
-        """Return whether the operator has typed in a turn."""
-        return turn.name in self._agents[gid].typed
-
     def awaits_turn(self, gid: Gid, msg_id: MsgId) -> bool:
         """Return whether a delivered task has yet to be reported by a hook."""
         task = self._tasks.get(gid, msg_id)
-        return task is not None and task.state is TaskState.DELIVERED and self._agents[gid].has_hooks
+        return task is not None and task.state is TaskState.DELIVERED and self._turns[gid].has_hooks
 
     # --- delivery
 
     def on_delivered(self, row: InboxRow, now: Now, turn: str = "") -> list[Action]:
         """Track a message after its delivery, or after evidence that `turn` received it."""
-        self._turns.on_delivered(row, turn)
-        agent, tasks, actions = self._agents[row.gid], self._tasks.of(row.gid), list[Action]()
+        agent = self._turns[row.gid]
+        agent.on_delivered(row, turn)
+        tasks = self._tasks.of(row.gid)
+        actions: list[Action] = []
         for other in tasks:
             is_overtaken = self._overtakes(row, other)
             is_over = other.is_ending or (is_overtaken and self._is_watched_on_screen(other))
@@ -233,15 +189,7 @@ class TaskTracker:
             actions += self._deliver(self._open(row), row, turn, now)
         elif tasks:
             actions += self._continue(self._waiting.continued_by(row), row, turn, now)
-        first = self._turns.first_message(row.gid, turn)
-        if first and (turn or not agent.has_hooks) and not self._inherited_host(first, turn):
-            actions += self._owners.on_first_message(row.gid, turn, first.from_host)
-        return actions
-
-    def _inherited_host(self, row: InboxRow, turn: str) -> HostId | None:
-        """Return the host whose turn a message has joined, if that turn began under an earlier daemon."""
-        owner = self._agents[row.gid].inherited
-        return owner.host if owner and owner.turn == turn and row.when == "now" else None
+        return [*actions, *agent.store_host(turn)]
 
     def _overtakes(self, row: InboxRow, task: Task) -> bool:
         """Return whether a message has started a later turn than that of a task, which no hook has named."""
@@ -267,12 +215,12 @@ class TaskTracker:
             task = self._open(row)
             if self._tasks.advance(task, Trigger.DOUBT) and entity.status == "idle":
                 self._on_idle(task, now)
-            elif entity.is_detached and self._agents[row.gid].is_left_running:  # or a pool would take it for dead
+            elif entity.is_detached and self._turns[row.gid].is_left_running:  # or a pool would take it for dead
                 self._set_deadline(task, 0.0, now)
 
     def _open(self, row: InboxRow, state: TaskState = TaskState.INJECTING) -> Task:
         task = self._tasks.open(row, state)
-        task.worked |= task.pending.went_idle or (self._agents[row.gid].is_working and not task.is_between_turns)
+        task.worked |= task.pending.went_idle or (self._turns[row.gid].is_working and not task.is_between_turns)
         return task
 
     def _deliver(self, task: Task, row: InboxRow, turn: str, now: Now) -> list[Action]:
@@ -296,26 +244,26 @@ class TaskTracker:
     def _is_taken(self, gid: Gid, turn: str) -> bool:
         """Return whether a turn is working for the operator or for a task."""
         others = (task for task in self._tasks.of(gid) if task.is_in_turn and not task.is_ending)
-        return turn in self._agents[gid].typed or any(task.turn in ("", turn) for task in others)
+        return turn in self._turns[gid].typed or any(task.turn in ("", turn) for task in others)
 
     def _resume(self, task: Task, turn: str, now: Now) -> list[Action]:
         row, actions = task.row, list[Action]()
         if task.is_between_turns:
-            task.worked, task.is_overtaken = self._agents[row.gid].is_working, False
+            task.worked, task.is_overtaken = self._turns[row.gid].is_working, False
             actions = self._tasks.withdraw_notice(task, now)
             task.pending.outage, task.pending.prompts, task.pending.is_set_aside = "", 0, False
             self._tasks.advance(task, Trigger.DELIVER)
         self._depths.resume(row.gid, task.hop or HopContext(row.depth, row.trace_id))
-        self._turns.on_resumed(row, turn)
+        self._turns[row.gid].on_resumed(row, turn)
         return [*actions, *self._enter_turn(task, turn, now)]
 
     def _enter_turn(self, task: Task, turn: str, now: Now) -> list[Action]:
-        agent = self._agents[task.row.gid]
+        agent = self._turns[task.row.gid]
         if self._tasks.advance(task, Trigger.DELIVER):
             task.is_overtaken = False
         if turn and self._tasks.advance(task, Trigger.BIND):
             task.turn, task.is_overtaken = turn, False
-            self._set_deadline(task, None if turn == agent.turn else GRACE_S, now)
+            self._set_deadline(task, None if turn == agent.name else GRACE_S, now)
         if task.turn in agent.typed:
             task.pending.withheld = "typed"
         elif task.turn and not self._may_read(task, task.joined or task.row.from_host):
@@ -328,9 +276,9 @@ class TaskTracker:
         A hook may have failed to report that host's task, so any earlier open task of another host could be it. One
         whose turn was typed in is not: that turn has a stored owner for as long as it runs.
         """
-        if host := self._inherited_host(row, turn):
+        if host := self._turns[row.gid].inherited_host(row, turn):
             return host
-        if joined := self._turns.joined_by(row):
+        if joined := self._turns[row.gid].joined_by(row):
             return joined.from_host
         tasks = self._tasks.of(row.gid) if row.when == "now" else ()
         earlier = itertools.takewhile(lambda task: task.row.key != row.key, tasks)
@@ -345,7 +293,7 @@ class TaskTracker:
     # --- background work
 
     def _work_started(self, event: WorkStarted, now: Now) -> list[Action]:
-        entity, agent = self._roster.entities.get(event.gid), self._agents[event.gid]
+        entity, agent = self._roster.entities.get(event.gid), self._turns[event.gid]
         if entity is None or not entity.is_model:
             return []
         if agent.work.setdefault(event.id, event.turn) == event.turn:
@@ -363,7 +311,7 @@ class TaskTracker:
         if event.is_interim:
             owners = [t for t in self._tasks.of(event.gid) if t.is_between_turns and event.id in t.pending.work]
             return [action for task in owners if is_free for action in self._wake(task, event.turn or "", now)]
-        self._agents[event.gid].work.pop(event.id, None)
+        self._turns[event.gid].work.pop(event.id, None)
         for task in self._tasks.of(event.gid):
             if was_pending := task.pending.work.pop(event.id, None):
                 task.pending.reminders = 0
@@ -388,10 +336,7 @@ class TaskTracker:
     # --- turns
 
     def _turn_seen(self, event: TurnSeen, now: Now) -> list[Action]:
-        agent = self._agents[event.gid]
-        agent.turn, agent.has_hooks = event.turn, True
-        self._turns.on_seen(event.gid, event.turn, now, was=event.was)
-        actions = self._owners.on_seen(event.gid, event.turn)
+        actions = self._turns[event.gid].on_seen(event, now)
         for task in self._tasks.of(event.gid):
             if task.state is TaskState.RUNNING:
                 if task.turn == event.was:
@@ -417,37 +362,27 @@ class TaskTracker:
         return [action for task in tasks for action in self._tasks.save(task, now)]
 
     def _conversation_replaced(self, event: ConversationReplaced, now: Now) -> list[Action]:
-        """End the tasks whose next turn would have to answer them without knowing them."""
+        """End waiting tasks, because the new conversation lacks their context."""
         tasks = [task for task in self._tasks.of(event.gid) if task.is_between_turns or task.pending.carrier]
         return self._end(tasks, Trigger.ABORT, "session", now)
 
     def on_prompt_typed(self, event: PromptTyped, now: Now) -> list[Action]:
         """Withhold the final message of a turn in which the operator typed."""
-        agent = self._agents[event.gid]
-        if not event.is_queued and event.turn not in agent.typed:
-            agent.typed = [*agent.typed, event.turn][-MAX_TYPED_TURNS:]
         tasks = self._tasks_of(event.gid, event.turn)
         for task in tasks:  # a queued prompt may yet join this turn, which a restarted daemon could not tell
             task.pending.withheld = "typed"
         actions = [action for task in tasks for action in self._tasks.save(task, now, "")]
-        actions += self._set_aside(event.gid, now)
-        if event.turn == agent.turn:
-            actions += self._owners.on_typed(event.gid, event.turn, is_queued=event.is_queued)
-        return actions
+        return [*actions, *self._set_aside(event.gid, now), *self._turns[event.gid].on_typed(event)]
 
     def on_agent_seen(self, event: AgentSeen, now: Now) -> list[Action]:
         """Apply an observation of the agent's state."""
-        self._turns.on_status(event.gid, event.status, now)
-        agent, tasks = self._agents[event.gid], self._tasks.of(event.gid)
+        agent, tasks = self._turns[event.gid], self._tasks.of(event.gid)
         if event.status in ("away", "stopping", "gone"):
-            del self._agents[event.gid]
+            del self._turns[event.gid]
             if event.may_be_running and event.status == "away":
-                self._agents[event.gid].is_left_running = True
+                self._turns[event.gid].is_left_running = True
             return self._end(tasks, Trigger.ABORT, "detached" if event.may_be_running else "session", now)
-        if event.status == "idle" and agent.inherited and not agent.inherited.turn:
-            agent.inherited = None
-        if event.status != "blocked":
-            agent.is_working = event.observed and event.status == "working"
+        agent.on_status(event, now)
         actions: list[Action] = []
         for task in tasks if event.observed else ():
             if task.is_between_turns or task.state is TaskState.INJECTING:
@@ -457,13 +392,13 @@ class TaskTracker:
                 if task.worked and not (agent.has_hooks or task.pending.went_idle):
                     task.pending.went_idle = True
                     actions += self._tasks.save(task, now)
-            elif event.status in ("working", "blocked") and task.turn in ("", agent.turn) and not task.is_overtaken:
+            elif event.status in ("working", "blocked") and task.turn in ("", agent.name) and not task.is_overtaken:
                 task.worked = True
                 self._set_deadline(task, None, now)
         return actions
 
     def _on_idle(self, task: Task, now: Now) -> None:
-        agent, entity = self._agents[task.row.gid], self._roster.entities[task.row.gid]
+        agent, entity = self._turns[task.row.gid], self._roster.entities[task.row.gid]
         is_unconfirmed, is_run_here = task.state is TaskState.UNCONFIRMED, entity.transport in COMMAND_TRANSPORTS
         if agent.has_hooks or (is_unconfirmed and _has_session_hooks(entity)):
             self._set_deadline(task, GRACE_S, now)
@@ -473,24 +408,15 @@ class TaskTracker:
             self._set_deadline(task, UNSEEN_S, now)
 
     def _turn_ended(self, event: TurnEnded, now: Now) -> list[Action]:
-        agent = self._agents[event.gid]
+        agent = self._turns[event.gid]
         actions = self._inbox.hook_delivery.on_turn_ended(event.gid, event.turn, now) if event.how == _DONE else []
-        self._turns.end(event.gid, event.turn)
-        turn, tasks = event.turn or agent.turn, self._tasks_of(event.gid, event.turn)
-        is_typed, outage = turn in agent.typed, event.outage
+        turn, tasks = event.turn or agent.name, self._tasks_of(event.gid, event.turn)
+        is_typed = turn in agent.typed
         stalls, recorded = self._availability.on_turn_ended(event, now)
         actions += recorded
-        if outage and (tasks or is_typed or turn == agent.turn):  # or else it was reported twice
+        if event.outage and (tasks or is_typed or turn == agent.name):  # or else it was reported twice
             actions += self._set_aside(event.gid, now)
-        if is_typed:
-            agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
-        if turn == agent.turn:
-            agent.turn, agent.is_working = "", False
-        if agent.inherited and agent.inherited.turn == turn:
-            agent.inherited = None
-        if agent.work:
-            agent.work = {work: None if began == event.turn else began for work, began in agent.work.items()}
-        actions += [*self._record_background(event.gid), *self._owners.on_ended(event.gid, turn)]
+        actions += agent.on_ended(event.turn)
         ids = iter(event.ids)
         for task in tasks:
             facts = Facts(
@@ -517,20 +443,10 @@ class TaskTracker:
                 return self._tasks.fail(task, Trigger.FAIL, reason, problem, now)
         return self._tasks.end(task, Trigger.FAIL, result.how if isinstance(result, Fail) else _DONE, now)
 
-    def _record_background(self, gid: Gid) -> list[Action]:
-        """Store the work of past turns, which a harness may list again when a later turn ends."""
-        entity, work = self._roster.entities.get(gid), self._agents[gid].work
-        if entity is None or not (work or entity.background):
-            return []
-        earlier = tuple(each for each, began in work.items() if began is None)
-        if earlier == entity.background:
-            return []
-        return [RecordEntity(self._roster.put_unannounced(msgspec.structs.replace(entity, background=earlier)))]
-
     def interrupted(self, gid: Gid, turn: Turn, now: Now) -> list[Action]:
         """End the tasks of a turn that this host has interrupted. The harness may report that late, or not at all."""
         if self._turns.current(gid, now) is turn:
-            self._turns.end(gid)
+            self._turns[gid].running = None
         for row in filter(None, (self._ledger.get((msg_id, gid)) for msg_id in turn.messages)):
             if row.wants_reply and not row.answer and row.state in (InboxState.INJECTING, InboxState.INJECTED):
                 self._open(row)
@@ -538,10 +454,10 @@ class TaskTracker:
         return self._end(tasks, Trigger.ABORT, "interrupt", now)
 
     def _remind(self, event: ReplyReminderRequested, now: Now) -> list[Action]:
-        agent = self._agents[event.gid]
-        actions = self._inbox.hook_delivery.on_turn_ended(event.gid, agent.turn, now)
-        is_wanted = agent.turn not in agent.typed and self._reply_mode(event.gid) == NAG
-        unanswered = self._tasks_of(event.gid, agent.turn) if is_wanted else ()
+        agent = self._turns[event.gid]
+        actions = self._inbox.hook_delivery.on_turn_ended(event.gid, agent.name, now)
+        is_wanted = agent.name not in agent.typed and self._reply_mode(event.gid) == NAG
+        unanswered = self._tasks_of(event.gid, agent.name) if is_wanted else ()
         tasks = [task for task in unanswered if not (task.is_reminded or task.pending.has_work)]
         for task in tasks:
             task.is_reminded = True
@@ -562,7 +478,7 @@ class TaskTracker:
     def _lapse(self, gid: Gid, msg_id: MsgId, now: Now) -> list[Action]:
         task = self._tasks.get(gid, msg_id)
         assert task is not None
-        how = "unreported" if task.turn else "unproven" if self._agents[gid].has_hooks else _DONE
+        how = "unreported" if task.turn else "unproven" if self._turns[gid].has_hooks else _DONE
         how = how if task.turn else task.pending.withheld or how
         if task.state is TaskState.UNCONFIRMED:
             return self._tasks.end(task, Trigger.GIVE_UP, "unproven", now)
@@ -574,7 +490,7 @@ class TaskTracker:
     def undo(self, action: RecordInbox) -> None:
         """Roll back a write that the store failed to make."""
         if action.before and action.row.state is InboxState.INJECTING and action.before.state is InboxState.WAITING:
-            self._turns.on_delivered(action.before, "")
+            self._turns[action.row.gid].on_delivered(action.before, "")
             if task := self._tasks.get(action.row.gid, action.row.msg_id):
                 self._tasks.forget(task)
         self._tasks.undo(action)

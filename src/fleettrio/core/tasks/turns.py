@@ -1,4 +1,4 @@
-"""Identify the turn that each local agent is running, and the messages that it has received.
+"""Record each local agent's running turn: its name, its owner, its messages and its background work.
 
 Rules:
 1. A turn's id is never used again, even after a restart, or if the harness continues a turn under its own name for it.
@@ -8,21 +8,27 @@ Rules:
 4. A message that waited for the agent to be idle starts a turn, whatever its hooks have reported. Until they report
    that message, any other that they report may be from an earlier turn.
 5. Without hooks, a `now` message that is written to a busy agent may continue the previous turn's work.
+6. A turn's owner is stored, so that a restart does not give its final message to a task that joins it.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterator
 
 import msgspec
 
+from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.model.actions import Action, RecordEntity
+from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnSeen
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity, InboxRow, InboxState
-from fleettrio.ids import Gid, MsgId, Now, WallMs
+from fleettrio.ids import Gid, HostId, MsgId, Now, WallMs
 
-__all__ = ("Turn", "Turns")
+__all__ = ("MAX_WORK", "AgentTurn", "Turn", "Turns")
 
 MAX_MESSAGES = 256
+MAX_TYPED_TURNS = 8
+MAX_WORK = 256
 _BUSY = ("working", "blocked")
 
 
@@ -41,122 +47,199 @@ class Turn(msgspec.Struct):
         return [*filter(None, (self.continues,)), *self.messages.values()]
 
 
-class Turns:
-    """The running turns. `being_injected` returns the message that is being written to an agent."""
+class _Owner(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The contents of `Entity.turn_owner`. `host` sent the turn's first message."""
 
-    def __init__(self, epoch: int, being_injected: Callable[[Gid], InboxRow | None]) -> None:
-        self._ids = (f"{epoch:x}-{number}" for number in itertools.count(1))
-        self._being_injected = being_injected
-        self._running: dict[Gid, Turn] = {}
-        self._has_hooks: set[Gid] = set()
-        self._written: dict[Gid, tuple[MsgId, WallMs]] = {}
-        """The latest write that has been applied."""
-        self._unreported: dict[Gid, MsgId] = {}
-        """The message that started the running turn, until a hook reports it."""
+    turn: str = ""
+    host: HostId | None = None
+    is_typed: bool = False
+    has_queued_prompt: bool = False
+    """The operator has typed a prompt that will join this turn or start the next."""
 
-    def start(self, tasks: Iterable[InboxRow], entities: Iterable[Entity]) -> None:
-        """Restore the turns that were running. `tasks` are the open tasks, oldest first."""
-        busy = {entity.gid: entity for entity in entities if entity.status in _BUSY}
-        for entity in busy.values():
-            self._begin(entity.gid, entity.since)
-        for row in tasks:
-            if row.gid in busy and (row.turn_id or busy[row.gid].transport in COMMAND_TRANSPORTS):
-                if row.turn_id:
-                    self._name(row.gid, row.turn_id, row.at)
-                    self._receive(row, row.turn_id)
-                elif row.gid not in self._has_hooks:
-                    self._begin(row.gid, row.at).messages[row.msg_id] = row
 
-    def current(self, gid: Gid, now: Now) -> Turn | None:
-        """Return the running turn. A command's turn runs before its delivery is reported."""
-        self.on_write(gid, now)
-        return self._running.get(gid)
+class AgentTurn(msgspec.Struct):
+    """What one agent is doing. `being_injected` returns the message that is being written to an agent."""
 
-    def is_receiving(self, entity: Entity) -> bool:
+    gid: Gid
+    roster: Roster
+    being_injected: Callable[[Gid], InboxRow | None]
+    ids: Iterator[str]
+    running: Turn | None = None
+    name: str = ""
+    """The turn that the harness named last, until it reports the end. That may come after the agent is idle."""
+    typed: list[str] = []
+    """The latest turns in which the operator typed."""
+    work: dict[str, str | None] = {}
+    """The turn in which each subagent and background command began, or None once that turn is over."""
+    has_hooks: bool = False
+    is_working: bool = False
+    is_left_running: bool = False
+    """Its latest absence is a detach that did not end its program."""
+    _inherited: _Owner | None = None
+    """The owner of the running turn, if that began under an earlier daemon."""
+    _written: tuple[MsgId, WallMs] | None = None
+    _unreported: MsgId | None = None
+    """The message that started the running turn, until a hook reports it."""
+
+    def restore(self, entity: Entity) -> None:
+        owner = self.owner
+        if is_busy := entity.status in _BUSY:
+            self._begin(entity.since)
+        self.is_working = entity.shown and is_busy
+        self.work = dict.fromkeys(entity.background)
+        self._inherited = owner if is_busy or owner.turn else None
+        self.name = owner.turn if owner.is_typed or owner.has_queued_prompt else ""
+        self.typed = [owner.turn] if owner.is_typed else []
+
+    def restore_task(self, row: InboxRow) -> None:
+        """Restore a task that was in a turn. Call this for the oldest first."""
+        if row.turn_id:
+            self.name = row.turn_id
+            self.has_hooks = True
+            if self.running and self.running.name != self.name:
+                self._begin(row.at, self.name)
+            self.on_delivered(row, self.name)
+        elif self.running and not self.has_hooks and self.roster.entities[self.gid].transport in COMMAND_TRANSPORTS:
+            self._begin(row.at).messages[row.msg_id] = row
+
+    @property
+    def owner(self) -> _Owner:
+        """The stored owner. A damaged value counts as none."""
+        entity = self.roster.entities.get(self.gid)
+        try:
+            return msgspec.json.decode(entity.turn_owner, type=_Owner) if entity and entity.turn_owner else _Owner()
+        except msgspec.DecodeError:
+            return _Owner()
+
+    def is_receiving(self) -> bool:
         """Return whether a message is being written that may yet join the running turn or start another."""
-        row, turn = self._being_injected(entity.gid), self._running.get(entity.gid)
-        if row is None or entity.transport in COMMAND_TRANSPORTS:
+        row = self.being_injected(self.gid)
+        if row is None or self.roster.entities[self.gid].transport in COMMAND_TRANSPORTS:
             return False
-        return not (turn and turn.name and row.msg_id in turn.messages)
+        return not (self.running and self.running.name and row.msg_id in self.running.messages)
 
     def joined_by(self, row: InboxRow) -> InboxRow | None:
-        """Return the earlier message whose turn `row` has joined, if any.
-
-        A notice or reply has no turn of its own, unless `row` was delivered in the middle of it.
-        """
-        turn = self._running.get(row.gid)
-        rows = turn.rows() if turn and row.msg_id in turn.messages else []
+        """Return the earlier message whose turn `row` has joined. Only a `now` message joins a notice's or reply's."""
+        rows = self.running.rows() if self.running and row.msg_id in self.running.messages else []
         earlier = itertools.takewhile(lambda each: each.msg_id != row.msg_id, rows)
         return next((each for each in earlier if each.wants_reply or row.when == "now"), None)
 
-    def first_message(self, gid: Gid, name: str) -> InboxRow | None:
-        """Return the first message that is known to be in the turn `name`, if that turn is running."""
-        turn = self._running.get(gid)
-        return next(iter(turn.rows()), None) if turn and turn.name == name else None
+    def inherited_host(self, row: InboxRow, name: str) -> HostId | None:
+        """Return the host whose turn a message has joined, if that turn began under an earlier daemon."""
+        return self._inherited.host if self._inherited and self._inherited.turn == name and row.when == "now" else None
 
-    def on_write(self, gid: Gid, now: Now) -> None:
+    def on_write(self, now: Now) -> None:
         """Apply the write that is in progress, if there is one. Call this before its result is recorded."""
-        row, turn = self._being_injected(gid), self._running.get(gid)
-        if row is None or self._written.get(gid) == (row.msg_id, row.at):
+        row = self.being_injected(self.gid)
+        if row is None or self._written == (row.msg_id, row.at):
             return
-        self._written[gid] = row.msg_id, row.at
-        if turn and row.msg_id in turn.messages:
+        self._written = row.msg_id, row.at
+        if (turn := self.running) and row.msg_id in turn.messages:
             return
         if row.when != "now":
-            self._unreported[gid] = row.msg_id
-        if gid not in self._has_hooks:
-            begun = self._begin(gid, now.wall)
+            self._unreported = row.msg_id
+        if not self.has_hooks:
+            begun = self._begin(now.wall)
             begun.messages[row.msg_id] = row
             begun.continues = next(iter(turn.rows()), None) if turn and row.when == "now" else None
         elif row.when != "now":
-            self._begin(gid, now.wall)
+            self._begin(now.wall)
 
-    def on_seen(self, gid: Gid, name: str, now: Now, *, was: str = "") -> None:
-        """Record that a hook of the turn `name` has run. `was` is that turn's earlier name, if it had one."""
-        if was and (turn := self._running.get(gid)) and turn.name == was:
-            turn.name = name
-        self._name(gid, name, now.wall)
+    def on_seen(self, event: TurnSeen, now: Now) -> list[Action]:
+        self.name = event.turn
+        self.has_hooks = True
+        if self.running and self.running.name in (event.turn, event.was or None):
+            self.running.name = event.turn
+        else:
+            self._begin(now.wall, event.turn)
+        return self._update_owner(event.turn)
 
     def on_delivered(self, row: InboxRow, name: str) -> None:
         """Record the result of a delivery, or evidence that the turn `name` received the message."""
-        if row.state is not InboxState.WAITING:
-            self._receive(row, name)
-        elif (turn := self._running.get(row.gid)) and row.msg_id in (*turn.messages, self._unreported.get(row.gid)):
-            self.end(row.gid)
-            self._unreported.pop(row.gid, None)
-
-    def on_resumed(self, task: InboxRow, name: str) -> None:
-        """Record that the turn `name`, or else the running one, continues a task. The task counts as its first."""
-        if (turn := self._running.get(task.gid)) and name == turn.name:
-            turn.messages = {task.msg_id: task, **turn.messages}
-
-    def on_status(self, gid: Gid, status: str, now: Now) -> None:
-        if status not in _BUSY:
-            self.end(gid)
-            self._unreported.pop(gid, None)
-            if status != "idle":  # another program may take its place
-                self._has_hooks.discard(gid)
-                self._written.pop(gid, None)
-        elif gid not in self._running:
-            self._begin(gid, now.wall)
-
-    def end(self, gid: Gid, name: str = "") -> None:
-        """End the turn `name`, or whichever is running."""
-        if (turn := self._running.get(gid)) and name in ("", turn.name):
-            del self._running[gid]
-
-    def _name(self, gid: Gid, name: str, at: WallMs) -> None:
-        self._has_hooks.add(gid)
-        if (turn := self._running.get(gid)) is None or turn.name != name:
-            self._begin(gid, at).name = name
-
-    def _receive(self, row: InboxRow, name: str) -> None:
-        turn = self._running.get(row.gid)
-        if turn and name and name == turn.name and self._unreported.get(row.gid, row.msg_id) == row.msg_id:
-            self._unreported.pop(row.gid, None)
+        turn = self.running
+        if row.state is InboxState.WAITING:
+            if turn and row.msg_id in (*turn.messages, self._unreported):
+                self.running = self._unreported = None
+        elif turn and name and name == turn.name and self._unreported in (None, row.msg_id):
+            self._unreported = None
             if len(turn.messages) < MAX_MESSAGES:
                 turn.messages.setdefault(row.msg_id, row)
 
-    def _begin(self, gid: Gid, at: WallMs) -> Turn:
-        self._running[gid] = turn = Turn(next(self._ids), at)
-        return turn
+    def store_host(self, name: str) -> list[Action]:
+        """Store the host of a model's turn. A script's turn is one process, which no other message joins."""
+        rows = self.running.rows() if self.running and self.running.name == name else None
+        if not rows or (self.has_hooks and not name) or self.inherited_host(rows[0], name):
+            return []
+        entity = self.roster.entities.get(self.gid)
+        return self._update_owner(name, host=rows[0].from_host) if entity and entity.is_model else []
+
+    def on_resumed(self, task: InboxRow, name: str) -> None:
+        """Record that the turn `name` continues a task. The task counts as its first message."""
+        if self.running and name == self.running.name:
+            self.running.messages = {task.msg_id: task, **self.running.messages}
+
+    def on_typed(self, event: PromptTyped) -> list[Action]:
+        if not event.is_queued and event.turn not in self.typed:
+            self.typed = [*self.typed, event.turn][-MAX_TYPED_TURNS:]
+        if event.turn != self.name:
+            return []
+        return self._update_owner(self.name, is_typed=self.name in self.typed, has_queued_prompt=event.is_queued)
+
+    def on_status(self, event: AgentSeen, now: Now) -> None:
+        if event.status not in _BUSY:
+            self.running = self._unreported = None
+        elif self.running is None:
+            self._begin(now.wall)
+        if event.status == "idle" and self._inherited and not self._inherited.turn:
+            self._inherited = None
+        if event.status != "blocked":
+            self.is_working = event.observed and event.status == "working"
+
+    def on_ended(self, name: str) -> list[Action]:
+        """End the turn `name`, or whichever is running. Store its work, which a harness may list after later turns."""
+        if self.running and name in ("", self.running.name):
+            self.running = None
+        self.work = {work: None if began == name else began for work, began in self.work.items()}
+        name = name or self.name
+        if name in self.typed:
+            self.typed.remove(name)  # a hook can continue it under the same id, with a new task
+        if name == self.name:
+            self.name = ""
+            self.is_working = False
+        if self._inherited and self._inherited.turn == name:
+            self._inherited = None
+        actions = self._store("background", tuple(work for work, began in self.work.items() if began is None))
+        if (owner := self.owner).turn == name:
+            actions += self._update_owner("", host=None, is_typed=False, has_queued_prompt=owner.has_queued_prompt)
+        return actions
+
+    def _begin(self, at: WallMs, name: str = "") -> Turn:
+        self.running = Turn(next(self.ids), at, name)
+        return self.running
+
+    def _update_owner(self, name: str, **changes: object) -> list[Action]:
+        """Change what is stored about the turn `name`, and forget any other turn."""
+        stored = self.owner
+        owner = msgspec.structs.replace(stored if stored.turn == name else _Owner(name), **changes)
+        return self._store("turn_owner", "" if owner == _Owner(name) else msgspec.json.encode(owner).decode())
+
+    def _store(self, field: str, value: object) -> list[Action]:
+        entity = self.roster.entities.get(self.gid)
+        if entity is None or getattr(entity, field) == value:
+            return []
+        return [RecordEntity(self.roster.put_unannounced(msgspec.structs.replace(entity, **{field: value})))]
+
+
+class Turns(dict[Gid, AgentTurn]):
+    """The `AgentTurn` of each agent, which is created on first use."""
+
+    def __init__(self, roster: Roster, epoch: int, being_injected: Callable[[Gid], InboxRow | None]) -> None:
+        self._shared = roster, being_injected, (f"{epoch:x}-{number}" for number in itertools.count(1))
+
+    def __missing__(self, gid: Gid) -> AgentTurn:
+        return self.setdefault(gid, AgentTurn(gid, *self._shared))
+
+    def current(self, gid: Gid, now: Now) -> Turn | None:
+        """Return the running turn. A command's turn runs before its delivery is reported."""
+        self[gid].on_write(now)
+        return self[gid].running
