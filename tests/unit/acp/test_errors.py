@@ -4,7 +4,8 @@ from datetime import datetime
 
 import pytest
 
-from fleettrio.integrations.acp.errors import outage_in_codex_text, outage_of, quota_reset_ms
+from fleettrio.integrations.acp.clients import SideChannel
+from fleettrio.integrations.acp.errors import outage_in_retry, outage_of, quota_reset_ms
 
 RESET, RESET_MS, QUOTA_MS = "2027-01-05T10:00:00.000Z", 1_799_143_200_000, 7
 REJECTED = {"status": "rejected", "resetsAt": RESET_MS // 1_000}
@@ -56,7 +57,15 @@ def test_an_error_is_classified(code, data, expected):
     ],
 )
 def test_an_error_that_codex_gives_only_as_text_is_classified(text, reason):
-    assert getattr(outage_in_codex_text(text), "reason", None) == reason
+    side = SideChannel()
+    side.observe("session/update", {"update": {"_meta": {"codex": {"threadStatus": {"type": "systemError"}}}}})
+    assert side.takes(text)
+    assert getattr(side.outage, "reason", None) == reason
+
+
+def test_the_delay_before_a_retry_is_no_reset_time():
+    outage = outage_in_retry({"willRetry": True, "message": "Rate limit reached. Please try again in 2s."})
+    assert (outage.reason, outage.until) == ("usage-limit", 0)
 
 
 def test_a_quota_resets_when_the_last_exceeded_meter_of_a_pool_does():

@@ -11,7 +11,7 @@ from typing import Any
 
 from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.core.model.outage import Outage
-from fleettrio.integrations.acp.errors import outage_in_codex_text, outage_in_retry
+from fleettrio.integrations.acp.errors import outage_in_retry
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.stream_work import SUBTYPES
@@ -91,7 +91,7 @@ class SideChannel:
         """Return whether this chunk of a message is not the agent's own text."""
         if self._is_reporting:
             self.problem = (self.problem + text)[:_MAX_PROBLEM]
-            self.outage = outage_in_codex_text(self.problem.removeprefix(_FAILED))
+            self.outage = classify(self.problem.removeprefix(_FAILED).strip())
         elif text and text == self._echo:
             self._echo = ""
             return True

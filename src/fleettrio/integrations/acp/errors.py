@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
 from fleettrio.core.model.outage import Outage
-from fleettrio.integrations.harnesses.codex.resets import reset_ms_in
 from fleettrio.integrations.harnesses.outages import classify
+from fleettrio.integrations.harnesses.resets import reset_ms_in
 from fleettrio.integrations.harnesses.stream_errors import rejected_until_ms
 
 __all__ = (
     "AUTH_REQUIRED",
     "FINAL_CODES",
     "UNAVAILABLE_CODES",
-    "outage_in_codex_text",
     "outage_in_retry",
     "outage_of",
     "quota_reset_ms",
@@ -37,8 +35,6 @@ _STATUSES = {
     **{status: status for status in (401, 402, 429, 502, 503, 504, 529)},  # Gemini and Qwen; 500 is their default
 }
 """The HTTP status for which a JSON-RPC error code stands."""
-_CODEX_STATUS = re.compile(r"(?:unexpected status|last status:) (\d{3})\b")
-_CODEX_OVERLOAD = re.compile("model is at capacity|experiencing high demand")
 
 
 def outage_of(error: Mapping[str, Any], text: str, quota_ms: int = 0) -> Outage | None:
@@ -64,21 +60,21 @@ def quota_reset_ms(status: Mapping[str, Any]) -> int:
     return min(filter(None, resets), default=0)
 
 
-def outage_in_codex_text(text: str) -> Outage | None:
-    """Return the outage in an error that `codex-acp` has passed on without its code."""
-    status = int(found[1]) if (found := _CODEX_STATUS.search(text)) else 0
-    return classify(text.strip(), code="overloaded" if _CODEX_OVERLOAD.search(text) else "", status=status)
-
-
 def outage_in_retry(notice: Any) -> Outage | None:
-    """Return the outage for which Vibe or `codex-acp` says that it is trying again."""
+    """Return the outage for which Vibe or `codex-acp` says that it is trying again.
+
+    It has no reset time, because a delay in the text says only when the next of many tries is.
+    """
     match notice:
         case {"category": str(code)}:
-            return classify(str(notice.get("detail") or ""), code=code)
+            text = notice.get("detail")
         case {"willRetry": True}:
-            text = str(notice.get("additionalDetails") or notice.get("message") or "")
-            return classify(text, code=str(notice.get("codexErrorInfo"))) or outage_in_codex_text(text)
-    return None
+            text = notice.get("additionalDetails") or notice.get("message")
+            code = str(notice.get("codexErrorInfo"))
+        case _:
+            return None
+    outage = classify(str(text or ""), code=code)
+    return Outage(outage.reason, outage.text) if outage else None
 
 
 def _iso_ms(value: object) -> int:

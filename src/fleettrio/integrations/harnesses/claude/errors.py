@@ -46,7 +46,7 @@ def with_error(transcript: bytes, end: Report) -> Report:
             has_prompt = True
         elif is_own(record, "assistant"):
             outage = _outage(record, transcript, math.inf)
-            if record.get("isApiErrorMessage") and (not has_prompt or (outage and outage.until)):
+            if record.get("isApiErrorMessage") and (not has_prompt or rejected_until_ms(record.get("quotaLimits"))):
                 return msgspec.structs.replace(end, how="error", problem=text_of(record), outage=outage)
             break
     return end

@@ -9,7 +9,6 @@ import msgspec
 
 from fleettrio._util.files import read_tail
 from fleettrio.core.model.outage import Outage
-from fleettrio.integrations.harnesses.codex.resets import reset_ms_in
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Report, wall_of
 
@@ -67,15 +66,15 @@ def _failure(error: object, earlier: bytes, at: datetime) -> tuple[str, Outage |
     """Return an error's text and outage. A usage limit and a lack of credit have the same code."""
     match error:
         case {"message": str(text), "codex_error_info": "usage_limit_exceeded" as code}:
-            until_ms = _reset_ms(earlier, wall_of(at)) or reset_ms_in(text, at)  # a failed compaction records no limits
-            return text, classify(text, code=code, until_ms=until_ms)
+            return text, classify(text, code=code, until_ms=_reset_ms(earlier, wall_of(at)), written_at=at)
         case {"message": str(text), "codex_error_info": str(code)}:
-            return text, classify(text, code=code)
+            return text, classify(text, code=code, written_at=at)
         case {"message": str(text), "codex_error_info": dict(info)}:
             statuses = (one.get("http_status_code") for one in info.values() if isinstance(one, dict))
-            return text, classify(text, status=next((one for one in statuses if isinstance(one, int)), 0))
+            status = next((one for one in statuses if isinstance(one, int)), 0)
+            return text, classify(text, status=status, written_at=at)
         case {"message": str(text)}:
-            return text, None
+            return text, classify(text, written_at=at)
     return "", None
 
 

@@ -72,16 +72,17 @@ def current_state(path: Path, _session: str) -> Report | None:
         elif event.type in _ENDS or step == ("hook.end", "agentStop"):
             if event.type == "session.error":
                 is_recent = modified_at - wall_of(event.timestamp) < _RECENT_MS
-                return _failure(event.data if is_recent else _Data(), prompted_at or modified_at)
+                return _failure(event.data if is_recent else _Data(), event.timestamp, prompted_at or modified_at)
             return Report(AgentState.IDLE, prompted_at or modified_at)
         elif event.type in ("user.message", "assistant.turn_start"):
             return Report(AgentState.WORKING, answered_at) if answered_at else None
     return None
 
 
-def _failure(error: _Data, at: WallMs) -> Report:
-    text, status = str(error.message or ""), error.status_code if isinstance(error.status_code, int) else 0
-    outage = classify(text, code=str(error.error_type), status=status)
+def _failure(error: _Data, written_at: datetime, at: WallMs) -> Report:
+    text = str(error.message or "")
+    status = error.status_code if isinstance(error.status_code, int) else 0
+    outage = classify(text, code=str(error.error_type), status=status, written_at=written_at)
     return Report(AgentState.IDLE, at, how="error", problem=text, outage=outage)
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.outages import classify
@@ -40,7 +38,6 @@ class Pi(Dialect):
         name = fields.text("event")
         kind = _kind_of(name, fields)
         error = fields.text("error") if kind is EventType.FAILED else ""
-        status = re.match(r"[45][0-9][0-9]\b", error)
         return HookEvent(
             kind=kind,
             name=name,
@@ -49,7 +46,7 @@ class Pi(Dialect):
             prompt=fields.text("prompt"),
             final_output=fields.text_or_none("output"),
             problem=OUTPUT_LIMIT if fields.text("stop_reason") == "length" else error,
-            outage=classify(error, status=int(status[0]) if status else 0) if error else None,
+            outage=classify(error) if error else None,
             is_new=fields.text("history") == "none",
             is_clear=name == "session_shutdown" and fields.text("reason") != "quit",
         )
