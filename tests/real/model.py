@@ -216,6 +216,10 @@ class Model(ThreadingHTTPServer):
         """How many continuations of a `LIMIT` response end at the limit too."""
         self.gates = collections.defaultdict(threading.Event)
         self.outage = ("", 0)
+        self.error = None
+        """The status and body with which to refuse every request, in any API."""
+        self.headers = {}
+        """Further headers of every response."""
         self.refused = []
         """The new input of each request that an outage refused. It is not in `inputs`."""
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -233,6 +237,8 @@ class Model(ThreadingHTTPServer):
         return self.outage[1]
 
     def end_outage(self):
+        self.error = None
+        self.headers = {}
         self.outage = ("", 0)
 
     def refuse(self, api, request):
@@ -309,7 +315,12 @@ class Handler(BaseHTTPRequestHandler):
         self.do_GET()
 
     def do_POST(self) -> None:
-        asked = json.loads(self.rfile.read(int(self.headers.get("content-length", 0))) or b"{}")
+        request = self.rfile.read(int(self.headers.get("content-length", 0)))
+        if error := self.server.error:
+            status, body = error
+            self._answer(json.dumps(body).encode(), "application/json", status)
+            return
+        asked = json.loads(request or b"{}")
         api = next((api for end, api in APIS.items() if self.path.partition("?")[0].endswith(end)), None)
         if api is None:
             self._answer(b'{"input_tokens":1}', "application/json")
@@ -333,7 +344,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def _answer(self, data: bytes, kind: str, status: int = 200, stalls_at: int | None = None, headers=None) -> None:
         self.send_response(status)
-        for header, value in (headers or {}).items():
+        for header, value in (self.server.headers | (headers or {})).items():
             self.send_header(header, str(value))
         self.send_header("content-type", kind)
         self.send_header("content-length", str(len(data)))

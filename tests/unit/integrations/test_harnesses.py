@@ -148,6 +148,7 @@ def test_codex_overrides_are_toml_and_trust_exactly_our_hooks() -> None:
     assert servers == {"fleet": codex.mcp_entry()}
     assert servers["fleet"]["default_tools_approval_mode"] == "approve"
     assert "FLEETTRIO_TOKEN" in servers["fleet"]["env_vars"]
+    assert {"notice": {"hide_rate_limit_model_nudge": True}} in read
 
 
 @pytest.mark.parametrize("value", ['"quoted" \\ back', "tab\tline\n", "\x7f\x1b", "ü€🦊", True, [1, "a"], {"a b": {}}])

@@ -76,6 +76,7 @@ def overrides(*, required: bool = False) -> list[str]:
         *(f"hooks.{event}={toml(groups)}" for event, groups in hooks().items()),
         f"hooks.state={toml(trust)}",
         f"mcp_servers.{MCP_NAME}={toml(mcp_entry(required=required))}",
+        "notice.hide_rate_limit_model_nudge=true",  # at 90% of a limit, a menu of cheaper models would block the agent
     ]
 
 
