@@ -20,6 +20,7 @@ from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.acp.clients import REFUSAL_NOTICE, SideChannel, extra_arguments, is_fleet_tool, is_subagent
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import outage_of, quota_reset_ms
+from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.programs import mcp_command
 
 __all__ = ("run_adapter",)
@@ -32,12 +33,15 @@ QUIET_S = 0.25
 RETRYING_S = 60.0
 """How long a program may retry within a turn before that counts as an outage."""
 _STOP_PROBLEMS = {"end_turn": "", "max_tokens": OUTPUT_LIMIT}
+_ORDINARY_STOPS = (*_STOP_PROBLEMS, "max_turn_requests", "cancelled")
 LOST_FOR_MODEL = (
     "Your earlier conversation was lost when your program restarted. If the following message depends on it, say so"
     " in your answer instead of guessing."
 )
 LOST_FOR_SENDER = "[new conversation: the agent's program restarted and could not restore its earlier one]"
 _MAX_PROBLEM = 10_000
+_MAX_ERROR = 2_000
+"""How much of the end of a failed turn's text is searched for an outage."""
 _EXIT_S = 1.0
 """Timeout for the rest of the output after the program's exit, or for its exit after the output ends."""
 
@@ -138,6 +142,7 @@ class _Adapter:
         record(text)
         task_status.started()
         outage = None
+        reason = "error"
         try:
             end = await self._agent.call(
                 "session/prompt", sessionId=session.id, prompt=[{"type": "text", "text": text}]
@@ -156,6 +161,9 @@ class _Adapter:
                 await trio.sleep(QUIET_S)
                 await trio.lowlevel.checkpoint()  # on a busy machine, the reader may have been woken just now too
         finally:  # the program may exit right after its response
+            if reason not in _ORDINARY_STOPS and not self._answer.is_before_call:  # the text may be a provider's error
+                outage = outage or self._side.outage or classify(self._answer.text[-_MAX_ERROR:].strip())
+                problem = outage.text if outage and reason != "error" else problem
             self._report(problem or self._side.problem, outage or self._side.outage)
             self._sdk.release()
 

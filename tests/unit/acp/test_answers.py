@@ -119,6 +119,25 @@ def test_only_lasting_retries_are_an_outage(steps, expected):
     assert [line["type"] for line in lines if line["type"] in ("retrying", "responded")] == expected
 
 
+LIMIT = say('429 {"type":"rate_limit_error"}')
+
+
+@pytest.mark.parametrize(
+    ("steps", "reason"),
+    [
+        ([LIMIT, end("refusal")], "usage-limit"),
+        ([LIMIT, {"error": {"code": -32603, "message": "Internal error"}}], "usage-limit"),
+        ([say("I will not help to evade a rate limit."), end("refusal")], None),
+        ([LIMIT, start("call"), end("refusal")], None),
+        ([LIMIT, end("max_tokens")], None),
+        ([LIMIT, end()], None),
+    ],
+)
+def test_the_text_of_a_failed_turn_may_show_an_outage(steps, reason):
+    (outage,) = [line["outage"] for line in run(steps) if line["type"] == "result"]
+    assert (outage and outage["reason"]) == reason
+
+
 OTHER_UPDATES = [
     update("user_message_chunk", content=TEXT),
     update("agent_thought_chunk", content=TEXT, messageId="thought"),
