@@ -27,8 +27,8 @@ _CODES = {
 _REASONS = {code: reason for reason, codes in _CODES.items() for code in codes.split()}
 _STATUSES = {401: LOGIN, 402: CREDIT, 429: USAGE_LIMIT, **dict.fromkeys((500, 502, 503, 504, 529), OVERLOADED)}
 _STATUS = r"(?i)(?:^|(?:error|status|code|http)\W{1,5})([45]\d\d)\b"
-_CODE = r'^[\w ]+(?=:)|(?<=")\w+(?=\\?")'
-"""An error type is the label before the message, or a JSON string."""
+_CODE = r'(?:^|"(?:type|code|status)\W+)(\w[\w ]*)(?=[:"\\])'
+"""An error type is the label before the message, or the value of one of these JSON keys."""
 
 _ACCOUNT_TEXTS = {
     CREDIT: "credit balance is too low|insufficient balance|workspace is out of credits|hit your spend cap"
