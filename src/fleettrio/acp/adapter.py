@@ -1,4 +1,8 @@
-"""Turn each of the daemon's messages into a prompt, and the program's updates into a result."""
+"""Turn each of the daemon's messages into a prompt, and the program's updates into a result.
+
+ACP requires a turn's text to precede the response to its prompt. Once a program has sent text later, nothing shows
+where its answers end, so they are marked. If an answer has already left, its recipient is warned.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +10,11 @@ import collections
 import json
 import os
 import subprocess
+from typing import NamedTuple
 
 import trio
 
-from fleettrio._util.answers import MAX_BODY_BYTES, OUTPUT_LIMIT, fit_answer, shorten
+from fleettrio._util.answers import MAX_BODY_BYTES, OUTPUT_LIMIT, fit_answer, omission, shorten
 from fleettrio.acp.answer import Answer, text_of
 from fleettrio.acp.approvals import Approvals, Request, title_of
 from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object
@@ -30,6 +35,8 @@ MAX_CALLS = 64
 MAX_CALL_IDS = 1_024
 QUIET_S = 0.25
 """How long the text must pause after the end of a turn. Some programs send its last chunks after their response."""
+LATE_QUIET_S = 3.0
+"""The same for a program that has done so. After this pause, a new message counts as the output of background work."""
 RETRYING_S = 60.0
 """How long a program may retry within a turn before that counts as an outage."""
 _STOP_PROBLEMS = {"end_turn": "", "max_tokens": OUTPUT_LIMIT}
@@ -39,6 +46,7 @@ LOST_FOR_MODEL = (
     " in your answer instead of guessing."
 )
 LOST_FOR_SENDER = "[new conversation: the agent's program restarted and could not restore its earlier one]"
+_MAY_BE_CUT = omission("the agent's program sends text after the end of its turns, so the end may be missing")
 _MAX_PROBLEM = 10_000
 _MAX_ERROR = 2_000
 """How much of the end of a failed turn's text is searched for an outage."""
@@ -79,6 +87,14 @@ def _start(argv: list[str]) -> tuple[subprocess.Popen[bytes], Connection]:
     return process, Connection(trio.lowlevel.FdStream(requests), trio.lowlevel.FdStream(responses))
 
 
+class _Answered(NamedTuple):
+    """A turn whose result was a success."""
+
+    task: str
+    asker: str
+    at: float
+
+
 class _Adapter:
     def __init__(self, agent: Connection, command: AcpCommand, nursery: trio.Nursery) -> None:
         self._agent, self._command, self._nursery = agent, command, nursery
@@ -95,6 +111,15 @@ class _Adapter:
         """The latest call that the agent itself has started, with its key above."""
         self._task = ""
         """The short id of the latest message."""
+        self._asker = ""
+        """Who awaits the reply to that message, if anybody does."""
+        self._is_collecting = False
+        """Whether a turn's result has yet to be written."""
+        self._answered: _Answered | None = None
+        """The turn with the latest result, if that was a success and no further text has followed."""
+        self._has_late_text = False
+        """Whether text has followed the response in this turn. That is harmless if the turn has failed."""
+        self._sends_late = False
         self._told: set[str] = set()
         """The senders that have had an answer since the conversation was lost."""
         self._untold = ""
@@ -118,7 +143,8 @@ class _Adapter:
         async for line in LineReader(trio.lowlevel.FdStream(os.dup(0))):
             match json.loads(line):
                 case {"type": "message", "id": task, "text": text} as message:
-                    self._task, asker = task, message.get("asker", "")
+                    self._task = task
+                    self._asker = asker = message.get("asker", "")
                     self._untold = asker if session.not_restored and asker not in self._told else ""
                     prompt = f"{LOST_FOR_MODEL}\n{text}" if self._untold else text
                     await self._nursery.start(self._run_turn, session, prompt)
@@ -136,6 +162,8 @@ class _Adapter:
     ) -> None:
         self._in_turn, self._is_cancelled, self._refused = True, False, ""
         self._answer, self._side = Answer(self._answer.message_id), SideChannel()
+        self._is_collecting = True
+        self._has_late_text = False
         self._calls.clear()
         emit("began", interruptible=True)  # some programs send no update until the model answers
         emit("session", id=session.id)  # one without a prompt may not be restorable
@@ -158,7 +186,7 @@ class _Adapter:
             seen = -1
             while seen != self._chunks:
                 seen = self._chunks
-                await trio.sleep(QUIET_S)
+                await trio.sleep(LATE_QUIET_S if not problem and (self._sends_late or self._has_late_text) else QUIET_S)
                 await trio.lowlevel.checkpoint()  # on a busy machine, the reader may have been woken just now too
         finally:  # the program may exit right after its response
             if reason not in _ORDINARY_STOPS and not self._answer.is_before_call:  # the text may be a provider's error
@@ -183,6 +211,12 @@ class _Adapter:
         if self._untold and answer and not problem:
             self._told.add(self._untold)
             answer = f"{LOST_FOR_SENDER}\n\n{answer}"
+        self._is_collecting = False
+        self._answered = None
+        if not problem:
+            self._answered = _Answered(self._task, self._asker, trio.current_time())
+            self._sends_late |= self._has_late_text
+            answer += _MAY_BE_CUT if answer and self._sends_late else ""
         record(f"[turn failed: {problem}]" if problem else "[turn ended]")
         answer = fit_answer(answer.encode("utf-8", "replace"), MAX_BODY_BYTES).decode()
         emit("result", text=answer, problem=shorten(problem.strip(), _MAX_PROBLEM), outage=outage)
@@ -228,7 +262,7 @@ class _Adapter:
                 self._chunks += 1
                 is_answer = not self._side.takes(text := text_of(block))
                 if is_answer and (self._in_turn or not self._sdk.is_in_next_turn):
-                    self._answer.add(text, update.get("messageId"))
+                    self._on_text(text, update.get("messageId"))
                 record(text, is_fragment=is_answer)
                 if is_answer and self._side.retrying:  # otherwise it may be the text of an error
                     self._on_response()
@@ -241,6 +275,26 @@ class _Adapter:
             case {"sessionUpdate": "current_mode_update" | "config_option_update"} if is_own:
                 session.observe(update)
                 emit("ready", about=session.about)
+
+    def _on_text(self, text: str, message_id: object) -> None:
+        """Add a chunk to the answer, or report that it has come too late for that."""
+        if self._is_collecting:
+            self._answer.add(text, message_id)
+            self._has_late_text |= bool(text.strip()) and not self._agent.awaits_response
+            if self._answered and self._answer.has_earlier_text:
+                self._sends_late = True
+                self._warn_of_late_text(self._answered)
+        elif self._answered and text.strip():
+            is_same_message = bool(message_id) and message_id == self._answer.message_id
+            self._sends_late |= is_same_message or trio.current_time() < self._answered.at + LATE_QUIET_S
+            self._warn_of_late_text(self._answered)
+
+    def _warn_of_late_text(self, turn: _Answered) -> None:
+        """Tell the task's sender, once. The text itself is only recorded, because it may belong to another task."""
+        self._answered = None
+        if turn.asker:
+            notice = omission(f"the agent wrote more after its turn for task {turn.task}; ask it to repeat its answer")
+            self._nursery.start_soon(self._approvals.tell, notice.strip(), turn.asker)
 
     def _track(self, params: Json, update: Json) -> Json:
         """Merge what is known of a tool call, and return it. A permission request may give only its id."""

@@ -23,6 +23,8 @@ class Answer:
         """The id of the latest message, if the program gives ids."""
         self.is_before_call = False
         """Whether a tool call has started since the latest text."""
+        self.has_earlier_text = False
+        """Whether a chunk was left out because it belongs to the previous turn."""
         self._parts: list[str] = []
         self._size = 0
         self._blank = ""
@@ -43,11 +45,13 @@ class Answer:
         is_same = bool(message_id) and message_id == self.message_id
         is_next = bool(message_id) and not is_same
         if is_next and message_id == self._earlier_id and self.message_id:
+            self.has_earlier_text = True
             return
         if self.is_before_call and not is_same and not text.strip():
             self._blank = (self._blank + text)[:MAX_BODY_BYTES]
             return
         was_late = is_next and self._earlier_id is not None and self.message_id == self._earlier_id
+        self.has_earlier_text |= was_late
         if was_late or (self.is_before_call and not is_same):
             self._parts, self._size, text = [], 0, self._blank + text
         elif is_next and self._parts and not "".join(self._parts[-2:]).endswith("\n\n"):

@@ -142,12 +142,14 @@ class Approvals:
             await request.closed.wait()
         request.close(request.option(allow=False))
 
-    async def tell(self, text: str) -> None:
-        """Send the approver a notice, and record it."""
+    async def tell(self, text: str, recipient: str = "") -> None:
+        """Record a notice, and send it to `recipient` or, failing that, to the approver."""
         record(text)
-        with contextlib.suppress(ClientError):
-            async with connect_async() as client:
-                await client.send(self._approver, text, wants_reply=False, intent="warning", queue=True)
+        for address in filter(None, (recipient, self._approver)):
+            with contextlib.suppress(ClientError):
+                async with connect_async() as client:
+                    await client.send(address, text, wants_reply=False, intent="warning", queue=True)
+                return
 
     async def _correspond(self, request: Request, text: str) -> None:
         try:

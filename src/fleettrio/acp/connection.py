@@ -57,6 +57,11 @@ class Connection:
         self._calls: dict[int, _Call] = {}
         self._writing = trio.StrictFIFOLock()
 
+    @property
+    def awaits_response(self) -> bool:
+        """Whether a request is open. This changes as the response is read, before `call` returns."""
+        return bool(self._calls)
+
     async def call(self, method: str, **params: object) -> Json:
         """Return the result of a request. Raises `AgentError`. If the program exits, this waits until cancelled."""
         number = next(self._ids)

@@ -26,22 +26,23 @@ class SdkRecords:
     def __init__(self) -> None:
         self._final = FinalMessage()
         self._held: list[Json] | None = None
-
-    @property
-    def is_in_next_turn(self) -> bool:
-        """Whether another turn has begun since the latest result within the open prompt."""
-        return any(record.get("subtype") == "init" for record in self._held or ())
+        self.is_in_next_turn = False
+        """Whether a turn without a prompt has begun since the latest result within a prompt."""
 
     def observe(self, record: Json, *, in_turn: bool) -> None:
         """Apply a record. `in_turn` says that the prompt has no response yet."""
         if ends_nothing(record):
             return
         self._final.observe(record)
-        kind, line = record.get("type"), {name: record[name] for name in _FIELDS if name in record}
+        kind = record.get("type")
+        line = {name: record[name] for name in _FIELDS if name in record}
         if kind == "result" and in_turn:
             self.release()
             self._held = []
+            self.is_in_next_turn = False
             return
+        if record.get("subtype") == "init":
+            self.is_in_next_turn = self._held is not None or not in_turn
         if kind == "result":
             text = str(record.get("result") or "")
             whole = (self._final.whole(text) or text).encode("utf-8", "replace")

@@ -5,10 +5,11 @@ import json
 
 import pytest
 
+from fleettrio._util.answers import has_omission
 from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import call, view
+from tests.support.e2e.calls import attach, call, send, take, view
 
 
 def test_a_task_sent_during_start_up_is_held_and_then_answered(make, host):
@@ -50,6 +51,17 @@ def test_a_failed_turn_gives_its_cause_and_the_queued_task_succeeds(make):
     for task in ("fail overloaded", "stop max_tokens", "stop refusal"):
         history += [task, "history"]
         check_failure(agent, task, task.split()[1], ",".join(history))
+
+
+def test_a_sender_is_warned_of_text_that_follows_its_answer(make, host):
+    agent = make().started()
+    token = attach(host, "asker")
+    task = send(host, agent.name, "linger done", token=token, wants_reply=True)
+    assert [answer.body for answer in take(host, token)] == [b"done"]
+    (agent.folder / "more").touch()
+    (warning,) = take(host, token)
+    assert (has_omission(warning.body), task.short.encode() in warning.body) == (True, True)
+    wait_until("the text is shown", lambda: "afterthought" in agent.peek().output)
 
 
 def test_a_long_answer_arrives_byte_for_byte(agent):

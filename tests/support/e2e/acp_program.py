@@ -130,6 +130,17 @@ class Agent:
         await self.do_say(text)
         asyncio.get_running_loop().call_later(0.02, os._exit, 0)
 
+    async def do_linger(self, text):
+        """Send more text after the response, once the file `more` exists."""
+
+        async def say_more():
+            while not (FOLDER / "more").exists():  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+            await self.do_say("an afterthought")
+
+        await self.do_say(text)
+        self.lingering = asyncio.create_task(say_more())
+
     async def do_title(self, text):
         os.write(1, b"\x1b]0;ready\x07")
         await self.do_say(text)

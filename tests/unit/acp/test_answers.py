@@ -12,13 +12,14 @@ from acp import schema
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fleettrio._util.answers import MAX_BODY_BYTES, OUTPUT_LIMIT
+from fleettrio._util.answers import MAX_BODY_BYTES, OUTPUT_LIMIT, has_omission
 from fleettrio.acp import adapter
 from fleettrio.acp.connection import Connection
 from fleettrio.acp.session import Session
 from fleettrio.integrations.acp.command import AcpCommand
 
 OWN, TEXT = "own", {"type": "text", "text": "noise"}
+MARK = adapter._MAY_BE_CUT
 SUBAGENTS = [
     {"claudeCode": {"parentToolUseId": "t"}},
     {"parentToolCallId": "t"},
@@ -67,14 +68,19 @@ def copilot_response(reason):
 def run(*turns):
     """Play each turn's steps: messages, raw bytes or pauses. Return the adapter's lines."""
 
+    async def tell(_text, recipient):
+        adapter.emit("told", to=recipient)
+
     async def main():
         output, lines = trio.testing.memory_stream_one_way_pair()
         agent = Connection(trio.testing.MemorySendStream(), lines)
         async with trio.open_nursery() as nursery:
             subject = adapter._Adapter(agent, AcpCommand(argv=("program",)), nursery)
             subject.session = session = Session(OWN, "program", "")
+            subject._approvals.tell = tell
             nursery.start_soon(agent.read, subject.handle)
             for number, steps in enumerate(turns, 1):
+                subject._asker = f"sender-{number}"
                 await nursery.start(subject._run_turn, session, "task")
                 await trio.testing.wait_all_tasks_blocked()
                 for step in steps:
@@ -201,7 +207,10 @@ def test_the_answer_survives_every_other_update(chunks, has_ids, earlier_calls, 
     steps += [*data.draw(noise), *data.draw(st.sampled_from([[], [start("to-do"), progress("to-do", "completed")]]))]
     on_time = len(steps) - data.draw(st.integers(0, 3))
     steps[on_time:on_time] = [end(), 0.02]
-    assert result([start("server"), say("Started.", **ids("before")), end()], steps) == ("".join(chunks), "")
+    text, problem = result([start("server"), say("Started.", **ids("before")), end()], steps)
+    late = [say(chunk, **ids("answer")) for chunk in chunks if chunk.strip()]
+    is_late = say("late", messageId="before") in steps or any(step in late for step in steps[on_time:])
+    assert (text, problem) == ("".join(chunks) + MARK * is_late, "")
 
 
 def test_an_update_of_an_evicted_call_is_not_a_new_call():
@@ -230,9 +239,38 @@ def test_text_before_a_failed_call_is_not_an_answer():
 
 
 def test_late_chunks_stay_with_their_turn():
-    slow = [say("Do", messageId="1"), end(), 0.2, say(" not", messageId="1"), 0.2, say(" merge", messageId="1")]
-    assert result(slow) == ("Do not merge", "")
-    assert result(slow, [say("!", messageId="1"), say("Next", messageId="2"), end()]) == ("Next", "")
+    slow = [say("Do", messageId="1"), end(), 0.2, say(" not", messageId="1"), 2.0, say(" merge", messageId="1")]
+    assert result(slow) == ("Do not merge" + MARK, "")
+    assert result(slow, [say("!", messageId="1"), say("Next", messageId="2"), end()]) == ("Next" + MARK, "")
+
+
+def sdk(**message):
+    return {"method": "_claude/sdkMessage", "params": {"sessionId": OWN, "message": message}}
+
+
+@pytest.mark.parametrize(
+    ("steps", "marks", "warnings"),
+    [
+        ([end()], [False, False], 0),
+        ([end(), 0.1, say("\n"), 1.0, say("\n")], [False, False], 0),
+        ([end("cancelled"), 0.1, say("stopped"), 1.0, say(".")], [False, False], 0),
+        ([sdk(type="result"), end(), 1.0, sdk(type="system", subtype="init"), say("Built.")], [False, False], 0),
+        ([end(), 60.0, say("Built.")], [False, False], 1),
+        ([f"{json.dumps(numbered(end(), 1))}\n{json.dumps(say(' not'))}\n".encode()], [True, True], 0),
+        ([end(), 0.1, say(" not"), 60.0, say(" merge")], [True, True], 1),
+        ([end(), 1.0, say(" not"), say(" merge")], [False, True], 1),
+        ([end(), 60.0, say(" not", messageId="1")], [False, True], 1),
+    ],
+)
+def test_late_text_marks_the_answers_or_warns_the_sender(steps, marks, warnings):
+    lines = run([say("Do", messageId="1"), *steps], [say("Next"), end()])
+    assert [has_omission(line["text"].encode()) for line in lines if line["type"] == "result"] == marks
+    assert [line["to"] for line in lines if line["type"] == "told"] == ["sender-1"] * warnings
+
+
+def test_text_that_arrives_in_the_next_turn_warns_the_earlier_sender():
+    lines = run([say("Do", messageId="1"), end()], [say(" not", messageId="1"), say("Next", messageId="2"), end()])
+    assert [line["to"] for line in lines if line["type"] == "told"] == ["sender-1"]
 
 
 def test_a_program_may_use_one_message_id_in_every_turn():
