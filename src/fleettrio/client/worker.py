@@ -16,12 +16,14 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import functools
 import logging
 import os
 import signal
 import socket
 import threading
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from types import FrameType
 
@@ -245,17 +247,38 @@ class Worker:
 
 @contextlib.contextmanager
 def handling(message: InboxMessage) -> Iterator[Result]:
-    """Yield the result of a message, for the handler's call to complete. An exception becomes its failure."""
+    """Yield the result of a message, for the handler's call to complete. An exception becomes its failure.
+
+    So does `sys.exit`, except in a signal handler or a forked child, where it concerns the process and not the task.
+    """
     result = Result(message.msg_id)
+    pid = os.getpid()
     try:
         yield result
-    except Exception as problem:
-        log.exception("message %s from %s failed", message.short, message.sender)
-        text = _describe(problem)
-        cause = text if len(text) <= 2 * _MAX_CAUSE else f"{text[:_MAX_CAUSE]} […] {text[-_MAX_CAUSE:]}"
-        result.body, result.failed = cause.encode("utf-8", "replace"), True
+    except SystemExit as problem:
+        if os.getpid() != pid or _is_from_signal_handler(problem):
+            raise
+        _fail(message, result, problem)
+    except Exception as problem:  # noqa: BLE001 - it is logged and reported
+        _fail(message, result, problem)
     if not result.body or result.body.isspace():
-        result.body, result.failed = _NO_REPLY, True
+        result.body = _NO_REPLY
+        result.failed = True
+
+
+def _fail(message: InboxMessage, result: Result, problem: BaseException) -> None:
+    log.error("message %s from %s failed", message.short, message.sender, exc_info=problem)
+    text = _describe(problem)
+    cause = text if len(text) <= 2 * _MAX_CAUSE else f"{text[:_MAX_CAUSE]} […] {text[-_MAX_CAUSE:]}"
+    result.body = cause.encode("utf-8", "replace")
+    result.failed = True
+
+
+def _is_from_signal_handler(problem: BaseException) -> bool:
+    handlers = map(signal.getsignal, signal.valid_signals())
+    functions = (handler.func if isinstance(handler, functools.partial) else handler for handler in handlers)
+    codes = {getattr(function, "__code__", None) for function in functions}
+    return any(frame.f_code in codes for frame, _ in traceback.walk_tb(problem.__traceback__))
 
 
 def _describe(problem: BaseException) -> str:

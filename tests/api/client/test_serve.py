@@ -8,12 +8,14 @@ import queue
 import signal
 import sys
 import threading
+import types
 
 import anyio
 import anyio.to_thread
 import pytest
 
 import fleettrio
+from fleettrio.client.worker import handling
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.support.e2e.calls import view
 from tests.support.e2e.clients import open_client, room_of
@@ -60,6 +62,23 @@ def test_result_that_is_no_reply_fails_the_task(caller, serve):
     assert {error.reason for error in (missing, *failed)} == {"worker-failed"}
     assert missing.deliveries[0].detail == "KeyError: 'missing'"
     assert good.text == "done"
+
+
+def test_exit_in_a_handler_fails_only_its_task(caller, serve):
+    codes = {"text": "cannot go on", "zero": 0}
+    worker, _ = serve(lambda task: sys.exit(codes[task.text]) if task.text in codes else "done")
+    *failed, good = caller.map(worker.address, [*codes, "good"], return_exceptions=True, timeout_s=BOUND_S)
+    assert ([error.reason for error in failed], good.text) == (["worker-failed"] * 2, "done")
+    assert codes["text"] in failed[0].deliveries[0].detail
+
+
+def test_exit_in_a_signal_handler_is_no_failure_of_the_task():
+    before = signal.signal(signal.SIGUSR2, lambda *_: sys.exit())
+    try:
+        with pytest.raises(SystemExit), handling(types.SimpleNamespace(msg_id="task")):
+            signal.raise_signal(signal.SIGUSR2)
+    finally:
+        signal.signal(signal.SIGUSR2, before)
 
 
 @pytest.mark.parametrize("form", ["asyncio"])

@@ -116,6 +116,19 @@ def test_child_does_not_keep_the_parents_messages_from_being_delivered_again(run
     """)
 
 
+def test_child_of_a_handler_exits_with_its_own_code(run):
+    run("""
+        from fleettrio.client.worker import handling
+        from types import SimpleNamespace
+
+        with handling(SimpleNamespace(msg_id="task")):
+            if not (pid := fork()):
+                sys.exit()
+        assert pid
+        join(pid)
+    """)
+
+
 def test_call_in_progress_stays_with_the_parent(run):
     run("""
         client, server = fleettrio.connect(), fleettrio.connect(token=os.environ["WORKER_TOKEN"])
