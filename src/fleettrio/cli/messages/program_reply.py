@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
+import math
 import os
 import select
 import shlex
 import sys
+import time
+from collections.abc import Callable
 
 import click
 
+from fleettrio._util.answers import omission
 from fleettrio.cli.common.body import BODY_LIMIT
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.messages.sending import report, send_reply
@@ -18,6 +23,10 @@ __all__ = ("reply_with_output",)
 
 _QUOTED_BYTES = 400
 """Of each output stream. Both fit in the cause of a failure."""
+_POLL_S = 0.1
+_LATE_OUTPUT_S = 2.0
+"""How long output is read after the program has exited, because a filter such as `tee` may still hold some."""
+_STILL_OPEN = "the program has exited, but a process that it started still has its standard output and may write more"
 
 
 def reply_with_output(message_id: str, command: str, key: str, *, as_json: bool) -> int:
@@ -48,19 +57,30 @@ def _run(argv: list[str]) -> tuple[bytes, str]:
     with program:
         assert program.stdout
         assert program.stderr
-        output, errors = _read(program.stdout.fileno(), program.stderr.fileno())
+        stdout = program.stdout.fileno()
+        output, errors, open_pipes = _read(stdout, program.stderr.fileno(), program.poll)
+        for pipe in open_pipes:
+            _discard_rest(pipe)
     if not (code := program.returncode):
+        if stdout in open_pipes and output.strip():
+            output += omission(_STILL_OPEN).encode()
         return output, "wrote more than the 1 MiB that a reply can hold" * (len(output) > BODY_LIMIT)
     ending = f"exited with code {code}" if code > 0 else f"was ended by signal {-code}"
     return b"", ": ".join(filter(None, (ending, _tail(output), _tail(errors))))
 
 
-def _read(stdout: int, stderr: int) -> tuple[bytes, bytes]:
-    """Read both pipes to their end, passing on the second. Keep one byte more of each than a reply can hold."""
+def _read(stdout: int, stderr: int, exit_code: Callable[[], int | None]) -> tuple[bytes, bytes, list[int]]:
+    """Read a program's pipes, passing on the second. Keep one byte more of each than a reply can hold.
+
+    Also return the pipes that another process has kept open after the program's exit.
+    """
     kept = {stdout: bytearray(), stderr: bytearray()}
     open_pipes = [stdout, stderr]
-    while open_pipes:
-        for pipe in select.select(open_pipes, (), ())[0]:
+    deadline = math.inf
+    while open_pipes and time.monotonic() < deadline:
+        if exit_code() is not None:
+            deadline = min(deadline, time.monotonic() + _LATE_OUTPUT_S)
+        for pipe in select.select(open_pipes, (), (), _POLL_S)[0]:
             if not (chunk := os.read(pipe, 65_536)):
                 open_pipes.remove(pipe)
             elif pipe == stderr:
@@ -68,7 +88,14 @@ def _read(stdout: int, stderr: int) -> tuple[bytes, bytes]:
                 sys.stderr.flush()
             kept[pipe] += chunk
             del kept[pipe][: -BODY_LIMIT - 1]
-    return bytes(kept[stdout]), bytes(kept[stderr])
+    return bytes(kept[stdout]), bytes(kept[stderr]), open_pipes
+
+
+def _discard_rest(pipe: int) -> None:
+    """Leave a reader on a pipe for as long as it has a writer, which SIGPIPE would otherwise end."""
+    to_null = [(os.POSIX_SPAWN_OPEN, stream, os.devnull, os.O_WRONLY, 0) for stream in (1, 2)]
+    with contextlib.suppress(OSError):
+        os.posix_spawnp("cat", ["cat"], {}, file_actions=[(os.POSIX_SPAWN_DUP2, pipe, 0), *to_null])
 
 
 def _tail(output: bytes) -> str:
