@@ -14,7 +14,6 @@ from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.settling import settle
 from fleettrio.testing.waiting import wait_until
-from fleettrio.transports.process import EXIT_UNKNOWN
 from tests.faults.answering import IMPATIENT_REPLY, KINDS, Answering
 from tests.faults.pair import ROUNDS
 from tests.support.e2e.calls import attach, inbox, view, wait_state
@@ -248,7 +247,7 @@ def test_command_that_ends_unobserved_without_a_reply_ends_the_wait(start):
     agent.finish(name)
     agent.host.up()
     ended, answers = agent.result(msg_id)
-    assert (ended.state, ended.detail, answers) == ("ended", EXIT_UNKNOWN, [])
+    assert (ended.state, ended.reason, answers) == ("ended", "session-ended", [])
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -128,7 +128,7 @@ class Transport(Protocol):
 class Turn(msgspec.Struct, frozen=True):
     """A finished turn. `words` is the agent's final output, if known.
 
-    `how` is `done`, `error` or `interrupt`, or else the sender's text for an end that is none of these.
+    `how` is `done`, `error`, `interrupt`, or `session` if the program is gone and its result is unknown.
     """
 
     words: bytes | None

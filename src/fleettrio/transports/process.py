@@ -7,8 +7,8 @@
 4. The outcome is `submitted` once the command has read the message, fetched it by its id or exited with code 0. If it
    started but did none of these, the outcome is `unconfirmed`.
 5. An interrupt ends the command and every process in its session.
-6. Each run is a turn, which fails unless the command exits with 0. The code is lost if it exits after a restart.
-   The cause of a failure has the end of its standard error, which therefore has a file of its own.
+6. Each run is a turn, which fails unless the command is seen to exit with 0. A later daemon cannot see the code, so
+   it reports that the session has ended. The cause of a failure has the end of the command's standard error.
 """
 
 from __future__ import annotations
@@ -54,7 +54,6 @@ ERASED_MARK = b"[fleettrio: earlier output was erased]\n"
 CUT_MARK = b"[fleettrio: earlier output was cut]\n"
 RESERVED_BYTES = 256 * 1024
 """The disk space reserved for further output, so that a full disk does not make a program fail."""
-EXIT_UNKNOWN = "the command ended, and its exit code was lost in a daemon restart"
 _QUOTED_BYTES = 500
 _ID_VARIABLE = "FLEETTRIO_MSG_ID"
 
@@ -249,7 +248,7 @@ class ProcessTransport:
 
     def _turn_of(self, code: int | None) -> Turn:
         if code is None:
-            return Turn(None, EXIT_UNKNOWN)
+            return Turn(None, "session")
         return Turn(None, "error", f"the command {_ending(code)}{self._last_errors()}") if code else Turn(None, "done")
 
     def _start(self, source: IO[bytes], text: Text) -> subprocess.Popen[bytes]:
@@ -331,8 +330,10 @@ def _split_assignments(argv: Sequence[str]) -> tuple[tuple[str, ...], dict[str, 
 def _read_pid_file(path: Path) -> _Run | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=_Run)
-    except (OSError, msgspec.DecodeError):
+    except OSError:
         return None
+    except msgspec.DecodeError:  # a power failure has damaged the record, and ended its command
+        return _Run(pid=os.getpid(), started=-1)  # no process has this start time
 
 
 def open_output(path: Path) -> int:

@@ -1,13 +1,16 @@
 """The documented `--command` workers fail when their program does, and a detach does not repeat their work."""
 
 import json
+import os
 import pathlib
 import re
 import shlex
+import signal
 import tomllib
 
 import pytest
 
+from fleettrio._util.answers import has_omission
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND
@@ -87,3 +90,35 @@ def test_detached_command_finishes_its_task_alone(host, tmp_path):
     finally:
         (tmp_path / "go").touch()
     assert (wait_state(host, task, "answered").recipient, (tmp_path / "runs").read_text()) == (busy, "\n")
+
+
+@pytest.mark.parametrize("record", ["kept", "damaged"])
+def test_command_that_dies_with_its_machine_gets_another_attempt(host, tmp_path, record):
+    script = "cat >/dev/null; [ -e pid ] || { echo $PPID >new; mv new pid; sleep 600; }; echo done"
+    command = [*COMMAND, "reply", "--exec", shlex.join(["sh", "-c", script])]
+    for name in ("one", "two"):
+        call(host, "attach", name=f"{record}-{name}", role=record, command=command, cwd=str(tmp_path))
+    task = send(host, f"role:{record}", any=True, attempts=2).msg_id
+    first = wait_state(host, task, "injected").recipient
+    wait_until("it has started", (tmp_path / "pid").exists)
+    host.kill()
+    pid = int((tmp_path / "pid").read_text())
+    os.killpg(pid, signal.SIGKILL)
+    if record == "damaged":
+        (file,) = (file for file in host.paths.store.parent.rglob("*.pid") if task in file.read_text())
+        file.write_bytes(b"")
+    host.up()
+    assert wait_state(host, task, "answered").recipient != first
+
+
+@pytest.mark.parametrize(("name", "redirect"), [("sharing", ""), ("redirected", ">/dev/null")])
+def test_program_that_leaves_a_server_running_is_answered(host, tmp_path, name, redirect):
+    server = "until [ -e go ]; do sleep 0.1; done; seq 99999 && seq 99999 >&2 && touch survived"
+    program = shlex.join(["sh", "-c", f"cat >/dev/null; ({server}) {redirect} & echo started"])
+    call(host, "attach", name=name, command=[*COMMAND, "reply", "--exec", program], cwd=str(tmp_path))
+    try:
+        answer = host.ok("send", name, "start it", "--wait").out
+    finally:
+        (tmp_path / "go").touch()
+    assert (answer.split()[0], has_omission(answer)) == (b"started", not redirect)
+    wait_until("the server has written more", (tmp_path / "survived").exists)

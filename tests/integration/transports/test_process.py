@@ -195,7 +195,7 @@ async def test_each_run_is_a_turn_that_says_how_the_command_ended(tmp_path, endi
     assert (turn.how, turn.detail[-1:]) == (how, number)
     later = ProcessTransport(argv, output=output)
     assert await later.state() is AgentState.IDLE
-    assert (later.received(), later.turns_over()) == (("a",), [turn if number else Turn(None, process.EXIT_UNKNOWN)])
+    assert (later.received(), later.turns_over()) == (("a",), [turn if number else Turn(None, "session")])
 
 
 async def test_a_failure_quotes_the_end_of_its_own_standard_error_and_no_output(tmp_path):
