@@ -78,7 +78,8 @@ STALL_TIMER, STALL_CHECK_S = ("stalls",), 60.0
 """The timer of `core.notify.stalls`, which any task starts."""
 _TIMER = ("pools",)
 _MEMBER_GONE = ("recipient-gone", "stopped")
-_MEMBER_UNFIT = (FILES_QUOTA, NOT_FRESH)
+_MEMBER_UNFIT = (FILES_QUOTA, NOT_FRESH, "malformed")
+"""A host refuses a body above its limit as `malformed`, and reports that only if the message is authentic."""
 
 _Pool = tuple[tuple[str, ...], Gid]
 """The addresses of a pool, and the sender, which is never a member."""
@@ -225,6 +226,10 @@ class Pools:
             names = ", ".join(sorted({member.host for member in members}))
             text = f"no member of {', '.join(event.to)} is on a host that supports attempts; nothing was sent"
             return Fail(event.call, FAILED, "attempts-unsupported", text, f"update fleettrio on {names}")
+        if not (hosts := [host for host in hosts if self._takers.takes_size(host, len(event.body))]):
+            text = f"the body is {len(event.body)} bytes long, which exceeds the limit of every member's host"
+            hint = "attach it instead: --attach FILE"
+            return Fail(event.call, FAILED, "oversize", text, hint, "save it and use `attach`")
         for host in hosts:
             if error := self._outbound.recipients.check_host(event, host):
                 return error
@@ -275,7 +280,7 @@ class Pools:
             member = self._address(row)
             why = f"{member}: {refusal_reason(row.reason) or 'withdrawn'}"
             queued = msgspec.structs.replace(self._unassigned(leaving(row, member)), detail=why, at=now.wall)
-            may_end_here = is_failed_attempt(row) or row.reason in _MEMBER_UNFIT
+            may_end_here = is_failed_attempt(row) or refusal_reason(row.reason) in _MEMBER_UNFIT
             if now.wall < row.expires_at and not (may_end_here and self._is_hopeless(queued, now)):
                 self.members.on_task_changed(row, now)
                 return self._outbox.move(before, queued, now, left=row)

@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util.answers import MAX_BODY_BYTES, MIN_BODY_BYTES
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model import outage
 from fleettrio.core.model.rows import Renewal, SentRow, SentState
@@ -35,11 +36,17 @@ class Needs(msgspec.Struct, frozen=True):
     tried: frozenset[Gid]
     """The members that it had left when release 0.3.0 stored it."""
     fresh: bool = False
+    body_bytes: int = 0
 
     @staticmethod
     def of(request: Mapping[str, Any]) -> Needs:
-        tried = frozenset(request.get("tried", ()))
-        return Needs(request.get("attempts", 1), "files" in request, tried, request.get("fresh", False))
+        return Needs(
+            attempts=request.get("attempts", 1),
+            has_files="files" in request,
+            tried=frozenset(request.get("tried", ())),
+            fresh=request.get("fresh", False),
+            body_bytes=len(request["body"]),
+        )
 
 
 class Takers:
@@ -52,9 +59,15 @@ class Takers:
     def takes_attempts(self, host: HostId) -> bool:
         return self._roster.announces(host, TAKES_ATTEMPTS)
 
+    def takes_size(self, host: HostId, body_bytes: int) -> bool:
+        """Return whether a body is within a host's limit. One that announces no limit is tried, and may refuse it."""
+        return body_bytes <= MIN_BODY_BYTES or body_bytes <= (self._roster.body_limit_of(host) or MAX_BODY_BYTES)
+
     def allows(self, member: Target, needs: Needs, row: SentRow) -> bool:
         """Return whether a member may get the task of `row`."""
         if member.gid in needs.tried or (needs.attempts > 1 and not self.takes_attempts(member.host)):
+            return False
+        if not self.takes_size(member.host, needs.body_bytes):
             return False
         if needs.has_files and self._roster.unsupported_kind_error(member.host, Kind.CHUNK):
             return False

@@ -109,7 +109,7 @@ REFUSALS: Mapping[str, str] = {
     "host-revoked": "the fleet's owner revoked {host}",
     "internal-error": "internal error; run `fleettrio logs` on {host}",
     "invalid-files": "its list of attachments is invalid; check that both hosts run the same version",
-    "malformed": "the message is malformed; check that both hosts run the same version",
+    "malformed": "the message is too large or malformed; compare both hosts' `[limits] body_bytes` and versions",
     "not-an-agent": "only agents can be stopped, not a host's operator or daemon",
     "not-a-person": "only an operator can resume, or pause a host or the whole fleet",
     "not-encrypted": "it was unencrypted, which {host} does not accept from this host; send a new message",
