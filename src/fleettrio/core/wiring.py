@@ -118,7 +118,7 @@ from fleettrio.core.tasks.worker_failures import WorkerFailures
 from fleettrio.core.tasks.workers import Workers
 from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.bodies import TEAMS
-from fleettrio.wire.envelope import Kind
+from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("Components",)
@@ -426,6 +426,7 @@ class Components:
             self.offsets,
             predates_store=self.inbox.intake.predates_store,
             on_refused_response=self._response_refused,
+            on_oversize=self._oversize_refused,
             stored_copies=settings.refused_copies,
         )
         self.reconciler = Reconciler(
@@ -752,6 +753,9 @@ class Components:
     def _response_refused(self, host: HostId, now: Now) -> None:
         self.reconciler.receipt_refused(host, now)
         self.follower.refused(host, now)
+
+    def _oversize_refused(self, envelope: Envelope, now: Now) -> list[Action]:
+        return self.follower.refused_as_oversize(envelope, now)
 
     def _is_withdrawal(self, row: SentRow) -> bool:
         return self.pools.may_hand_out(row)

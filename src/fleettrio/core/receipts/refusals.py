@@ -73,12 +73,14 @@ class Refusals:
         timer: str = "refusals",
         predates_store: Callable[[int, HostId], bool] = lambda *_: False,
         on_refused_response: Callable[[HostId, Now], None] = lambda *_: None,
+        on_oversize: Callable[[Envelope, Now], list[Action]] = lambda *_: [],
         stored_copies: tuple[str, ...] = (),
     ) -> None:
         self.copies = RefusedCopies(stored_copies)
         self._predates_store = predates_store
         self._on_refused_response = on_refused_response
         self._on_untrusted_request = on_untrusted_request
+        self._on_oversize = on_oversize
         self._offsets = offsets
         self._me = me
         self._links = links
@@ -92,7 +94,8 @@ class Refusals:
         self.by_reason: Counter[str] = Counter()
 
     def refused(self, event: RefusedArrival, now: Now) -> list[Action]:
-        return self.refuse(event.tag, event.owner, event.refusal, now)
+        actions = self._on_oversize(event.oversize, now) if event.oversize else []
+        return [*actions, *self.refuse(event.tag, event.owner, event.refusal, now)]
 
     def refuse(self, tag: Tag, owner: QueueOwner, refusal: Refusal, now: Now) -> list[Action]:
         self.by_reason[refusal.reason] += 1

@@ -275,6 +275,8 @@ def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: Sou
         "stale": receipt.stale,
         "recalling": row.recalling and new is SentState.HELD,
     }
+    if row.reason == REPLY_FAILED and new in REPLY_COMPATIBLE_STATES:  # the reply overtook this receipt
+        fields |= {"reason": row.reason, "detail": row.detail}
     if receipt.reason == LEDGER_LOST and (doubt := source_lost_changes(row))["has_other_copy"]:
         return fields | doubt  # the lost ledger may have held a copy, so the failure of another proves nothing
     return fields

@@ -10,8 +10,8 @@ from fleettrio.config.settings import FilesSection
 from fleettrio.core.gateway import Settings
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.outcome import Outcome, outcome_of
-from fleettrio.core.model.rows import SentState, Source
-from fleettrio.core.state.outcomes import Receipt
+from fleettrio.core.model.rows import Answer, SentState, Source
+from fleettrio.core.state.outcomes import REPLY_FAILED, Receipt, receipt_changes
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.files import decode_files
@@ -175,3 +175,11 @@ def test_a_long_answer_outlasts_a_failed_commit(tmp_path):
     scene.beta.open()
     scene.world.pass_time(5)
     assert scene.reply()[1] == {ANSWER_FILE: LONG}
+
+
+def test_a_receipt_keeps_the_failure_of_a_reply_that_overtook_it(tmp_path):
+    scene = Scene(tmp_path)
+    ended = {"state": SentState.CONFIRMED, "said_by": Source.NONE, "answer": Answer.ENDED, "reason": REPLY_FAILED}
+    row = msgspec.structs.replace(scene.sender.sent(scene.task), **ended)
+    changes = receipt_changes(row, Receipt(*row.key, row.leaf, "drained", "", "", "", row.at), Source.PEER)
+    assert (changes["state"], changes["reason"]) == (SentState.DRAINED, REPLY_FAILED)

@@ -17,6 +17,7 @@ from functools import partial
 
 import trio
 
+from fleettrio._util.answers import MAX_BODY_BYTES
 from fleettrio._util.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.core.inbound.deduplication import known_leaf
 from fleettrio.core.model.events import Arrived, DuplicateArrived, Event, RefusedArrival, StoreFailed
@@ -55,11 +56,10 @@ log = get_logger("consume")
 class _PoisonFilter:
     """Marks one consumer's deliveries as in flight, and isolates those suspected of crashing the daemon."""
 
-    def __init__(self, slot: InFlightSlot, realm: Realm, body_limit: int) -> None:
+    def __init__(self, slot: InFlightSlot, realm: Realm) -> None:
         self._guard = realm.store.crash_guard
         self._slot = slot
         self._realm = realm
-        self._body_limit = body_limit
 
     async def handle_batch(
         self,
@@ -97,7 +97,7 @@ class _PoisonFilter:
         """Dead-letter a suspect and notify its sender, unless just parsing it has already caused a third crash."""
         refusal = Refusal(CRASH_SUSPECT, _CRASH_DETAIL, None, None, False, "", "")
         if crashes == 2:
-            parsed = parse_delivery(raw.headers, raw.body, body_limit=self._body_limit)
+            parsed = parse_delivery(raw.headers, raw.body, body_limit=MAX_BODY_BYTES)
             if isinstance(parsed, Parsed):
                 if await is_known(raw, owner, parsed):  # already stored, so the crash had a later cause
                     await self._realm.handle(DuplicateArrived(raw.tag))
@@ -169,7 +169,7 @@ class Consumer:
 
     async def consume(self, deliveries: list[RawDelivery], slot: InFlightSlot) -> None:
         """Handle any number of deliveries, marking each batch as in flight in `slot`."""
-        poison_filter = _PoisonFilter(slot, self._realm, self._body_limit)
+        poison_filter = _PoisonFilter(slot, self._realm)
         for begin in range(0, len(deliveries), MAX_BATCH):
             batch = deliveries[begin : begin + MAX_BATCH]
             await poison_filter.handle_batch(batch, self._owner_of, self.handle_batch, self._is_known)
@@ -193,7 +193,7 @@ class Consumer:
             raw, owner = batch[0], self._owner_of(batch[0].queue)
             log.exception(INTERNAL_ERROR, queue=raw.queue, delivery=raw.tag.delivery)
             if owner is not None:
-                parsed = parse_delivery(raw.headers, raw.body, body_limit=self._body_limit)
+                parsed = parse_delivery(raw.headers, raw.body, body_limit=MAX_BODY_BYTES)
                 await self._realm.handle(RefusedArrival(raw.tag, owner, _internal_error(parsed, error)))
         else:
             inboxes = [e.owner.gid for e in events if isinstance(e, Arrived) and isinstance(e.owner, InboxQueue)]
@@ -202,7 +202,8 @@ class Consumer:
     async def _to_events(self, batch: list[RawDelivery]) -> list[Event]:
         """Return the core events for a batch, or none if the batch must be left for redelivery."""
         owned = [(raw, owner) for raw in batch if (owner := self._owner_of(raw.queue)) is not None]
-        read = parse_many([(raw.headers, raw.body) for raw, _ in owned], body_limit=self._body_limit)
+        # This host's own limit applies after verification, because only then can the sender be told.
+        read = parse_many([(raw.headers, raw.body) for raw, _ in owned], body_limit=MAX_BODY_BYTES)
         parsed = [
             (raw, owner, item) for (raw, owner), item in zip(owned, read, strict=True) if isinstance(item, Parsed)
         ]
@@ -262,9 +263,9 @@ class Consumer:
                     events.append(RefusedArrival(raw.tag, owner, refusal))
                 case _ if len(result.body) > self._body_limit and item.envelope.kind not in FILE_KINDS:
                     # The exact size is not for an unencrypted refusal.
-                    detail, outer = f"body: over the limit of {self._body_limit} bytes", item.envelope
-                    refusal = Refusal.of(outer, item.leaf, "malformed", detail, signature_good=True)
-                    events.append(RefusedArrival(raw.tag, owner, refusal))
+                    detail = f"body: over the limit of {self._body_limit} bytes"
+                    refusal = Refusal.of(item.envelope, item.leaf, "malformed", detail, signature_good=True)
+                    events.append(RefusedArrival(raw.tag, owner, refusal, oversize=result.envelope))
                 case _:
                     if FAILPOINT_ARMED:
                         _failpoints(owner, item.envelope)
