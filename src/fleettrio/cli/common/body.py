@@ -134,9 +134,9 @@ def format_progress(view: MessageView, text: str, *, is_person: bool) -> str:
 
 
 def warn_if_incomplete(replies: Sequence[InboxMessage]) -> None:
-    """Warn of an automatic reply that lacks a part, since its own mark may go to a file unread."""
+    """Warn of a reply that lacks a part, since its own mark may go to a file unread."""
     for reply in replies:
-        if reply.auto and has_omission(reply.body):
+        if (reply.auto or reply.files) and has_omission(reply.body):
             warn(f"the reply {reply.short} is incomplete; its line that starts with `[incomplete:` says why")
 
 

@@ -24,7 +24,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.rows import Entity, InboxRow, SentRow, SentState
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.outcomes import refusal_reason
+from fleettrio.core.state.outcomes import is_refusal, refusal_reason
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId, short_id
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope, default_lifetime_ms, encode_envelope
@@ -107,15 +107,15 @@ class AutoReplier:
         )
 
     def on_failed(self, row: SentRow, now: Now) -> list[Action]:
-        """Send the beginning of an automatic reply that was too much for its recipient's host."""
+        """Send the beginning of a reply that was too much for its recipient's host."""
         (preview, size), entity = row.preview_and_size, self._roster.entities.get(row.sender)
         if entity is None or refusal_reason(row.reason) not in _TOO_MUCH or (size <= MIN_BODY_BYTES and not row.files):
             return []
-        if not (failed := decode_envelope(row.header)).auto:
+        keeps_waiting = is_refusal(row) and not self._roster.body_limit_of(row.to_host)  # an earlier release
+        if not (failed := decode_envelope(row.header)).auto and not keeps_waiting:
             return []
-        command = (
-            f"fleettrio files {short_id(row.msg_id)}" if row.files else f"fleettrio show {short_id(row.msg_id)} --body"
-        )
+        short = short_id(row.msg_id)
+        command = f"fleettrio files {short}" if row.files and failed.auto else f"fleettrio show {short} --body"
         why = f"{row.to_host} did not accept the whole answer; to get it, run `{command}` on {self._me.host}"
         body = cut_answer(self._beginnings.get(row.key) or preview.encode(), MIN_BODY_BYTES, why)
         msg_id = new_msg_id(now.wall, row.leaf[:10])

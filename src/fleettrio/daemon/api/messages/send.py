@@ -28,6 +28,7 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.attachments import Attachments, body_for
 from fleettrio.daemon.api.messages.causal import WorktreeSnapshots
 from fleettrio.daemon.api.messages.heads import Heads
+from fleettrio.daemon.api.messages.long_answers import fit_reply
 from fleettrio.daemon.api.messages.projects import ProjectRules
 from fleettrio.daemon.api.server.jsonrpc import failure
 from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
@@ -332,6 +333,7 @@ class SendMethods:
             return await self._report_failure(params, sender)
         known = await self.rows_for_key(params.key, sender)
         original = await self._lookup.to_reply(params.re, sender)
+        params = await fit_reply(params, original.from_host, self._executor)
         files = await self._attachments.field(params.files) if params.files else None
         request = ask.ReplyRequested(
             call=NEW_CALL,

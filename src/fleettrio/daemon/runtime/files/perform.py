@@ -73,18 +73,19 @@ def with_room(
     return attempt()
 
 
-def keep(blobs: Blobs, me: HostId, data: bytes, in_use: InUse, now: WallMs) -> None:
-    """Store `data` as a file of this host, if there is room."""
+def keep(blobs: Blobs, me: HostId, data: bytes, in_use: InUse, now: WallMs) -> bool:
+    """Store `data` as a file of this host if there is room, and return whether there was."""
     if len(data) > blobs.limits.message_bytes:
-        return
+        return False
     with contextlib.suppress(StoreError, OSError):
         upload = with_room(lambda: blobs.begin_upload(len(data)), blobs, me, [Content(b"", len(data))], in_use, now)
         try:
             upload.append(data)
             blobs.finish_upload(upload, now)
-            blobs.use_uploads([upload.content], now)
+            return blobs.use_uploads([upload.content], now)
         finally:
             blobs.end_upload(upload)
+    return False
 
 
 def _read(blobs: Blobs, me: HostId, chunk: ChunkId) -> ChunkRead:

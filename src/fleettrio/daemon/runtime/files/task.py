@@ -49,10 +49,10 @@ class FileTask:
         """Run `work` in a thread while nothing else uses `blobs`."""
         return await trio.to_thread.run_sync(work, limiter=self._turn)
 
-    async def keep(self, data: bytes) -> None:
-        """Do the work of `StoreFile` now."""
+    async def keep(self, data: bytes) -> bool:
+        """Do the work of `StoreFile` now, and return whether there was room."""
         me, now = self._gateway.settings.me.host, self._clock.now().wall
-        await self.call(partial(keep, self.blobs, me, data, self.in_use, now))
+        return await self.call(partial(keep, self.blobs, me, data, self.in_use, now))
 
     def in_use(self) -> Collection[BlobId]:
         """Return the files that open messages and tasks need. Call this from `work`."""
