@@ -36,7 +36,7 @@ from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import Request
 from fleettrio.core.model.rows import ERASED, SIZE_SEPARATOR, Erasure, InboxRow, InboxState, SentRow, Source
-from fleettrio.core.model.timers import Timers
+from fleettrio.core.model.timers import HostRetries, Timers
 from fleettrio.core.outbound.handoffs import handoffs_of, without_details
 from fleettrio.core.state.outbox import Outbox, may_have_copy
 from fleettrio.core.state.outcomes import OTHER_COPY
@@ -121,6 +121,7 @@ class Erasures:
         outbox: Outbox,
         rpc: Rpc,
         timers: Timers,
+        retries: HostRetries,
         trace_id: TraceId,
         restored: Iterable[Erasure],
         *,
@@ -138,11 +139,12 @@ class Erasures:
         self._trace_id = trace_id
         self._on_first = on_first
         self._limiter = RateLimiter(RECALL_RATE)
-        self._delays: dict[HostId, float] = {}
+        self._retries = retries
         self._numbers = itertools.count()
         self._unstored: set[Name] = set()
         rpc.register(PROCEDURE, self._serve)
         self.handlers: Handlers = {EraseRequested: self._erase, Scrubbed: self._scrubbed, ScrubFailed: self._failed}
+        retries.on_return(self._ask_now)
         self.timer_handlers: TimerHandlers = {"erase": lambda name, now: self._ask(HostId(name[0]), now)}
 
     def of(self, row: InboxRow | SentRow) -> Erasure | None:
@@ -163,7 +165,7 @@ class Erasures:
         names, self._unstored = sorted(self._unstored), set()
         actions = [action for name in names for action in self._record(self.records[name], now)]
         for host in sorted({host for erasure in self.records.values() for host in erasure.waiting}):
-            self.peer_online(host, now)
+            self._ask_now(host, now)
         return [*actions, Scrub()] if self.records else []
 
     def undo(self, action: RecordErasure, _now: Now) -> None:
@@ -187,7 +189,7 @@ class Erasures:
             actions += self._record(erasure, now)
             for host in erasure.waiting:
                 self.problems.pop((erasure.name, host), None)
-                self.peer_online(host, now)
+                self._ask_now(host, now)
             self.problems.pop((erasure.name, me), None)
         return [*actions, Scrub(), Resolve(event.call, None)]
 
@@ -224,18 +226,17 @@ class Erasures:
 
     # --- between hosts
 
-    def peer_online(self, host: HostId, now: Now) -> None:
+    def _ask_now(self, host: HostId, now: Now) -> None:
         """Ask a host at once about the erasures that it has yet to confirm."""
         if any(host in erasure.waiting for erasure in self.records.values()):
-            self._delays[host] = FIRST_RETRY_S
+            self._retries.reset(("erase", host))
             self._timers.set(("erase", host), now.mono)
 
     def _ask(self, host: HostId, now: Now) -> list[Action]:
         due = [erasure for erasure in self.records.values() if host in erasure.waiting]
         if not due:
             return []
-        self._timers.set(("erase", host), Seconds(now.mono + self._delays[host]))
-        self._delays[host] = min(2 * self._delays[host], MAX_RETRY_S)
+        self._retries.back_off(("erase", host), FIRST_RETRY_S, MAX_RETRY_S, now)
         actions: list[Action] = []
         for erasure in due[:MAX_CALLS] if self._roster.announces(host, ERASES) else ():
             seed = f"{self._me.gid} {erasure.msg_id} {next(self._numbers)}".encode()
@@ -257,7 +258,7 @@ class Erasures:
         waiting = tuple(other for other in erasure.waiting if other != host)
         erasure = msgspec.structs.replace(erasure, waiting=waiting, confirmed=(*erasure.confirmed, host))
         actions = self._record(_with_kept(erasure, host, result.kept), now)
-        self._delays[host] = FIRST_RETRY_S
+        self._retries.reset(("erase", host))
         self._timers.set_if_earlier(("erase", host), Seconds(now.mono + FIRST_RETRY_S))
         return actions
 

@@ -73,7 +73,7 @@ from fleettrio.core.model.notices import PROBE, WAKE_UP
 from fleettrio.core.model.requests import ReplyRequested
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
 from fleettrio.core.model.settings import RestoredState, Settings
-from fleettrio.core.model.timers import Timers
+from fleettrio.core.model.timers import HostRetries, Timers
 from fleettrio.core.notify.attention import NotificationLimit
 from fleettrio.core.notify.failures import Failures
 from fleettrio.core.notify.nudges import NUDGE, Nudges
@@ -184,6 +184,7 @@ class Components:
     def _build_state(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
         self.timers = Timers()
+        self.retries = HostRetries(self.timers)
         self.calls = CallRegistry()
         self.clock_guard = ClockGuard(settings.highest_wall, settings.store_created_at)
         self.roster = Roster(
@@ -281,7 +282,7 @@ class Components:
         self.control_server = ControlServer(me, self.inbox, self.receipts, self.loader)
         self.immediate = ImmediateSender(me, self.roster, self.links, self.ssh, self.outbox, self.calls)
         self.control_client = ControlClient(me, self.immediate, self.control_server)
-        self.cancels = Cancels(me, self.links, self.timers, restored.jobs_of(CANCEL))
+        self.cancels = Cancels(me, self.links, self.timers, self.retries, restored.jobs_of(CANCEL))
         self.rpc = Rpc(me, self.links, self.immediate, self.timers, self.control_server, self.loader, self.cancels)
         self.claims = Claims(me, self.roster, self.rpc, restored.claims)
         self.claim_gate = ClaimGate(me, self.roster, self.inbox, self.claims, self.rpc, self.timers)
@@ -306,6 +307,7 @@ class Components:
             self.outbox,
             self.rpc,
             self.timers,
+            self.retries,
             settings.trace_id,
             restored.erasures,
             on_first=self._check_erasures,
@@ -437,14 +439,16 @@ class Components:
             self.outbox,
             self.loader,
             self.timers,
+            self.retries,
             self.hold_reports,
             is_withdrawal=self._is_withdrawal,
             report_refusals=self.refusals.report_again,
             resend=Resender(me, self.links, self.outbox, self.backlog, lambda: self.trust.fleet).resend,
         )
         self.follower = Follower(
-            me.host, self.roster, self.inbox, self.outbox, self.loader, self.timers, self.reconciler
+            me.host, self.roster, self.inbox, self.outbox, self.loader, self.timers, self.retries, self.reconciler
         )
+        self.retries.on_return(self.file_receiver.peer_online)
         self.peer_tracker = PeerTracker(
             me,
             self.roster,
@@ -455,7 +459,7 @@ class Components:
             self.encryption,
             trace_id=settings.trace_id,
             on_heartbeat=self._heartbeat_arrived,
-            on_peer_online=self._peer_online,
+            on_peer_online=self.retries.peer_online,
             on_forget=self._forget_encryption,
         )
         self.outbound = Sender(
@@ -512,6 +516,7 @@ class Components:
             self.outbox,
             self.loader,
             self.timers,
+            self.retries,
             self.tasks,
             self.steering,
             self.outbound,
@@ -614,7 +619,7 @@ class Components:
                 Kind.ABANDONED: self.abandon_notifier.resend,
                 Kind.RECALL: self.reconciler.recall_again,
             },
-            on_live=self._peer_online,
+            on_live=self.retries.peer_online,
         )
 
     def _build_coordinator(self) -> None:
@@ -769,13 +774,6 @@ class Components:
         actions = self.directories.on_directory(message, now)
         self.follower.host_changed(message.envelope.host, now)  # a bridged host has no heartbeats to show a restart
         return actions
-
-    def _peer_online(self, host: HostId, now: Now) -> list[Action]:
-        self.cascade.peer_online(host, now)
-        self.erasures.peer_online(host, now)
-        self.follower.host_changed(host, now)
-        requests = self.file_receiver.peer_online(host, now)
-        return [*self.cancels.resend(host, now), *self.reconciler.peer_online(host, now), *requests]
 
     def _forget_encryption(self, host: HostId) -> list[Action]:
         return [*self.encryption.forget(host), *self.coordinator_encryption.forget(host)]

@@ -32,7 +32,7 @@ from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.requests import CancelRequested
 from fleettrio.core.model.rows import InboxRow, InboxState, ScheduledJob, SentRow, SentState
-from fleettrio.core.model.timers import Timers, at_wall
+from fleettrio.core.model.timers import HostRetries, Timers, at_wall
 from fleettrio.core.outbound.pool import Pools
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.state.loader import RowLoader
@@ -78,6 +78,7 @@ class Cascade:
         outbox: Outbox,
         loader: RowLoader,
         timers: Timers,
+        retries: HostRetries,
         tasks: OpenTasks,
         steering: Steering,
         outbound: Sender,
@@ -104,6 +105,7 @@ class Cascade:
         self._is_suspended = False
         for job in jobs:
             self._remember(job)
+        retries.on_return(self._peer_online)
         self.timer_handlers: TimerHandlers = {CASCADE: self._on_due}
 
     def start(self, now: Now) -> list[Action]:
@@ -153,7 +155,7 @@ class Cascade:
             for request in self.requests.get(msg_id, {}).values() if msg_id else ():
                 self._schedule(request, now.mono)
 
-    def peer_online(self, host: HostId, now: Now) -> None:
+    def _peer_online(self, host: HostId, now: Now) -> None:
         for request in self._all():
             if request.host == host:
                 request.delay_s = FIRST_RETRY_S

@@ -24,7 +24,7 @@ from fleettrio.core.model.actions import Action, DropJob, RecordJob
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.rows import ScheduledJob
-from fleettrio.core.model.timers import Timers
+from fleettrio.core.model.timers import HostRetries, Timers
 from fleettrio.ids import HostId, MsgId, Now, Seconds, TraceId
 from fleettrio.wire.bodies import RpcBody
 from fleettrio.wire.envelope import Kind
@@ -43,11 +43,14 @@ KEEP_MS = 48 * 60 * 60 * 1000
 class Cancels:
     """Stores the calls that may need cancelling, and delivers their cancels."""
 
-    def __init__(self, me: GatewayIdentity, links: Links, timers: Timers, restored: Iterable[ScheduledJob]) -> None:
+    def __init__(
+        self, me: GatewayIdentity, links: Links, timers: Timers, retries: HostRetries, restored: Iterable[ScheduledJob]
+    ) -> None:
         self._me = me
         self._links = links
         self._timers = timers
         self._unacknowledged = {job.id: job for job in restored}
+        retries.on_return(self.resend)
         self.timer_handlers: TimerHandlers = {"cancel": lambda name, now: self.resend(HostId(name[0]), now)}
 
     def job(self, host: HostId, msg_id: MsgId, trace_id: TraceId, now: Now) -> ScheduledJob:

@@ -8,11 +8,12 @@ could leave an entry behind for 14 days.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
-from fleettrio.ids import Now, Seconds, WallMs
+from fleettrio.core.model.actions import Action
+from fleettrio.ids import HostId, Now, Seconds, WallMs
 
-__all__ = ("EARLIEST", "NEVER", "Timers", "at_wall")
+__all__ = ("EARLIEST", "NEVER", "HostRetries", "Timers", "at_wall")
 
 Name = tuple[str, ...]
 _STALE_ALLOWED = 64
@@ -73,3 +74,28 @@ class Timers:
             _, name = heapq.heappop(self._heap)
             del self._at[name]
             yield name
+
+
+class HostRetries:
+    """Lets components ask a silent host again: with backoff, and at once when it returns."""
+
+    def __init__(self, timers: Timers) -> None:
+        self._timers = timers
+        self._delays: dict[Name, float] = {}
+        self._listeners: list[Callable[[HostId, Now], list[Action] | None]] = []
+
+    def on_return(self, ask: Callable[[HostId, Now], list[Action] | None]) -> None:
+        """Register a function to call whenever a host becomes reachable."""
+        self._listeners.append(ask)
+
+    def peer_online(self, host: HostId, now: Now) -> list[Action]:
+        return [action for ask in self._listeners for action in ask(host, now) or ()]
+
+    def back_off(self, name: Name, first_s: float, max_s: float, now: Now) -> None:
+        """Set a timer `first_s` ahead, and twice as far with each further call until `reset`."""
+        delay_s = self._delays.get(name, first_s)
+        self._delays[name] = min(2 * delay_s, max_s)
+        self._timers.set(name, Seconds(now.mono + delay_s))
+
+    def reset(self, name: Name) -> None:
+        self._delays.pop(name, None)

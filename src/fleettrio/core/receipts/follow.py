@@ -24,7 +24,7 @@ from fleettrio.core.model.actions import Action
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.rows import InboxRow, SentRow
-from fleettrio.core.model.timers import Timers
+from fleettrio.core.model.timers import HostRetries, Timers
 from fleettrio.core.receipts.reconcile import REFUSED_DELAY_S, Reconciler
 from fleettrio.core.state.ledger import FULL_TIMER
 from fleettrio.core.state.loader import RowLoader
@@ -52,6 +52,7 @@ class Follower:
         outbox: Outbox,
         loader: RowLoader,
         timers: Timers,
+        retries: HostRetries,
         reconciler: Reconciler,
     ) -> None:
         self._me = me
@@ -66,6 +67,7 @@ class Follower:
         """The latest interval of each host that has changed recently."""
         self._missing: dict[HostId, set[Gid]] = {}
         self._refusal_query_at: dict[HostId, float] = {}
+        retries.on_return(self.host_changed)
         self.timer_handlers: TimerHandlers = {
             FOLLOW_TIMER: lambda name, now: self._on_due(HostId(name[0]), now),
             _REFUSED_TIMER: lambda name, now: self._ask(HostId(name[0]), now),

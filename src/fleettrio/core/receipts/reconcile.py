@@ -43,7 +43,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.rows import Answer, InboxRow, InboxState, Key, SentRow
-from fleettrio.core.model.timers import Timers
+from fleettrio.core.model.timers import HostRetries, Timers
 from fleettrio.core.receipts.hold_reports import HoldReports
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.loader import Replies, RowLoader
@@ -77,6 +77,7 @@ class Reconciler:
         outbox: Outbox,
         loader: RowLoader,
         timers: Timers,
+        retries: HostRetries,
         hold_reports: HoldReports,
         *,
         is_withdrawal: Callable[[SentRow], bool],
@@ -86,8 +87,7 @@ class Reconciler:
         self._resend = resend
         self._report_refusals = report_refusals
         self._timers = timers
-        self._retry_delays: dict[tuple[str, HostId], float] = {}
-        """The next retry delay for each timer name and host."""
+        self._retries = retries
         self._spooled_recalls: dict[HostId, set[Key]] = {}
         self._me = me
         self._links = links
@@ -99,6 +99,7 @@ class Reconciler:
         self._hold_reports = hold_reports
         self._is_withdrawal = is_withdrawal
         """Whether a recall serves to give a pool task to another member, which only an unseen one allows."""
+        retries.on_return(self.peer_online)
         self.timer_handlers: TimerHandlers = {
             "bound": self._on_deadline,
             "look": self._scan_outbox,
@@ -117,7 +118,7 @@ class Reconciler:
 
     def query(self, host: HostId, now: Now) -> list[Action]:
         """Send a QUERY for the open messages addressed to `host`."""
-        self._retry_delays["live", host] = LIVE_FIRST_S
+        self._retries.reset(("live", host))
         rows = self._outbox.to_query(host)
         if host not in self._roster.bridged:
             self._outbox.note_queried(host, rows)
@@ -145,7 +146,7 @@ class Reconciler:
         rows = [row for row in rows if row.key not in in_transit]
         actions = self._send_request(Kind.QUERY, host, rows, now)
         if actions:
-            self._schedule_retry("live", host, now)
+            self._retries.back_off(("live", host), LIVE_FIRST_S, MAX_RETRY_S, now)
         return actions
 
     def recall(self, host: HostId, now: Now) -> list[Action]:
@@ -154,7 +155,7 @@ class Reconciler:
             rows, spooled = self._outbox.to_recall(host), self._spooled_recalls.get(host, set())
             self._spooled_recalls[host] = {row.key for row in rows}
             return self._send_request(Kind.RECALL, host, [row for row in rows if row.key not in spooled], now)
-        self._retry_delays["recall", host] = RECALL_FIRST_S
+        self._retries.reset(("recall", host))
         return self._recall(host, now)
 
     def recall_again(self, host: HostId, now: Now) -> list[Action]:
@@ -165,14 +166,8 @@ class Reconciler:
     def _recall(self, host: HostId, now: Now) -> list[Action]:
         actions = self._send_request(Kind.RECALL, host, self._outbox.to_recall(host), now)
         if actions:
-            self._schedule_retry("recall", host, now)
+            self._retries.back_off(("recall", host), RECALL_FIRST_S, MAX_RETRY_S, now)
         return actions
-
-    def _schedule_retry(self, timer: str, host: HostId, now: Now) -> None:
-        """Schedule a retry and double the delay. If the link is down by then, `peer_online` resumes the retries."""
-        delay_s = self._retry_delays.get((timer, host), RECALL_FIRST_S)
-        self._retry_delays[timer, host] = min(2 * delay_s, MAX_RETRY_S)
-        self._timers.set((timer, host), Seconds(now.mono + delay_s))
 
     def _on_deadline(self, name: tuple[str, ...], now: Now) -> list[Action]:
         row, actions = self._outbox.deadline_passed((MsgId(name[0]), Gid(name[1])), now)
