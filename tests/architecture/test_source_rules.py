@@ -125,3 +125,36 @@ def test_no_component_assigns_to_attributes_of_another():
 def test_a_foreign_assignment_is_detected(target):
     tree = ast.parse(f"def __init__(self, inbox): self.own, {target} = 1, 2")
     assert list(foreign_assignments(tree)) == [target]
+
+
+def class_tests(tree):
+    """Yield the names of the classes that `isinstance`, `issubclass`, a pattern or a comparison of `type` tests for."""
+    aliases = {ast.unparse(node.targets[0]): node.value for node in tree.body if isinstance(node, ast.Assign)}
+    tests = [call.args[1] for function in ("isinstance", "issubclass") for call in called(tree, function)]
+    for node in nodes(tree):
+        if isinstance(node, ast.MatchClass):
+            tests.append(node.cls)
+        elif isinstance(node, ast.Compare) and isinstance(node.left, ast.Call) and any(called(node.left, "type")):
+            tests += node.comparators
+    for test in tests:
+        yield from re.findall(r"\w+", ast.unparse(aliases.get(ast.unparse(test), test)))
+
+
+def test_only_transports_test_for_a_concrete_transport():
+    concrete = {
+        node.name
+        for tree in package().values()
+        for node in tree.body
+        if isinstance(node, ast.ClassDef) and "Protocol" not in map(ast.unparse, node.bases)
+        if node.name.endswith("Transport") or {"reserve", "deliver"} <= {getattr(one, "name", "") for one in node.body}
+    }
+    assert {"AcpTransport", "ClientTransport", "InputFile"} <= concrete
+    outside = {name: tree for name, tree in package().items() if not name.startswith("transports/")}
+    assert [(name, found) for name, tree in outside.items() for found in class_tests(tree) if found in concrete] == []
+
+
+@pytest.mark.parametrize(
+    "source", ["isinstance(x, A | m.B)", "C = A | B\nisinstance(x, C)", "type(x) is B", "match x:\n case B(): pass"]
+)
+def test_a_class_test_is_detected(source):
+    assert "B" in class_tests(ast.parse(source))

@@ -7,12 +7,11 @@ import re
 from fleettrio.core.model.rows import Conversation, Entity
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
+from fleettrio.transports.abilities import Pasting, Typable
 from fleettrio.transports.base import AgentState, NotReady
 from fleettrio.transports.factory import WITHOUT_TERMINAL
 from fleettrio.transports.harness import Harness, load_harness, not_ready
-from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.keys import View
-from fleettrio.transports.terminal import TerminalTransport
 
 __all__ = ("at_attach", "at_spawn", "can_clear", "may_renew", "shows_new", "type_new_command")
 
@@ -70,13 +69,13 @@ def shows_new(view: View, harness: Harness) -> bool:
     return is_idle and harness.new_screen is not None and harness.new_screen.search(view.text.rstrip()) is not None
 
 
-async def type_new_command(terminal: TerminalTransport | HerdrTransport, harness: Harness) -> NotReady | None:
+async def type_new_command(terminal: Typable, harness: Harness) -> NotReady | None:
     """Submit the harness's `new_command`, or say why not. A daemon that crashed may have left it in the composer."""
     view, command = await terminal.view(), harness.new_command
     if view.obstacle:
         return NotReady(AgentState.UNKNOWN, view.obstacle)
     is_pasted = re.fullmatch(rf"{command}(?: \[\w+\])?", view.draft or "")  # a client may add a hint
-    if is_pasted and view.state is AgentState.IDLE and isinstance(terminal, TerminalTransport):
+    if is_pasted and view.state is AgentState.IDLE and isinstance(terminal, Pasting):
         await terminal.finish_paste(command)
     elif why := not_ready(view.state, view.draft, "idle"):
         return why

@@ -35,8 +35,8 @@ class FallbackTransport:
         return ", ".join(transport.name for transport in self._transports)
 
     @property
-    def last(self) -> Transport:
-        """The least preferred transport, which is the terminal."""
+    def terminal(self) -> Transport:
+        """The least preferred transport."""
         return self._transports[-1]
 
     @property

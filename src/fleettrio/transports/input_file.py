@@ -73,7 +73,7 @@ class InputFile:
             with contextlib.suppress(OSError):
                 self._file.unlink()
 
-    async def run_command(self, command: str, until_done: Callable[[], Awaitable[object]]) -> None:
+    async def run_command(self, command: str, until_done: Callable[[], Awaitable[object]]) -> bool:
         """Submit one of the client's own commands. Raises `OSError`."""
         self._write(command)
         try:
@@ -81,6 +81,7 @@ class InputFile:
         finally:
             self._file.unlink(missing_ok=True)
         await trio.sleep(_NOTICE_REMOVAL_S)
+        return True
 
     def _write(self, text: str) -> None:
         line = msgspec.json.encode({"type": "submit", "text": text}) + b"\n"

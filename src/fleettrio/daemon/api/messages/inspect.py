@@ -30,8 +30,8 @@ from fleettrio.daemon.runtime.tasks.framing import frame_for_display
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.ids import MsgId, WallMs, short_id
 from fleettrio.schema.keys import CancelKey, KeyCancelled
+from fleettrio.transports.abilities import PerMessage
 from fleettrio.transports.nonces import new_nonce
-from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.text.frame import quote
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.wire.envelope import Kind
@@ -181,7 +181,7 @@ class InspectMethods:
         if isinstance(row, SentRow):
             return row, await self._lookup.sent_body(row)
         worker = self._executor.workers.get(row.gid) if row.gid == identity_of(caller) else None
-        if worker and isinstance(worker.transport, ProcessTransport):
+        if worker and isinstance(worker.transport, PerMessage):
             worker.transport.on_fetched(short_id(row.msg_id))
         if is_ciphertext(row):
             text = f"the body of {short_id(row.msg_id)} cannot be shown: {UNREAD}"

@@ -14,9 +14,9 @@ from fleettrio.daemon.runtime.tasks.client_transport import ClientTransport, is_
 from fleettrio.daemon.runtime.tasks.deliver import run_deliver
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.warn import tell_operator
+from fleettrio.transports.abilities import Streaming
 from fleettrio.transports.base import ManagedTransport, Transport
 from fleettrio.transports.factory import HeldTransport, NullTransport, open_transport_or_null, transport_key
-from fleettrio.transports.stream import StreamTransport
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("AgentTask",)
@@ -85,7 +85,7 @@ class AgentTask:
                 self._env, self._hold = self._environments.load_kept(entity)
                 self._transport = open_transport_or_null(entity, self._env, self._token, echoes=executor.echoes)
                 problem = one_line(self._hold, _MAX_PROBLEM)
-                if isinstance(self._transport, StreamTransport):  # a program that still runs has its variables
+                if isinstance(self._transport, Streaming):  # a program that still runs has its variables
                     self._transport.hold(problem)
                 elif self._hold:
                     self._transport = HeldTransport(entity.transport, problem)

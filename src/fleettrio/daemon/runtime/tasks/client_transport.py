@@ -15,7 +15,7 @@ Rules:
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 
 import msgspec
 import trio
@@ -27,13 +27,12 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
+from fleettrio.transports.abilities import CommandRunner, Typable
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.client_program import client_version
 from fleettrio.transports.factory import WITHOUT_TERMINAL, open_fallback
-from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.steering import Interruptible, Observable, SteeringError
-from fleettrio.transports.terminal import TerminalTransport
 
 __all__ = ("AT_QUESTION", "ClientTransport", "awaits_tools", "is_client")
 
@@ -113,10 +112,9 @@ class ClientTransport:
     def terminal(self) -> Transport:
         return self._terminal
 
-    @property
-    def chosen(self) -> Transport:
-        """The transport that the latest readiness check selected."""
-        return self._chosen
+    async def run_command(self, command: str, until_done: Callable[[], Awaitable[object]]) -> bool:
+        """Run a client's command through the transport that the latest readiness check selected, if that can."""
+        return isinstance(self._chosen, CommandRunner) and await self._chosen.run_command(command, until_done)
 
     async def output(self, lines: int) -> str:
         return await self._terminal.output(lines) if isinstance(self._terminal, Observable) else ""
@@ -131,8 +129,9 @@ class ClientTransport:
                 await states.wait_for_hook()
         turn = executor.gateway.current_turn(gid)
         has_ended = await trio.to_thread.run_sync(states.watch_turn_end, gid)
-        interrupt, entity = self._terminal.interrupt, executor.gateway.roster.entities.get(gid)
-        if isinstance(self._terminal, TerminalTransport | HerdrTransport) and entity and entity.status == "blocked":
+        interrupt = self._terminal.interrupt
+        entity = executor.gateway.roster.entities.get(gid)
+        if isinstance(self._terminal, Typable) and entity and entity.status == "blocked":
             interrupt = functools.partial(self._terminal.interrupt, is_blocked=True)
         await interrupt(lambda: is_running() and not has_ended())
         seen = await self._state_after_redraw()

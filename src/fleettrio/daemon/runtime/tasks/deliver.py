@@ -22,7 +22,6 @@ from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen,
 from fleettrio.core.model.rows import AUTO, Entity, InboxRow, Waits
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.daemon.runtime.executor import DeliveryAction, Executor, not_delivered
-from fleettrio.daemon.runtime.tasks.client_transport import ClientTransport
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree, drift_of
 from fleettrio.daemon.runtime.tasks.framing import framed_write, interface_of
 from fleettrio.daemon.runtime.tasks.isolation import isolated
@@ -30,7 +29,7 @@ from fleettrio.daemon.runtime.tasks.renewal import renew
 from fleettrio.daemon.runtime.tasks.turn_reports import TurnReports
 from fleettrio.errors import StoreError, first_of
 from fleettrio.ids import Gid, short_id
-from fleettrio.transports.acp import AcpTransport
+from fleettrio.transports.abilities import Diagnosable, Pasting, Polled, SessionOwner, Streaming, unwrap
 from fleettrio.transports.base import (
     AgentState,
     Delivery,
@@ -41,9 +40,6 @@ from fleettrio.transports.base import (
     Text,
     Transport,
 )
-from fleettrio.transports.factory import HeldTransport
-from fleettrio.transports.stream import StreamTransport
-from fleettrio.transports.terminal import TerminalTransport
 from fleettrio.transports.text.digest import briefing, summarise_queued
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
@@ -87,16 +83,16 @@ async def run_deliver(
             await transport.close()
 
 
-def acp_transport(gid: Gid, executor: Executor) -> AcpTransport | None:
+def acp_transport(gid: Gid, executor: Executor) -> SessionOwner | None:
     """Return the agent's transport if it is an ACP agent that has not been detached."""
     worker = executor.workers.get(gid)
-    return worker.transport if worker is not None and isinstance(worker.transport, AcpTransport) else None
+    return worker.session if isinstance(worker, _Worker) else None
 
 
 def program_problem(gid: Gid, executor: Executor) -> str:
     """Return why the program that the daemon runs for the agent has failed or is held, or an empty string."""
-    transport = worker.transport if (worker := executor.workers.get(gid)) else None
-    return transport.problem if isinstance(transport, StreamTransport | HeldTransport) else ""
+    worker = executor.workers.get(gid)
+    return worker.diagnosable.problem if isinstance(worker, _Worker) and worker.diagnosable else ""
 
 
 class _Worker:
@@ -105,7 +101,9 @@ class _Worker:
     def __init__(self, gid: Gid, transport: Transport, executor: Executor) -> None:
         self._gid = gid
         self.transport = transport
-        self.managed = transport if isinstance(transport, ManagedTransport) else None  # the check is slow
+        self.managed = transport if isinstance(transport, ManagedTransport) else None  # these checks are slow
+        self.session = transport if isinstance(transport, SessionOwner) else None
+        self.diagnosable = transport if isinstance(transport, Diagnosable) else None
         self.turns = TurnReports(gid, transport, executor)
         self._executor = executor
         self._states = executor.agent_states
@@ -153,9 +151,10 @@ async def _deliver(
     await _report_state(entity.gid, worker, executor)
     await announce_worktree(entity.gid, executor)
     busy_s = BUSY_POLL_S
+    polled = transport if isinstance(transport, Polled) else None
     while True:
         current = executor.gateway.roster.entities.get(entity.gid, entity)
-        idle_s = transport.poll_interval_s if isinstance(transport, ClientTransport | AcpTransport) else IDLE_POLL_S
+        idle_s = polled.poll_interval_s if polled else IDLE_POLL_S
         request = await worker.next(_poll_interval_s(current, executor, busy_s, idle_s))
         if request is None:
             busy_s = min(1.25 * busy_s, BUSY_POLL_S)
@@ -177,8 +176,8 @@ async def _deliver(
 
 async def _finish_paste(gid: Gid, transport: Transport, executor: Executor) -> None:
     """Complete a delivery whose daemon died between the paste and Enter."""
-    terminal = transport.terminal if isinstance(transport, ClientTransport) else transport
-    if isinstance(terminal, TerminalTransport) and (row := executor.gateway.take_crashed_write(gid)):
+    terminal = unwrap(transport)
+    if isinstance(terminal, Pasting) and (row := executor.gateway.take_crashed_write(gid)):
         delivery = await terminal.finish_paste(short_id(row.msg_id))
         if delivery.outcome is DeliveryOutcome.SUBMITTED:
             working = _seen(gid, "working", delivery.saw_work, executor)
@@ -271,10 +270,8 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
         try:
             with isolated("framing", row.gid) as outcome:
                 text = await framed_write(row, executor)
-                if row.wants_reply and isinstance(transport, StreamTransport) and transport.take_briefing():
-                    text = _briefed(text, row.gid, executor)
-                if row.wants_reply and isinstance(transport, AcpTransport):
-                    text = msgspec.structs.replace(text, asker=row.sender)
+                if row.wants_reply and isinstance(transport, Streaming):
+                    text = _as_task(text, row, transport, executor)
             error = outcome.error
         except* StoreError as errors:
             error = f"the body cannot be read: {first_of(errors)}"
@@ -295,8 +292,13 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
     return delivery.outcome
 
 
-def _briefed(text: Text, gid: Gid, executor: Executor) -> Text:
-    rules = briefing(text.nonce, replies_automatically=executor.gateway.spawns.reply_mode(gid) == AUTO)
+def _as_task(text: Text, row: InboxRow, transport: Streaming, executor: Executor) -> Text:
+    """Add who awaits the reply, and the rules for answering if the model has yet to be told them."""
+    if isinstance(transport, SessionOwner):
+        text = msgspec.structs.replace(text, asker=row.sender)
+    if not transport.take_briefing():
+        return text
+    rules = briefing(text.nonce, replies_automatically=executor.gateway.spawns.reply_mode(row.gid) == AUTO)
     return msgspec.structs.replace(text, framed=f"{rules}\n{text.framed}")
 
 

@@ -11,12 +11,12 @@ import trio
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.daemon.git.unsaved import linked_git_dir
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.runtime.tasks.client_transport import AT_QUESTION, ClientTransport
+from fleettrio.daemon.runtime.tasks.client_transport import AT_QUESTION
 from fleettrio.ids import Gid
 from fleettrio.schema.steering import DialogView
+from fleettrio.transports.abilities import Pasting, unwrap
 from fleettrio.transports.base import AgentState, Transport
 from fleettrio.transports.steering import SteeringError
-from fleettrio.transports.terminal import TerminalTransport
 
 __all__ = ("decide_first_run", "first_run_question", "settled_state")
 
@@ -36,7 +36,8 @@ async def decide_first_run(gid: Gid, request: str, executor: Executor, *, allow:
     A client remembers an approval for the whole repository. The agents that were spawned there before it, and so still
     ask, are approved with it.
     """
-    question, terminal = await first_run_question(gid, executor), _terminal(gid, executor)
+    question = await first_run_question(gid, executor)
+    terminal = _terminal(gid, executor)
     if question is None or terminal is None or question.request != request:
         return False
     await terminal.answer_first_run(allow=allow)
@@ -61,10 +62,9 @@ async def settled_state(transport: Transport) -> AgentState:
     return state
 
 
-def _terminal(gid: Gid, executor: Executor) -> TerminalTransport | None:
-    transport = worker.transport if (worker := executor.workers.get(gid)) else None
-    transport = transport.terminal if isinstance(transport, ClientTransport) else transport
-    return transport if isinstance(transport, TerminalTransport) else None
+def _terminal(gid: Gid, executor: Executor) -> Pasting | None:
+    transport = unwrap(worker.transport) if (worker := executor.workers.get(gid)) else None
+    return transport if isinstance(transport, Pasting) else None
 
 
 def _siblings(gid: Gid, executor: Executor) -> list[Gid]:

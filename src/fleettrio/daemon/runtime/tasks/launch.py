@@ -37,7 +37,8 @@ from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema.relaunch import Relaunched
-from fleettrio.transports.acp import STARTING_POLL_S, AcpTransport
+from fleettrio.transports.abilities import SessionOwner
+from fleettrio.transports.acp import STARTING_POLL_S
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.factory import open_transport, terminate_stream
 from fleettrio.transports.harness import load_harness
@@ -239,7 +240,7 @@ class LaunchRunner:
             transport = open_transport(entity, self.env, worker_token(self.operator_token, entity))
         except ConfigError as error:
             raise LaunchError("runtime", str(error)) from error
-        if isinstance(transport, AcpTransport):
+        if isinstance(transport, SessionOwner):
             return await _until_acp_ready(transport, profile.limit_s)
         seen = self._executor.gateway.roster.seen_starting
 
@@ -329,7 +330,7 @@ def _launched_event(spawn_id: Gid, launched: Launched) -> LaunchedEvent:
     )
 
 
-async def _until_acp_ready(transport: AcpTransport, limit_s: float) -> None:
+async def _until_acp_ready(transport: SessionOwner, limit_s: float) -> None:
     """Start the program and wait until its session is open. The agent's delivery task then adopts it."""
     error = LaunchError("limit", f"the agent was not ready within {limit_s:g} s")
     with trio.move_on_after(limit_s):

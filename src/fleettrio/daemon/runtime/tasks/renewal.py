@@ -16,27 +16,21 @@ from fleettrio._util.observe import failpoint
 from fleettrio.core.model.events import ConversationChecked, ConversationReplaced, WithdrawalsRead
 from fleettrio.core.model.rows import Conversation, Entity, InboxRow
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.runtime.tasks.client_transport import ClientTransport, awaits_tools
+from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.panes.herdr import HerdrError
 from fleettrio.panes.terminal import TerminalError
-from fleettrio.transports.acp import AcpTransport
+from fleettrio.transports.abilities import CommandRunner, Renewable, SessionOwner, Typable, unwrap
 from fleettrio.transports.base import AgentState, NotReady, Reserved, Transport
 from fleettrio.transports.conversations import shows_new, type_new_command
-from fleettrio.transports.fallback import FallbackTransport
 from fleettrio.transports.harness import Harness, load_harness, not_ready
-from fleettrio.transports.herdr import HerdrTransport
-from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.steering import SteeringError
-from fleettrio.transports.stream import StreamTransport
-from fleettrio.transports.terminal import TerminalTransport
 
 __all__ = ("renew",)
 
 CONFIRM_S, REDRAW_S, POLL_S = 30.0, 2.0, 0.1
 _STARTING = NotReady(AgentState.IDLE, "a new conversation is starting")
-_Terminal = TerminalTransport | HerdrTransport
 
 
 async def renew(row: InboxRow, found: Reserved | NotReady, transport: Transport, executor: Executor) -> NotReady | None:
@@ -47,16 +41,13 @@ async def renew(row: InboxRow, found: Reserved | NotReady, transport: Transport,
     gid = row.gid
     if (isinstance(found, NotReady) and found.state is not AgentState.IDLE) or not _entity_for(row, executor):
         return None
-    inner = transport.terminal if isinstance(transport, ClientTransport) else transport
-    inner = inner.last if isinstance(inner, FallbackTransport) else inner
+    inner = unwrap(transport)
     why: NotReady | None = None
     try:
-        if isinstance(inner, StreamTransport):
+        if isinstance(inner, Renewable):
             why = await _restart(row, inner, executor)
-        elif isinstance(inner, _Terminal):
-            why = await _clear(
-                row, inner, transport.chosen if isinstance(transport, ClientTransport) else None, executor
-            )
+        elif isinstance(inner, Typable):
+            why = await _clear(row, inner, transport, executor)
         else:
             await executor.handle(ConversationChecked(gid, is_empty=False))
     except (ConfigError, HerdrError, OSError, SteeringError, TerminalError) as error:
@@ -74,9 +65,9 @@ def _entity_for(row: InboxRow, executor: Executor) -> Entity | None:
     return executor.gateway.roster.entities.get(row.gid) if is_due and is_idle else None
 
 
-async def _restart(row: InboxRow, transport: StreamTransport, executor: Executor) -> NotReady | None:
+async def _restart(row: InboxRow, transport: Renewable, executor: Executor) -> NotReady | None:
     if executor.gateway.roster.entities[row.gid].conversation is not Conversation.FLEET:
-        is_early = isinstance(transport, AcpTransport) and awaits_tools(row.gid, executor)
+        is_early = isinstance(transport, SessionOwner) and awaits_tools(row.gid, executor)
         return NotReady(AgentState.IDLE, "the agent's program is still loading the fleet tools") if is_early else None
     with trio.CancelScope(shield=True):  # ending a program takes bounded time
         if await transport.end_conversation():
@@ -85,22 +76,23 @@ async def _restart(row: InboxRow, transport: StreamTransport, executor: Executor
     return _STARTING
 
 
-async def _clear(row: InboxRow, terminal: _Terminal, chosen: Transport | None, executor: Executor) -> NotReady | None:
+async def _clear(row: InboxRow, terminal: Typable, transport: Transport, executor: Executor) -> NotReady | None:
     gid = row.gid
     harness = load_harness(executor.gateway.roster.entities[gid].harness)
     view = await terminal.view() if harness.new_screen else None
     if (entity := _entity_for(row, executor)) is None or awaits_tools(gid, executor):
         return NotReady(AgentState.IDLE, "the agent's client is not ready for a new conversation")
-    state, has_hooks = entity.conversation, bool(entity.session or not view)
+    state = entity.conversation
+    has_hooks = bool(entity.session or not view)
     if state is Conversation.FLEET and has_hooks and harness.new_command:
         confirm = functools.partial(_confirm, entity, terminal, harness, CONFIRM_S, executor)
         if (why := await type_new_command(terminal, harness)) is None:
             failpoint("R3-conversation-cleared", msg_id=row.msg_id)
             return await confirm()
-        if why.state is not AgentState.IDLE or not isinstance(chosen, InputFile):
+        if why.state is not AgentState.IDLE or not isinstance(transport, CommandRunner):
             return why
-        await chosen.run_command(harness.new_command, confirm)  # past a draft, or a suggestion that looks like one
-        return _STARTING
+        # This gets past a draft, or a suggestion that looks like one.
+        return _STARTING if await transport.run_command(harness.new_command, confirm) else why
     if view and (why := not_ready(view.state, view.draft, "idle")):
         return why
     if view and state and shows_new(view, harness):
@@ -113,11 +105,11 @@ async def _clear(row: InboxRow, terminal: _Terminal, chosen: Transport | None, e
     return None
 
 
-async def _confirm(
-    before: Entity, terminal: _Terminal, harness: Harness, limit_s: float, executor: Executor
-) -> NotReady:
+async def _confirm(before: Entity, terminal: Typable, harness: Harness, limit_s: float, executor: Executor) -> NotReady:
     """Wait until a hook reports another state of the conversation, or the screen shows a new one."""
-    gid, entities, deadline = before.gid, executor.gateway.roster.entities, trio.current_time() + limit_s
+    gid = before.gid
+    entities = executor.gateway.roster.entities
+    deadline = trio.current_time() + limit_s
     while True:
         is_new = harness.new_screen is not None and shows_new(await terminal.view(), harness)
         if gid not in entities or entities[gid].conversation is not before.conversation:

@@ -32,11 +32,9 @@ from fleettrio.daemon.runtime.tasks.turn_end import end_turn, outage_seen
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses.work import WorkReport
-from fleettrio.transports.acp import AcpTransport
+from fleettrio.transports.abilities import PerMessage, SessionOwner, Streaming
 from fleettrio.transports.base import ManagedTransport, RecoverableTransport, Transport, Turn
 from fleettrio.transports.factory import open_transport_or_null
-from fleettrio.transports.process import ProcessTransport
-from fleettrio.transports.stream import StreamTransport
 from fleettrio.transports.worker_token import worker_token
 
 __all__ = ("TurnReports", "report_received")
@@ -62,27 +60,32 @@ class TurnReports:
         self._executor = executor
         self._recoverable = transport if isinstance(transport, RecoverableTransport) else None
         self._source = self._recoverable or (transport if isinstance(transport, ManagedTransport) else None)
+        self._session = transport if isinstance(transport, SessionOwner) else None
+        self._stream = transport if isinstance(transport, Streaming) else None
+        self._command = transport if isinstance(transport, PerMessage) else None
         self._is_uncommitted = False
-        if isinstance(transport, AcpTransport) and (known := executor.gateway.roster.entities.get(gid)):
-            transport.on_outage(known.unavailable)
+        if self._session and (known := executor.gateway.roster.entities.get(gid)):
+            self._session.on_outage(known.unavailable)
 
     async def report(self, *, is_poll: bool = False) -> None:
         """Report what the transport has observed, and the session that it happened in."""
-        gid, executor, source = self._gid, self._executor, self._source
+        gid = self._gid
+        executor = self._executor
         known = executor.gateway.roster.entities.get(gid)
-        if isinstance(source, AcpTransport) and known is not None:
-            await self._report_session(source, known)
+        if self._session and known is not None:
+            await self._report_session(self._session, known)
         if is_poll or executor.gateway.open_task_count(gid):
             while not await executor.send_spooled_replies():  # noqa: ASYNC110 - the store or the broker is failing
                 await trio.sleep(SPOOL_RETRY_S)
-        if source is None:
+        if self._source is None:
             return
-        received, turns = self._recoverable.received() if self._recoverable else (), source.turns_over()
+        received = self._recoverable.received() if self._recoverable else ()
+        turns = self._source.turns_over()
         if received:
             await executor.handle(HookDeliveryObserved(gid, received))
-        later = source.work.take() if isinstance(source, StreamTransport) else ()
+        later = self._stream.work.take() if self._stream else ()
         is_in_doubt = self._is_uncommitted or bool(executor.gateway.store_error)
-        if isinstance(source, StreamTransport) and source.take_response() and known and known.has_outage:
+        if self._stream and self._stream.take_response() and known and known.has_outage:
             await executor.handle(ModelResponded(gid))
         for turn in turns:
             failpoint("T1-turn-read")
@@ -95,7 +98,7 @@ class TurnReports:
             if not self._is_uncommitted:
                 self._recoverable.commit_turns()
 
-    async def _report_session(self, source: AcpTransport, known: Entity) -> None:
+    async def _report_session(self, source: SessionOwner, known: Entity) -> None:
         if source.session not in ("", known.session):
             replaced = (
                 [ConversationReplaced(self._gid)] if known.session and known.session == source.lost_session else []
@@ -119,12 +122,13 @@ class TurnReports:
             await self._end(turn)
 
     async def _end(self, turn: Turn) -> None:
-        gid, executor, source = self._gid, self._executor, self._source
-        if turn.how == "error" and isinstance(source, ProcessTransport):  # a task fails even if it was never read
+        gid = self._gid
+        executor = self._executor
+        if turn.how == "error" and self._command:  # a task fails even if it was never read
             unread = [task.row.msg_id for task in executor.gateway.tasks.of(gid) if not task.is_in_turn]
-            if failed := tuple(msg_id for msg_id in unread if msg_id in source.messages):
+            if failed := tuple(msg_id for msg_id in unread if msg_id in self._command.messages):
                 await executor.handle(HookDeliveryObserved(gid, failed))
-        if turn.how != "done" or not isinstance(source, ProcessTransport):
+        if turn.how != "done" or not self._command:
             await end_turn(gid, turn.words, turn.how, executor, problem=turn.detail, outage=turn.outage)
         elif executor.gateway.open_task_count(gid):  # it lapses in a moment, unless a background process replies
             await executor.handle(AgentSeen(gid, "idle", observed=True))
