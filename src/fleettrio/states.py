@@ -13,6 +13,7 @@ __all__ = (
     "WORDS",
     "WORDS_BY_REASON",
     "event_word",
+    "inactive_text",
     "is_worth_a_peek",
     "link_advice",
     "link_text",
@@ -115,6 +116,10 @@ def link_advice(destination: str, state: str) -> str:
     if state == "retrying":
         return f"it returns by itself once `ssh {destination}` works"
     return f"run {connect}"
+
+
+def inactive_text(address: str) -> str:
+    return f"{address} has a task, but shows no activity; if it is stuck, `fleettrio interrupt` ends the task"
 
 
 def rest_text(agent: str, failures: int, until: str) -> str:

@@ -32,14 +32,14 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.agents import steering
 from fleettrio.core.control import pause
-from fleettrio.core.fleet import encryption, epochs
+from fleettrio.core.fleet import encryption, epochs, inactive
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.inbound import budgets
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, LoopLimits
-from fleettrio.core.notify import operator, rights
+from fleettrio.core.notify import activity, operator, rights
 from fleettrio.core.outbound import resting
 from fleettrio.core.receipts.refused_copies import stored_copies
 from fleettrio.core.state import clock_guard
@@ -77,6 +77,7 @@ from fleettrio.daemon.runtime.session import Session
 from fleettrio.daemon.runtime.ssh.keeper import SshLinks
 from fleettrio.daemon.runtime.ssh.reporting import report_links
 from fleettrio.daemon.runtime.supervisor import run_supervisor
+from fleettrio.daemon.runtime.tasks.activity_watch import watch_activity
 from fleettrio.daemon.runtime.tasks.agent import AgentTask
 from fleettrio.daemon.runtime.tasks.agent_watch import watch_program, watch_session_files
 from fleettrio.daemon.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks, run_root_walks
@@ -195,7 +196,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await _start_disk_tasks(local, read_recv, executor)
             await _start_drift(local, drift_recv, executor)
             sessions, hooks, replies = await _replay_spools(local, config, executor, token)
-            await local.start(watch_session_files, executor)
+            await _start_agent_watches(local, executor)
             exits = ExitTracker(config, gateway)
             await local.start(_run_agents, watch_recv, executor, environments, exits, replies, token)
             local.start_soon(run_steering, steer_recv, executor, config.paths)
@@ -252,6 +253,11 @@ async def _start_links(nursery: trio.Nursery, config: Config, env: Mapping[str, 
     await nursery.start(links.run)
     nursery.start_soon(report_links, links, executor)
     return links
+
+
+async def _start_agent_watches(nursery: trio.Nursery, executor: Executor) -> None:
+    await nursery.start(watch_session_files, executor)
+    nursery.start_soon(watch_activity, executor)
 
 
 async def _start_drift(
@@ -402,6 +408,8 @@ def build_gateway(
             limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes, config.limits.deliveries),
             refused_copies=stored_copies(contents.settings),
             pool_standings=contents.settings.get(resting.SETTING, ""),
+            activity=contents.settings.get(activity.SETTING, ""),
+            inactive_agents=contents.settings.get(inactive.SETTING, ""),
             budgets=contents.settings.get(budgets.SETTING, ""),
             opens=contents.settings.get(encryption.setting_name(me.fleet_id), ""),
             requires_encryption=config.host.encryption == "required",

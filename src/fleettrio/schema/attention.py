@@ -48,7 +48,8 @@ class AttentionItem(msgspec.Struct, kw_only=True):
     - `blocked`: an agent is at a dialog.
     - `unavailable`: an agent's model cannot be used.
     - `held`: messages wait for `resume`, because of a `loop` or because they are `paused`.
-    - `stalled`: a pool's tasks get nowhere.
+    - `stalled`: tasks wait for a pool or an agent that cannot work.
+    - `inactive`: an agent has a task, and has shown no activity for 30 minutes.
     - `task`: a task ended without an answer.
     - `message`: the operator has an unread message.
     - `more`: a host has `count` older items of the kind `reason`, beyond the 100 that it lists.
@@ -62,7 +63,10 @@ class AttentionItem(msgspec.Struct, kw_only=True):
     msg_id: str = ""
     trace_id: str = ""
     target: str = ""
-    """For `held` and `unavailable`, the value to pass to `resume`. Empty if everything is paused."""
+    """For `held` and `unavailable`, the value to pass to `resume`. Empty if everything is paused.
+
+    For `stalled`, an agent to relaunch, if any.
+    """
     state: str = ""
     """A task's outcome: `ended`, `failed`, `expired` or `unconfirmed`."""
     reason: str = ""

@@ -117,8 +117,8 @@ class MessageView(msgspec.Struct, kw_only=True):
     """Why an awaited message has no outcome yet, unless it is merely queued or being worked on. Set only by waits.
 
     It is the reason of a hold, or `blocked`, `unavailable`, `away`, `disconnected`, `offline`, `no-broker`,
-    `no-member`, `unknown`, `unconfirmed` or `pending-work`. For `unavailable` and `no-member`, `detail` has the cause
-    and the reset time.
+    `no-member`, `unknown`, `unconfirmed`, `inactive` or `pending-work`. For `unavailable` and `no-member`, `detail`
+    has the cause and the reset time.
     """
     rerunnable: bool | msgspec.UnsetType = msgspec.UNSET
     """True if `rerun_failed` would send it again: it failed or expired, and nobody works on it. Set only by waits."""

@@ -22,6 +22,7 @@ from pathlib import Path
 import trio
 
 from fleettrio.ids import Gid, WallMs
+from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.integrations.harnesses.reports import Report, SessionFile
 from fleettrio.transports.base import AgentState, NotReady
 
@@ -61,6 +62,8 @@ class _Agent:
     awaits_decision: bool = False
     interrupted: tuple[str, float] | None = None
     """The turn that fleettrio has interrupted and the monotonic time, until the next hook takes note."""
+    active_at: WallMs = WallMs(0)
+    transcript: str = ""
 
 
 class AgentStateTracker:
@@ -85,6 +88,20 @@ class AgentStateTracker:
         agent = self._agent(gid)
         agent.hook, agent.retry_at, agent.end_due = Report(state, at), WallMs(0), 0.0
         self._wake()
+
+    def record_activity(self, gid: Gid, event: HookEvent, started: float, now: WallMs) -> None:
+        """Note a hook of the agent or of a subagent. `started` is its monotonic time, since it may have been saved."""
+        agent = self._agent(gid)
+        if event.transcript and not event.is_subagent:
+            agent.transcript = event.transcript
+        if event.kind in (EventType.TOOL_USE, EventType.TURN_ENDED) or event.dialog:
+            age_ms = round((time.monotonic() - started) * 1000)
+            agent.active_at = WallMs(max(agent.active_at, now - age_ms))
+
+    def activity(self, gid: Gid) -> tuple[WallMs, str]:
+        """Return when a hook last showed activity, or 0, and the transcript that records the rest, if any."""
+        agent = self._agents.get(gid) or _Agent()
+        return agent.active_at, agent.transcript
 
     def record_retry(self, gid: Gid, at: WallMs) -> None:
         """Record that the running turn shows no work until the harness tries again at `at`."""

@@ -152,6 +152,8 @@ class EntityPresence(Body, frozen=True, kw_only=True):
     """It is a pull client that has had no connection for a while."""
     room: Annotated[int, a_number] = 0
     """How many pool tasks its running workers can hold. Without any, it gets one at a time."""
+    inactive_since: Annotated[int, a_number] = 0
+    """The time since which it has had a task and shown no activity, once that is long enough to report."""
 
     def lives_on(self, fleet_id: FleetId, host: HostId) -> bool:
         """Return whether the entity belongs to `host`, that is, whether its gid derives from that host and its salt."""

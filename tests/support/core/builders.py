@@ -201,6 +201,8 @@ class Host:
             paused=self.settings.get("paused", ""),
             refused_copies=stored_copies(self.settings),
             pool_standings=self.settings.get("pool-standings", ""),
+            activity=self.settings.get("activity", ""),
+            inactive_agents=self.settings.get("inactive-agents", ""),
             budgets=self.settings.get("budgets", ""),
             opens=self.settings.get(setting_name(FLEET), ""),
             requires_encryption=self.requires_encryption,

@@ -124,6 +124,7 @@ class PeerTracker:
             actions.append(RecordPeerEntities(host, self._roster.of_host(host), replace=True))
         elif changed:
             actions.append(RecordPeerEntities(host, (entity,), replace=False))
+            actions += self._roster.inactive.put(entity.gid, entry.inactive_since)
         return [*actions, *([RecordPeer(peer)] if peer else [])]
 
     def _on_heartbeat(self, host: HostId, message: VerifiedEnvelope, now: Now) -> list[Action]:
@@ -235,6 +236,9 @@ class PeerTracker:
         peer = self._roster.apply_roster_part(host, body.roster_rev, entities, is_first=is_first, is_last=is_last)
         accepted = tuple(entity for entity in entities if self._roster.remote_entities.get(entity.gid) is entity)
         actions: list[Action] = [RecordPeerEntities(host, accepted, replace=is_first)]
+        inactive_since = {entry.gid: entry.inactive_since for entry in body.entities}
+        for entity in accepted:
+            actions += self._roster.inactive.put(entity.gid, inactive_since[entity.gid])
         return [*actions, RecordPeer(peer)] if peer else actions
 
 

@@ -206,7 +206,7 @@ class HeartbeatSender:
         """Presence is never encrypted, so a host that requires encryption leaves out a client's error text."""
         if entity.unavailable and not self._quotes_clients:
             entity = msgspec.structs.replace(entity, unavailable=msgspec.structs.replace(entity.unavailable, text=""))
-        return entry_of(entity)
+        return entry_of(entity, self._roster.inactive.since.get(entity.gid, 0))
 
     def _publish(self, envelope: Envelope, body: GatewayPresence | EntityPresence, now: Now) -> list[Action]:
         """Publish a presence message. An unencodable one is journalled and skipped, so it cannot block the others."""
@@ -236,7 +236,7 @@ class HeartbeatSender:
         return actions
 
 
-def entry_of(entity: Entity) -> EntityPresence:
+def entry_of(entity: Entity, inactive_since: int = 0) -> EntityPresence:
     """Build an entity's public presence entry, which omits its token, pane and working directory."""
     outage = entity.unavailable
     return EntityPresence(
@@ -260,6 +260,7 @@ def entry_of(entity: Entity) -> EntityPresence:
         renewal=entity.renewal.value,
         disconnected=entity.disconnected,
         room=entity.room,
+        inactive_since=inactive_since,
     )
 
 

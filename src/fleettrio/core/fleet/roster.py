@@ -26,6 +26,7 @@ import msgspec
 
 from fleettrio._util.answers import MIN_BODY_BYTES
 from fleettrio._util.versions import predates
+from fleettrio.core.fleet.inactive import InactiveAgents
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
 from fleettrio.core.model.rows import Entity, Peer, PeerEntity, SentRow
 from fleettrio.core.model.topology import inbox_of
@@ -182,6 +183,7 @@ class Roster:
         bridged: frozenset[HostId] = frozenset(),
     ) -> None:
         self._me = me
+        self.inactive = InactiveAgents()
         self.bridged = bridged
         """The hosts that send directories instead of presence (`core.fleet.directory`)."""
         self.fleet_hosts = frozenset(fleet_hosts)

@@ -26,7 +26,7 @@ MAX_ITEMS = 16_384
 MAX_AT_ONCE = 8
 """The notifications for one list. The others follow with the next, so that none overflows the notifier's queue."""
 _EVENTS = {
-    **dict.fromkeys(("blocked", "unavailable", "stalled"), "blocked"),
+    **dict.fromkeys(("blocked", "unavailable", "stalled", "inactive"), "blocked"),
     **dict.fromkeys(("question", "message"), "reply"),
     "task": "failed",
 }

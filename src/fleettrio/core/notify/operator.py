@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from fleettrio.core.asks.task_questions import task_of
 from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.core.files.receiving import FileReceiver
+from fleettrio.core.fleet.inactive import INACTIVE
 from fleettrio.core.fleet.link import SETTLING_S, BrokerLink
 from fleettrio.core.fleet.roster import OFFLINE_AFTER_MS, Roster
 from fleettrio.core.fleet.ssh import SshRoutes
@@ -34,8 +35,8 @@ from fleettrio.core.model.rows import AgentStatus, Entity, InboxRow, InboxState,
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.notify.attention import AttentionListed, NotificationLimit
 from fleettrio.core.notify.outages import OutageAlerts
-from fleettrio.ids import HostId, Now, Seconds, WallMs, short_id
-from fleettrio.states import link_advice, link_text
+from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
+from fleettrio.states import inactive_text, link_advice, link_text
 from fleettrio.wire.envelope import Kind
 
 __all__ = ("HOST", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAlerts", "is_new_failure", "reported_keys")
@@ -199,8 +200,18 @@ class OperatorAlerts:
             yield from self._notify("blocked", subject, cause, text, now)
 
     def on_stall(self, subject: str, text: str, now: Now) -> Iterator[Action]:
-        """Report pool tasks that wait for a person (`core.notify.stalls`)."""
+        """Report tasks that wait for a person (`core.notify.stalls`)."""
         return self._notify("blocked", subject, f"stalled {subject.partition(' ')[2]}", text, now)
+
+    def on_inactive(self, gid: Gid, now: Now) -> Iterator[Action]:
+        """Report an agent whose task shows no activity (`core.notify.activity`), unless its host's list does."""
+        remote = self._roster.remote_entities.get(gid)
+        if remote is None or remote.host not in self._listed_hosts:
+            address = self._roster.address(gid, HostId(""))
+            subject = f"{INACTIVE} {address}"
+            yield from self._notify(
+                "blocked", subject, subject, f"{inactive_text(address)}: fleettrio peek {address}", now
+            )
 
     def _announce(self, row: InboxRow, now: Now) -> Iterator[Action]:
         if not self._files.hold_reason(row):

@@ -52,3 +52,29 @@ def test_task_in_the_inbox_of_a_client_that_never_connects_is_reported():
     pool.alpha.send("role:scripts", any=True)
     pool.other.wait(NOTICED_S + STALL_CHECK_S)
     assert (len(pool.alpha.notified), warnings(pool)) == (1, [("disconnected", True)])
+
+
+@pytest.mark.parametrize("has_other_member", [False, True])
+def test_exited_member_is_named_while_its_pool_has_queued_tasks(has_other_member):
+    pool = with_a_queued_task()
+    if has_other_member:
+        pool.join("other@beta").take()
+        pool.wait(3)
+        pool.send()
+    kill(pool.only)
+    pool.only.wait(900)
+    stalls = pool.alpha.gateway.components.stalls.lasting(pool.world.clock.now)
+    assert ([stall.exited for stall in stalls], len(pool.alpha.notified)) == (["only@beta"], 1)
+
+
+def test_connected_client_that_never_answers_its_pool_task_is_reported():
+    pool = ModelPool("other@beta", notify_on=("blocked",))
+    pool.beta.run(ask.AttachRequested(pool.beta.call(), agent("script", "beta", takes="pull", role="scripts")))
+    pool.wait(2)
+    pool.alpha.send("role:scripts", any=True)
+    pool.wait(2)
+    pool.beta.drain("script")
+    pool.other.wait(1_700)
+    assert warnings(pool) == []
+    pool.other.wait(100 + NOTICED_S)
+    assert (len(pool.alpha.notified), warnings(pool)) == (1, [("no-result", True)])

@@ -16,6 +16,7 @@ from operator import attrgetter
 import trio
 
 from fleettrio.core.control.pause import ALL
+from fleettrio.core.fleet.inactive import INACTIVE
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.rows import CALL, SIZE_SEPARATOR, AgentStatus, InboxRow, InboxState
 from fleettrio.core.tasks.availability import needs_person
@@ -32,7 +33,7 @@ from fleettrio.wire.kinds import Kind
 
 __all__ = ("KINDS", "LocalItems", "rank")
 
-KINDS = ("unreached", "question", "blocked", "unavailable", "held", "stalled", "task", "message", "more")
+KINDS = ("unreached", "question", "blocked", "unavailable", "held", "stalled", INACTIVE, "task", "message", "more")
 MAX_PER_KIND = 100
 _QUICK_SCAN_S, _REST_FACTOR = 0.05, 20
 """A slower scan of the outbox is reused for this many times as long as it took, which bounds the cost of polling."""
@@ -78,7 +79,7 @@ class LocalItems:
     async def _all(self) -> list[AttentionItem]:
         dismissed = await self._store.dismissed()
         tasks = [self._task(task) for task in await self._unanswered_tasks() if task.msg_id not in dismissed]
-        items = [*self._agents(), *self._held(), *self._stalls(), *self._unread(), *tasks]
+        items = [*self._agents(), *self._held(), *self._stalls(), *self._inactive(), *self._unread(), *tasks]
         return [item for item in items if dismissed.get(item.id) != item.since]
 
     def _agents(self) -> Iterator[AttentionItem]:
@@ -136,8 +137,23 @@ class LocalItems:
                 host=self._me.host,
                 since=stalls.began(stall),
                 agent=stall.subject.partition(" ")[2],
+                target=stall.exited,
                 reason=stall.reason,
                 preview=f"{stall.text}; {stall.advice}",
+            )
+
+    def _inactive(self) -> Iterator[AttentionItem]:
+        activity = self._gateway.activity
+        for gid, since in activity.inactive(self._executor.clock.now()).items():
+            task = activity.oldest_task(gid)
+            yield AttentionItem(
+                id=_id(INACTIVE, gid),
+                kind=INACTIVE,
+                host=self._me.host,
+                since=since,
+                agent=self._gateway.roster.address(gid, HostId("")),
+                trace_id=task.trace_id if task else "",
+                preview=f"it waits for {task.waits_for}" if task and task.waits_for else "",
             )
 
     def _unread(self) -> Iterator[AttentionItem]:

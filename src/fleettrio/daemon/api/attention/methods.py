@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Container
 
 import trio
 
+from fleettrio.core.fleet.inactive import INACTIVE
 from fleettrio.core.notify.attention import AttentionListed, Listed
 from fleettrio.core.notify.rights import NEW_RIGHTS
 from fleettrio.daemon.api.attention.agent_state import agent_state
@@ -124,7 +126,13 @@ class AttentionMethods:
         items += [worded(item, host, self._here) for host, result in results.items() for item in result.items]
         if self._executor.gateway.settings.is_owner:  # this operator gave those rights
             items = [item for item in items if item.host == self._here or not _is_rights_notice(item)]
-        return sorted(items, key=rank)
+        return sorted((item for item in items if not _is_listed_twice(item, results)), key=rank)
+
+
+def _is_listed_twice(item: AttentionItem, hosts: Container[str]) -> bool:
+    """Return whether a sender's host lists an inactive agent whose own host is among those that have answered."""
+    agent_host = item.agent.partition("@")[2]
+    return item.kind == INACTIVE and agent_host != item.host and agent_host in hosts
 
 
 def _is_rights_notice(item: AttentionItem) -> bool:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from fleettrio.ids import short_id
 from fleettrio.schema.attention import AttentionItem
-from fleettrio.states import OUTAGE_FIXES, outage_text
+from fleettrio.states import OUTAGE_FIXES, inactive_text, outage_text
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("PREVIEW", "unreached", "worded")
@@ -61,7 +61,10 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
         case "held":
             return f"{host} holds {item.count} message{'s' * (item.count != 1)} for {agent} ({reason})", resume
         case "stalled":
-            return f"pool tasks from {host} are stalled at {agent} ({reason})", "list"
+            fix = f"relaunch {quote(item.target)}" if item.target else "list"
+            return f"tasks from {host} are stalled at {agent} ({reason})", fix
+        case "inactive":
+            return inactive_text(agent), f"peek {quote(agent)}"
         case "task":
             cause = ": ".join(filter(None, (item.state, reason)))
             return f"a task for {agent} got no answer ({cause})", f"show {message}"

@@ -500,6 +500,7 @@ class HookMethods:
     async def _apply(self, call: _Call, agent: _Agent) -> str:
         """Report the event to the core and return the text for the agent, if any."""
         gid, event = call.entity.gid, call.event
+        self._executor.agent_states.record_activity(gid, event, call.at, self._executor.clock.now().wall)
         is_result = self._executor.permissions.observe(gid, event, call.at)
         if event.is_subagent:
             agent.work.observe_subagent(event)

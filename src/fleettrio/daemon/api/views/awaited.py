@@ -6,6 +6,7 @@ Ordinary waiting has no reason: the message is on its way or queued behind other
 from __future__ import annotations
 
 from fleettrio.core.control.pause import PAUSED
+from fleettrio.core.fleet.inactive import INACTIVE
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.obstacle import DISCONNECTED, UNAVAILABLE, obstacle_of
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
@@ -80,6 +81,8 @@ class Awaited:
             awaits_return = obstacle.reason == AgentStatus.AWAY and outcome is Outcome.PENDING
             if agent.takes == "push" and (awaits_return or obstacle.reason == AgentStatus.BLOCKED):
                 return obstacle.reason, ""
+        if row.gid in roster.inactive.since:
+            return INACTIVE, ""
         if row.waits_for:
             return PAUSED if is_paused_in_task(row, self._gateway) else "pending-work", ""
         return DISCONNECTED if agent and agent.disconnected else "", ""

@@ -100,6 +100,8 @@ def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs
     ):
         doubt = "" if row.state is SentState.HELD else ", so it may be working on it or have exited"
         text = f"{text}; {recipient} is disconnected{doubt}"
+    elif row.gid in gateway.roster.inactive.since and row.wants_reply and may_get_reply(row):
+        text = f"{text}; {recipient} has shown no activity since {dated(gateway.roster.inactive.since[row.gid], now)}"
     is_waiting = row.files and row.state in (SentState.CONFIRMED, SentState.HELD) and not row.recalling
     if not is_waiting or not (progress := progress_text(row, gateway)):
         return text
