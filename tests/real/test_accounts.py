@@ -76,6 +76,12 @@ def test_codex_workspace_lacks_credit(client, limit):
         client.model.headers = {"x-codex-rate-limit-reached-type": limit}
         client.model.begin_outage("limit", 3_600)
         assert_task_ends(client, "credit")
+        client.model.end_outage()
+        client.host.ok("resume", client.name)
+        if "member" in limit:  # Codex offers to ask the workspace's owner
+            client.wait_status("blocked")
+            client.keys("Escape")
+        client.assert_answers()
 
 
 @pytest.mark.clients("claude")
