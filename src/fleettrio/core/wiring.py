@@ -733,8 +733,9 @@ class Components:
     def _delivery_unconfirmed(self, row: InboxRow, now: Now) -> None:
         self.task_tracker.on_unconfirmed(row, now)
 
-    def _working_on(self, gid: Gid) -> list[Task]:
-        return self.task_tracker.working_on(gid)
+    def _working_on(self, gid: Gid) -> tuple[list[Task], list[Task]]:
+        owners = self.task_tracker.working_on(gid)
+        return owners, self.task_tracker.may_work_on(gid, owners)
 
     def _notify(self, to: Gid, cause: str, text: str, step: HopContext, now: Now) -> list[Action]:
         return self.scheduler.warn(to, cause, text, step, now, subject=WAKE_UP)

@@ -123,7 +123,13 @@ class Cascade:
     def on_interrupted(self, task: Task, now: Now) -> list[Action]:
         """Start ending the requests of a task that an interrupt has ended."""
         sender, actions = task.row.gid, list[Action]()
-        shared = {name for other in self._tasks.of(sender) for name in other.pending.requests}
+        shared = {
+            name
+            for other in self._tasks.of(sender)
+            for name in other.pending.requests
+            if name not in other.pending.doubtful
+        }
+        shared.update(task.pending.doubtful)
         operators = {human_of(self._me.fleet_id, host) for host in (self._me.host, *self._roster.fleet_hosts)}
         for name, request in task.pending.requests.items():
             msg_id = MsgId(name.partition(" ")[0])

@@ -375,6 +375,10 @@ class TurnEnded(Event, frozen=True):
     """Why the turn has no answer, whatever `how` says, in one line. `final_output` is then the unfinished text."""
     outage: Outage | None = None
     """The cause of that, if it would fail any task. Report it before the agent is seen idle."""
+    has_gap: bool = False
+    """Whether hooks may have been missed, and the transcript cannot show whose turn it was."""
+    is_unrecorded: bool = False
+    """Whether the transcript lacks the end of the turn. `final_output` says so."""
 
 
 class OutageSeen(Event, frozen=True):
@@ -418,6 +422,8 @@ class WorkStarted(Event, frozen=True):
     id: str
     kind: str
     turn: str = ""
+    is_older: bool = False
+    """Whether the transcript shows that it began before `turn`. If it is news, any open task may own it."""
 
 
 class WorkEnded(Event, frozen=True):

@@ -18,6 +18,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     is_typed: bool = False
     may_read: bool = True
     """Whether the sender's host owns the turn, or may peek at the agent."""
+    may_peek: bool = False
     has_work: bool = False
     stalls: bool = False
     """Whether the turn's outage will pass by itself."""
@@ -40,17 +41,19 @@ class Fail(msgspec.Struct, frozen=True):
 
 def decide(end: TurnEnded, facts: Facts) -> Answer | Wait | Fail:
     """Return the result of a turn for one task."""
+    is_in_doubt = end.has_gap or (end.is_unrecorded and not facts.may_peek)
+    may_read = facts.may_read and not is_in_doubt
     output = end.final_output if facts.is_auto and not facts.is_typed else None
     if end.outage and facts.stalls and not facts.is_typed:
         return Wait(outage=end.outage.reason)
     if end.outage or end.problem:
-        return Fail(end.outage.reason if end.outage else ERROR, _problem(end, output if facts.may_read else None))
+        return Fail(end.outage.reason if end.outage else ERROR, _problem(end, output if may_read else None))
     if end.how != "done":
         return Fail(end.how)
     if facts.is_typed:
         return Fail("typed")
-    if output is not None and not facts.may_read:
-        return Fail("joined")
+    if output is not None and not may_read:
+        return Fail("unverified" if is_in_doubt else "joined")
     if facts.has_work:
         return Wait(output)
     return Fail("done") if output is None else Answer(output)

@@ -39,15 +39,15 @@ from fleettrio.ids import Gid, HostId, MsgId, Now
 
 __all__ = ("LAPSE_TIMER", "MAX_OPEN_TASKS", "WAKE_TIMER", "OpenTasks", "Task", "was_received")
 
-MAX_OPEN_TASKS = 256
-"""Open tasks tracked per agent. Beyond this the oldest is forgotten, first among those that are overdue."""
+MAX_OPEN_TASKS = 1024
+"""For each agent. A batch keeps 500 open."""
 LAPSE_TIMER, WAKE_TIMER = "turn-over", "wake"
 _CLOSED = (TaskState.ANSWERED, TaskState.ENDED)
 _BETWEEN_TURNS = (TaskState.WAITING, TaskState.OVERDUE)
 _HAS_RESULT = (InboxState.INJECTING, InboxState.INJECTED, InboxState.UNCONFIRMED)
 
 
-class Task(msgspec.Struct):
+class Task(msgspec.Struct, eq=False):
     """An open task."""
 
     row: InboxRow
@@ -78,6 +78,13 @@ class Task(msgspec.Struct):
     @property
     def is_between_turns(self) -> bool:
         return self.state in _BETWEEN_TURNS
+
+    @property
+    def may_have_turn(self) -> bool:
+        """Whether the client could be working on it in a turn that no hook has reported."""
+        pending = self.pending
+        has_cause = pending.work or pending.finished or pending.outage or pending.carrier or pending.doubtful
+        return self.state is TaskState.DELIVERED or (self.is_between_turns and bool(has_cause))
 
     def allows(self, trigger: Trigger) -> bool:
         return trigger in TRANSITIONS[self.state]
@@ -139,11 +146,16 @@ class OpenTasks:
         tasks = self._tasks.setdefault(row.gid, {})
         if (task := tasks.get(row.msg_id)) is None:
             task = tasks[row.msg_id] = Task(row, state, Pending.decode(row.pending), row.progress)
-            if len(tasks) > MAX_OPEN_TASKS:
-                self.forget(min(tasks.values(), key=lambda each: each.state is not TaskState.OVERDUE))
         task.row = row
         self._ledger.put(row)
         return task
+
+    def trim(self, gid: Gid, now: Now) -> list[Action]:
+        """End the oldest task of an agent that has too many, first among those that are overdue."""
+        if len(self._tasks.get(gid, ())) <= MAX_OPEN_TASKS:
+            return []
+        oldest = min(self.of(gid), key=lambda task: task.state is not TaskState.OVERDUE)
+        return self.end(oldest, Trigger.ABORT, "overflow", now)
 
     def forget(self, task: Task) -> None:
         gid, msg_id = task.row.gid, task.row.msg_id

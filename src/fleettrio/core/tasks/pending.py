@@ -42,6 +42,8 @@ class Pending(msgspec.Struct, omit_defaults=True):
     finished: list[str] = msgspec.field(default_factory=list)
     """The work that has ended between the task's turns, and for which the client may yet start one."""
     requests: dict[str, Request] = msgspec.field(default_factory=dict)
+    doubtful: list[str] = msgspec.field(default_factory=list)
+    """The work and requests that may not be its own. They keep it open, but their results give it no turn."""
     outage: str = ""
     """The reason of the outage that stopped its last turn (`core.tasks.availability`)."""
     prompts: int = 0
@@ -83,6 +85,16 @@ class Pending(msgspec.Struct, omit_defaults=True):
     def waits_for(self, name: str) -> bool:
         """Return whether the request `name` keeps the task open."""
         return name in self.requests and self.requests[name].counts
+
+    def is_continued_by(self, name: str) -> bool:
+        return self.waits_for(name) and name not in self.doubtful
+
+    def resume(self) -> None:
+        """Forget what only concerns the time between two turns."""
+        self.outage = ""
+        self.prompts = 0
+        self.is_set_aside = False
+        self.doubtful = [name for name in self.doubtful if name in (*self.work, *self.finished, *self.requests)]
 
     def summary(self) -> str:
         """Describe the work, as in `2 subagents and the reply of w@box`. It quotes nothing that the agent wrote."""

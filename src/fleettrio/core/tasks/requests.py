@@ -34,6 +34,7 @@ from fleettrio.wire.envelope import Kind, decode_envelope
 
 __all__ = ("Requests", "name_of", "request_for")
 
+_Owners = tuple[list[Task], list[Task]]
 _UNREAD = (InboxState.WAITING, InboxState.INJECTING)
 _MISSED = (InboxState.UNCONFIRMED, InboxState.FAILED, InboxState.EXPIRED)
 
@@ -54,10 +55,10 @@ def request_for(task: Task, row: InboxRow) -> str:
 
 
 class Requests:
-    """Maintains `Pending.requests`. `working_on` returns the tasks for which an agent is acting now."""
+    """Maintains `Pending.requests`. `working_on` returns the tasks for which an agent is acting, and may be."""
 
     def __init__(
-        self, roster: Roster, ledger: Ledger, outbox: Outbox, tasks: OpenTasks, working_on: Callable[[Gid], list[Task]]
+        self, roster: Roster, ledger: Ledger, outbox: Outbox, tasks: OpenTasks, working_on: Callable[[Gid], _Owners]
     ) -> None:
         self._roster = roster
         self._ledger = ledger
@@ -114,14 +115,16 @@ class Requests:
             row, reply = self._outbox.latest(sent), self._ledger.queue(sent.sender).replies.get(sent.key)
             if row.state is SentState.SCHEDULED or row.is_head or row.recalling or not (reply or may_get_reply(row)):
                 continue
-            for task in self._working_on(row.sender):
+            owners, others = self._working_on(row.sender)
+            for task in (*owners, *others):
                 envelope = decode_envelope(row.header)
                 if envelope.intent == "warning" and not self._counts(task, row, is_awaited=False):
                     continue
                 counts = self._counts(task, row, is_awaited=is_awaited or bool(envelope.call))
                 to = row.pool or self._roster.address(row.gid, row.to_host)
                 request = Request(to, counts, reply[0] if reply else None, row.gid, self._why_held(row))
-                task.pending.requests.setdefault(name_of(row), request)
+                if task.pending.requests.setdefault(name_of(row), request) is request and task in others:
+                    task.pending.doubtful.append(name_of(row))
                 changed.append(task)
         return changed
 
@@ -154,7 +157,7 @@ class Requests:
                 continue
             changed.append(task)
             if row.state is InboxState.INJECTING and task.is_between_turns:
-                pending.carrier = row.msg_id if not name or pending.requests[name].counts else pending.carrier
+                pending.carrier = row.msg_id if not name or pending.is_continued_by(name) else pending.carrier
             if not name:
                 pending.notice = pending.notice if row.state in _UNREAD else None
             elif row.state in _UNREAD:

@@ -117,6 +117,8 @@ END_DETAILS = {
     "session": SESSION_ENDED_DETAIL,
     "detached": "the agent was detached, but its program was not ended and may still do the task",
     "unreported": "the turn was interrupted, or its end was not reported",
+    "unverified": "hooks may have been missed, and the transcript does not show whom the final message is for",
+    "overflow": "the agent has too many open tasks, and this was the oldest",
     "unproven": "no turn reported receiving the message",
     STILL_RUNNING: "a background command is still running, and the agent did not reply to three reminders",
     NOT_FRESH: "the client showed a new conversation, but gave the task to its previous one",

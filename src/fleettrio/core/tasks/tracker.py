@@ -10,6 +10,7 @@ Rules:
 4. If no end is reported, the task ends without an answer: `GRACE_S` after the agent became idle or began another turn.
    An agent without hooks must have been seen working first, since many programs never show that they work; it then has
    to stay idle for `SETTLED_S`. An unconfirmed task ends likewise, but late evidence still lets a turn answer it.
+5. Work and requests of a turn whose start no hook has explained keep open each task that the turn may have continued.
 """
 
 from __future__ import annotations
@@ -154,6 +155,14 @@ class TaskTracker:
             return tasks
         return [task] if (task := self._tasks.get(gid, row.msg_id)) else self._waiting.continued_by(row) or tasks
 
+    def may_work_on(self, gid: Gid, owners: list[Task]) -> list[Task]:
+        """Return the other tasks that the running turn may continue, if a hook was missed."""
+        agent = self._turns[gid]
+        is_explained = any(task.turn and not task.is_ending and (task.hop or task.row.when != "now") for task in owners)
+        if not agent.has_hooks or agent.name in agent.typed or is_explained:
+            return []
+        return [task for task in self._tasks.of(gid) if task not in owners and task.may_have_turn]
+
     def possible_answers(self, gid: Gid, turn: str, output: bytes) -> list[tuple[InboxRow, bytes]]:
         """Return the tasks that a turn may answer if it ends now with this final message, each with its answer."""
         tasks = self._tasks_of(gid, turn)
@@ -189,7 +198,7 @@ class TaskTracker:
             actions += self._deliver(self._open(row), row, turn, now)
         elif tasks:
             actions += self._continue(self._waiting.continued_by(row), row, turn, now)
-        return [*actions, *agent.store_host(turn)]
+        return [*actions, *agent.store_host(turn), *self._tasks.trim(row.gid, now)]
 
     def _overtakes(self, row: InboxRow, task: Task) -> bool:
         """Return whether a message has started a later turn than that of a task, which no hook has named."""
@@ -251,7 +260,7 @@ class TaskTracker:
         if task.is_between_turns:
             task.worked, task.is_overtaken = self._turns[row.gid].is_working, False
             actions = self._tasks.withdraw_notice(task, now)
-            task.pending.outage, task.pending.prompts, task.pending.is_set_aside = "", 0, False
+            task.pending.resume()
             self._tasks.advance(task, Trigger.DELIVER)
         self._depths.resume(row.gid, task.hop or HopContext(row.depth, row.trace_id))
         self._turns[row.gid].on_resumed(row, turn)
@@ -296,7 +305,14 @@ class TaskTracker:
         entity, agent = self._roster.entities.get(event.gid), self._turns[event.gid]
         if entity is None or not entity.is_model:
             return []
-        if agent.work.setdefault(event.id, event.turn) == event.turn:
+        if event.id not in agent.work:
+            agent.work[event.id] = event.turn
+            tasks = self._tasks_of(event.gid, event.turn)
+            earlier = [task for task in self._tasks.of(event.gid) if task.hop or task.may_have_turn]
+            for task in earlier if event.is_older else self.may_work_on(event.gid, tasks):
+                task.pending.doubtful.append(event.id)
+                tasks.append(task)
+        elif agent.work[event.id] == event.turn:
             tasks = self._tasks_of(event.gid, event.turn)
         else:
             tasks = [t for t in self._tasks.of(event.gid) if t.pending.work.get(event.id, event.kind) != event.kind]
@@ -310,6 +326,7 @@ class TaskTracker:
         is_free, actions = event.turn is not None and not self._is_taken(event.gid, event.turn), list[Action]()
         if event.is_interim:
             owners = [t for t in self._tasks.of(event.gid) if t.is_between_turns and event.id in t.pending.work]
+            owners = [task for task in owners if event.id not in task.pending.doubtful]
             return [action for task in owners if is_free for action in self._wake(task, event.turn or "", now)]
         self._turns[event.gid].work.pop(event.id, None)
         for task in self._tasks.of(event.gid):
@@ -319,7 +336,7 @@ class TaskTracker:
                     task.pending.finished = [*task.pending.finished, event.id][-MAX_WORK:]
             elif event.id not in task.pending.finished:
                 continue
-            if is_free and task.is_between_turns:
+            if is_free and task.is_between_turns and event.id not in task.pending.doubtful:
                 task.pending.finished.remove(event.id)
                 actions += self._wake(task, event.turn or "", now)
             else:
@@ -423,6 +440,7 @@ class TaskTracker:
                 is_auto=self._reply_mode(event.gid) == AUTO,
                 is_typed=is_typed,
                 may_read=self._may_read(task, tasks[0].joined or tasks[0].row.from_host),
+                may_peek=self._may_peek(task.row.from_host),
                 has_work=task.pending.has_work,
                 stalls=stalls,
             )
@@ -445,8 +463,7 @@ class TaskTracker:
 
     def interrupted(self, gid: Gid, turn: Turn, now: Now) -> list[Action]:
         """End the tasks of a turn that this host has interrupted. The harness may report that late, or not at all."""
-        if self._turns.current(gid, now) is turn:
-            self._turns[gid].running = None
+        self._turns[gid].on_interrupted(turn, now)
         for row in filter(None, (self._ledger.get((msg_id, gid)) for msg_id in turn.messages)):
             if row.wants_reply and not row.answer and row.state in (InboxState.INJECTING, InboxState.INJECTED):
                 self._open(row)

@@ -148,8 +148,8 @@ class AgentTurn(msgspec.Struct):
     def on_seen(self, event: TurnSeen, now: Now) -> list[Action]:
         self.name = event.turn
         self.has_hooks = True
-        if self.running and self.running.name in (event.turn, event.was or None):
-            self.running.name = event.turn
+        if (turn := self.running) and turn.name in (event.turn, event.was or None):
+            turn.name = event.turn
         else:
             self._begin(now.wall, event.turn)
         return self._update_owner(event.turn)
@@ -175,8 +175,8 @@ class AgentTurn(msgspec.Struct):
 
     def on_resumed(self, task: InboxRow, name: str) -> None:
         """Record that the turn `name` continues a task. The task counts as its first message."""
-        if self.running and name == self.running.name:
-            self.running.messages = {task.msg_id: task, **self.running.messages}
+        if (turn := self.running) and name == turn.name:
+            turn.messages = {task.msg_id: task, **turn.messages}
 
     def on_typed(self, event: PromptTyped) -> list[Action]:
         if not event.is_queued and event.turn not in self.typed:
@@ -194,6 +194,10 @@ class AgentTurn(msgspec.Struct):
             self._inherited = None
         if event.status != "blocked":
             self.is_working = event.observed and event.status == "working"
+
+    def on_interrupted(self, turn: Turn, now: Now) -> None:
+        self.on_write(now)
+        self.running = None if self.running is turn else self.running
 
     def on_ended(self, name: str) -> list[Action]:
         """End the turn `name`, or whichever is running. Store its work, which a harness may list after later turns."""

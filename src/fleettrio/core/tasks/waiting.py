@@ -87,7 +87,7 @@ class WaitingTasks:
             task
             for task in self._tasks.of(row.gid)
             if row.msg_id in (task.pending.notice, task.pending.carrier)
-            or ((name := request_for(task, row)) and task.pending.requests[name].counts)
+            or task.pending.is_continued_by(request_for(task, row))
         ]
 
     def suspend(self, task: Task, output: bytes | None, now: Now) -> list[Action]:

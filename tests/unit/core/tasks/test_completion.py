@@ -1,0 +1,79 @@
+"""The result of a turn for one task, and the tasks that a limit or an unreported turn affects."""
+
+import msgspec
+import pytest
+
+from fleettrio.core.model import events as ev
+from fleettrio.core.model.outage import Outage
+from fleettrio.core.tasks import open_tasks
+from fleettrio.core.tasks.completion import Answer, Facts, Fail, Wait, decide
+from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.tasks.waiting import RESUME_S
+from tests.support.core.models import Model
+from tests.unit.core.tasks.scene import Scene
+
+LIMIT = Outage("usage-limit", "limit")
+
+
+@pytest.mark.parametrize(
+    ("end", "facts", "result"),
+    [
+        ({}, {}, Answer(b"42")),
+        ({}, {"has_work": True}, Wait(b"42")),
+        ({}, {"has_work": True, "is_auto": False}, Wait()),
+        ({}, {"has_work": True, "is_typed": True}, Fail("typed")),
+        ({}, {"is_auto": False}, Fail("done")),
+        ({}, {"may_read": False}, Fail("joined")),
+        ({"final_output": None}, {}, Fail("done")),
+        ({"how": "interrupt"}, {"has_work": True}, Fail("interrupt")),
+        ({"has_gap": True}, {"may_peek": True}, Fail("unverified")),
+        ({"is_unrecorded": True}, {"has_work": True}, Fail("unverified")),
+        ({"is_unrecorded": True}, {"may_peek": True}, Answer(b"42")),
+        ({"outage": LIMIT}, {"stalls": True}, Wait(outage="usage-limit")),
+        ({"outage": LIMIT}, {"stalls": True, "is_typed": True}, Fail("usage-limit", "limit")),
+        ({"problem": "cut"}, {"may_read": False}, Fail("error", "cut")),
+        ({"problem": "cut", "has_gap": True}, {}, Fail("error", "cut")),
+    ],
+)
+def test_result_of_a_turn(end, facts, result):
+    assert decide(msgspec.structs.replace(ev.TurnEnded("gid", b"42", "done"), **end), Facts(**facts)) == result
+
+
+def test_the_oldest_task_ends_when_too_many_are_open(monkeypatch):
+    monkeypatch.setattr(open_tasks, "MAX_OPEN_TASKS", 2)
+    scene = Scene()
+    for work in "ab":
+        scene.worker.start(work)
+        scene.worker.end(b"Started.")
+        assert not scene.sent.answer
+        scene.give()
+    assert (scene.sent.answer, scene.sent.detail) == ("ended", END_DETAILS["overflow"])
+
+
+@pytest.mark.parametrize("kind", ["request", "subagent"])
+def test_work_of_an_unreported_turn_keeps_a_task_open_but_does_not_answer_it(kind):
+    scene = Scene()
+    worker = scene.worker
+    helper = Model(scene.world, scene.beta, "helper")
+    worker.start("a")
+    worker.end(b"Started.")
+    worker.turn = "unreported"
+    worker.run(ev.TurnSeen(worker.gid, worker.turn))
+    worker.send("helper") if kind == "request" else worker.start("b")
+    worker.end(b"Started more.")
+    worker.run(ev.WorkEnded(worker.gid, "a"))
+    scene.restart()
+    worker.wait(2 * RESUME_S)
+    assert worker.queued() == []
+    if kind == "request":
+        helper.take()
+        helper.end(b"result")
+        worker.take()
+    else:
+        worker.notified("b")
+    worker.end(b"Perhaps private.")
+    worker.wait(RESUME_S)
+    worker.take()
+    worker.end(b"42")
+    assert scene.answer == b"42"
+    assert b"private" not in scene.replies[0][1]
