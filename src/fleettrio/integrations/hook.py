@@ -29,7 +29,7 @@ from time import monotonic, monotonic_ns, sleep
 
 from fleettrio._util.locations import SOCKET_VARIABLE, connect_client, getenv, socket_path
 
-__all__ = ("main",)
+__all__ = ("SPOOL_LIMIT", "main")
 
 ALIVE_S = 0.15
 SHARED_ALIVE_S = 2.0
@@ -48,6 +48,8 @@ READ_LIMIT = 16 * 1024 * 1024
 ANSWER_LIMIT = 4 * 1024 * 1024
 TAIL_BYTES, TAIL_DELAY_S = 1024 * 1024, 0.2
 """The maximum size of a transcript's tail, and the delay before reading it. Harnesses write about 0.1 s late."""
+TAIL_WAIT_S = 2.5
+"""How long to wait for the final output to appear in that tail."""
 HEAD_BYTES = 4_096
 """How much of an event is searched for its session."""
 SPOOL_LIMIT = 256
@@ -156,15 +158,22 @@ def _spool(name: str, payload: bytes) -> None:
 
 def _transcript_tail(payload: bytes) -> bytes:
     """Return as much of the transcript's end as fits beside the event, if that ends a turn."""
-    from json import loads
+    from json import dumps, loads
 
     match loads(payload):
-        case {"hook_event_name": "Stop" | "StopFailure", "transcript_path": str(path)}:
-            sleep(TAIL_DELAY_S)
+        case {"hook_event_name": "Stop" | "StopFailure", "transcript_path": str(path)} as event:
             size = min(TAIL_BYTES, INPUT_LIMIT - len(payload))
+            output = str(event.get("last_assistant_message") or "").rstrip()[-40:]
+            ends = [dumps(output, ensure_ascii=escapes)[1:-1].encode("utf-8", "replace") for escapes in (False, True)]
             try:
+                sleep(TAIL_DELAY_S)
                 fd = posix.open(path, posix.O_RDONLY | posix.O_NONBLOCK)
-                return posix.pread(fd, size, max(0, posix.fstat(fd).st_size - size))
+                deadline = monotonic() + TAIL_WAIT_S
+                while True:
+                    tail = posix.pread(fd, size, max(0, posix.fstat(fd).st_size - size))
+                    if any(end in tail.rpartition(b'"role":"user"')[2] for end in ends) or monotonic() > deadline:
+                        return tail
+                    sleep(TAIL_DELAY_S)
             except OSError:
                 pass
     return b""

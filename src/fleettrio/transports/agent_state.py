@@ -103,6 +103,11 @@ class AgentStateTracker:
         agent = self._agents.get(gid) or _Agent()
         return agent.active_at, agent.transcript
 
+    def defer_end(self, gid: Gid, now: WallMs) -> None:
+        """Keep a turn running for a moment, although its session file may say `idle`: its last hook is still due."""
+        if gid in self.in_turns():
+            self.record_hook(gid, AgentState.WORKING, WallMs(now + SILENT_MS))
+
     def record_retry(self, gid: Gid, at: WallMs) -> None:
         """Record that the running turn shows no work until the harness tries again at `at`."""
         self._agent(gid).retry_at = at
@@ -161,6 +166,9 @@ class AgentStateTracker:
         if (agent.session, agent.path, agent.reader) != (session, path, reader):
             agent.session, agent.path, agent.reader, agent.file = session, path, reader, None
             self._wake()  # after a restart, a turn's first hook has reported its state by now
+
+    def session_file(self, gid: Gid) -> Path | None:
+        return self._agents[gid].path if gid in self._agents else None
 
     def has_session_file(self, gid: Gid) -> bool:
         """Return whether the agent has a session file, which must be read before its state is known."""

@@ -19,7 +19,16 @@ import trio
 
 from fleettrio.ids import Gid, MsgId, short_id
 
-__all__ = ("Nonces", "PromptConfirmations", "carries_frame", "new_nonce", "nonces_in", "short_ids_in")
+__all__ = (
+    "Nonces",
+    "PromptConfirmations",
+    "carries_frame",
+    "is_notification",
+    "is_typed",
+    "new_nonce",
+    "nonces_in",
+    "short_ids_in",
+)
 
 MAX_NONCES = 8_192
 _TAG = re.compile(r"\[fleettrio ([0-9a-f]{8})\]")
@@ -105,3 +114,13 @@ class PromptConfirmations:
 def carries_frame(text: str) -> bool:
     """Return whether a prompt contains a frame line or a notice, so was not typed by a user. Any nonce counts."""
     return _FRAME_LINE.search(text) is not None
+
+
+def is_typed(prompt: str) -> bool:
+    """Return whether the operator wrote this prompt, rather than fleettrio or the harness."""
+    return not carries_frame(prompt) and not is_notification(prompt)
+
+
+def is_notification(prompt: str) -> bool:
+    """Return whether the prompt is the output of a background hook or task."""
+    return prompt.lstrip().startswith(("<task-notification>", "<system_notification>"))

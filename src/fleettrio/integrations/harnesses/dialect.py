@@ -10,7 +10,7 @@ import abc
 import enum
 import hashlib
 import json
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, ClassVar
 
 import msgspec
@@ -19,7 +19,7 @@ from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.questions import Question
-from fleettrio.integrations.harnesses.reports import Report
+from fleettrio.integrations.harnesses.reports import Prompt, Report
 from fleettrio.integrations.harnesses.work import WorkReport
 
 __all__ = ("CommandDialect", "Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
@@ -97,6 +97,10 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     is_allowed: bool | None = None
     """The answer to a request, if the event reports one."""
     work: WorkReport | None = None
+    prompts: tuple[Prompt, ...] = ()
+    """The prompts of the turn that has ended, oldest first, as far as the client's own record shows them."""
+    is_unrecorded: bool = False
+    """Whether the transcript lacks the end of that turn."""
 
 
 class Fields:
@@ -134,6 +138,10 @@ class Fields:
         value = self._values.get(name)
         return value if isinstance(value, dict) else None
 
+    def prompts(self) -> tuple[Prompt, ...]:
+        """Return the prompts that one of fleettrio's plugins lists at the end of a turn."""
+        return tuple(Prompt(one.text("text"), index == 0) for index, one in enumerate(self.objects("prompts") or ()))
+
     def objects(self, name: str) -> list[Fields] | None:
         """Return the objects in an array field, or None."""
         value = self._values.get(name)
@@ -151,6 +159,8 @@ class Dialect(abc.ABC):
     """Whether an event reports each answer to a permission request."""
     input_marks: ClassVar[tuple[bytes, ...]] = ()
     """What identifies the transcript's lines that hold input to the model, and so confirm a hook's output."""
+    prompts: Callable[[bytes, float], Iterator[Prompt]] | None = None
+    """Yield the prompts in a transcript's tail up to a Unix time, newest first."""
     unreported_prompts: Callable[[bytes, float, str], list[str] | None] | None = None
     """Find the prompts that joined a turn without a hook, from a transcript's tail and the turn's end time and output.
 
@@ -162,8 +172,6 @@ class Dialect(abc.ABC):
     """Likewise add the reset time to a usage limit."""
     refusal: ClassVar[bytes] = b""
     """The hook output that refuses a prompt which `is_resumption`."""
-    work_at_end: Callable[[bytes, float, str, Collection[str]], WorkReport] | None = None
-    """Find a turn's background work, from a transcript's tail, the turn's end time and id, and the work so far."""
     work_over: Callable[[str, Collection[str]], list[str]] | None = None
     """Select the background work that has ended, from the transcript's path, if no hook reports that. May block."""
 
@@ -181,6 +189,14 @@ class Dialect(abc.ABC):
     def find_transcript(self, session: str, env: Mapping[str, str]) -> str:
         """Return the transcript's path from the harness's environment, if no event gives it. May block."""
         return ""
+
+    def work_at_end(self, transcript: bytes, until: float, end: HookEvent, known: Collection[str]) -> WorkReport | None:
+        """Complete the background work of a turn from a transcript's tail. `known` is the work so far."""
+        return end.work
+
+    def has_end(self, transcript: bytes, until: float, end: HookEvent) -> bool:
+        """Return whether a transcript's tail reaches the end of a turn, whose hook ran at the Unix time `until`."""
+        return True
 
     def report_at_hook(self, transcript: str, stamp: int) -> Report | None:
         """Return the turn's output up to the event with that `stamp`, or None until it is recorded. May block."""

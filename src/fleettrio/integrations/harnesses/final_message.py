@@ -13,9 +13,9 @@ from typing import Any
 
 from fleettrio._util.answers import MAX_BODY_BYTES, is_cut_from, omission
 
-__all__ = ("FinalMessage", "is_own", "records_before", "text_of", "whole_output")
+__all__ = ("GO_ON", "FinalMessage", "is_own", "records_before", "text_of", "whole_output")
 
-_GO_ON = "Output token limit hit."
+GO_ON = "Output token limit hit."
 
 
 class FinalMessage:
@@ -97,7 +97,7 @@ def _is_reported(piece: str, output: str) -> bool:
 
 def _starts_over(record: Mapping[str, Any]) -> bool:
     """Return whether this is a prompt or a tool's result, after which the earlier text is not part of the answer."""
-    return is_own(record, "user") and not text_of(record).startswith(_GO_ON)
+    return is_own(record, "user") and not text_of(record).startswith(GO_ON)
 
 
 def is_own(record: Mapping[str, Any], kind: str) -> bool:

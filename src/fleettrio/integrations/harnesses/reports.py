@@ -12,7 +12,7 @@ import msgspec
 from fleettrio.core.model.outage import Outage
 from fleettrio.ids import WallMs
 
-__all__ = ("TAIL_BYTES", "AgentState", "Report", "SessionFile", "wall_of")
+__all__ = ("TAIL_BYTES", "AgentState", "Prompt", "Report", "SessionFile", "wall_of")
 
 TAIL_BYTES = 512 * 1024
 """How much of the end of a file to search for the session's state."""
@@ -41,6 +41,14 @@ class Report(msgspec.Struct, frozen=True):
     problem: str = ""
     """Why the output is unfinished, or the harness's error message."""
     outage: Outage | None = None
+
+
+class Prompt(msgspec.Struct, frozen=True):
+    """An input to the model that a transcript records. `text` is None if the client wrote it."""
+
+    text: str | None
+    starts_turn: bool
+    ended_work: tuple[str, ...] = ()
 
 
 class SessionFile(msgspec.Struct, frozen=True):

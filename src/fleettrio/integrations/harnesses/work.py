@@ -25,6 +25,8 @@ class WorkReport(msgspec.Struct, frozen=True, kw_only=True):
     """Work that reports to the model and goes on."""
     running: Mapping[str, str] | None = None
     """The kind of everything that is running, if the event lists that. It is "" if the end may never be reported."""
+    unexplained: tuple[str, ...] = ()
+    """The running commands of which the transcript says nothing."""
     starts_turn: bool = False
     """For a harness without hooks: whether telling the model has started a turn."""
 

@@ -76,7 +76,7 @@ class Agent(Composer):
         config = Path(os.environ.get("CLAUDE_CONFIG_DIR") or home / ".claude")
         codex = Path(os.environ.get("CODEX_HOME") or home / ".codex")
         self._projects = (codex / "sessions") if self.is_codex else (config / "projects")
-        self._transcript = Transcript(self._projects, self.session, self.cwd)
+        self._transcript = Transcript(self._projects, self.session, self.cwd, is_codex=self.is_codex)
         self._session_file = None if self.is_codex else SessionFile(config / "sessions", self.cwd)
         user_settings = config / "settings.json"
         settings = [*([str(user_settings)] if user_settings.exists() else []), *options.settings]
@@ -112,7 +112,7 @@ class Agent(Composer):
     def _clear(self) -> None:
         self._fire("SessionEnd", reason="clear")
         self.session = str(uuid.uuid4())
-        self._transcript = Transcript(self._projects, self.session, self.cwd)
+        self._transcript = Transcript(self._projects, self.session, self.cwd, is_codex=self.is_codex)
         self._set_status("idle")
         self._start_session("clear")
 
@@ -232,6 +232,7 @@ class Agent(Composer):
             tool, response = "Agent", {"status": "async_launched", "agentId": work}
         else:
             tool, response = "Bash", {"backgroundTaskId": work}
+        self._transcript.tool_result(response)
         self._add_context("PostToolUse", self._fire("PostToolUse", tool_name=tool, tool_response=response))
         return True
 
@@ -258,6 +259,8 @@ class Agent(Composer):
             self._stops += 1
             self.note("goes-on", by="block" if answer.blocks else "context")
             for text in answer.blocks:
+                if self.is_codex:
+                    self._transcript.event("item_completed", item={"type": "HookPrompt", "fragments": [{"text": text}]})
                 self.note("context", name="Stop", text=text, turn=self.turns)
             self._add_context("Stop", Answer(answer.contexts))
             self._work("\n".join(follow_ups))
@@ -324,7 +327,7 @@ class Agent(Composer):
             self._fire("Interrupt")
         if self._restorable and self.mode == "working" and not (self.draft or self._queued):
             self.draft = self._restorable.encode("utf-8", "surrogateescape")
-        else:
+        elif not self.is_codex:
             self._transcript.user("[Request interrupted by user]")
         self._end_turn("interrupted")
 

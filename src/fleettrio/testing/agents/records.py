@@ -1,4 +1,4 @@
-"""A fake agent's session file and transcript, in the formats of Claude Code."""
+"""A fake agent's session file and transcript, in the formats of Claude Code and Codex."""
 
 from __future__ import annotations
 
@@ -50,7 +50,8 @@ class SessionFile:
 class Transcript:
     """A transcript in JSON lines. Hook context is recorded only if it reached the model."""
 
-    def __init__(self, folder: Path, session: str, cwd: str) -> None:
+    def __init__(self, folder: Path, session: str, cwd: str, *, is_codex: bool = False) -> None:
+        self._is_codex = is_codex
         project_dir = folder / re.sub(r"[^a-zA-Z0-9]", "-", cwd)
         project_dir.mkdir(parents=True, exist_ok=True)
         self.path = project_dir / f"{session}.jsonl"
@@ -61,11 +62,22 @@ class Transcript:
 
     def user(self, text: str) -> None:
         self.conversation.append(text)
-        self._add("user", message={"role": "user", "content": text})
+        if self._is_codex:
+            self.event("item_completed", item={"type": "UserMessage", "content": [{"type": "text", "text": text}]})
+        else:
+            self._add("user", message={"role": "user", "content": text})
+
+    def tool_result(self, result: object) -> None:
+        self._add("user", message={"role": "user", "content": [{"type": "tool_result"}]}, toolUseResult=result)
 
     def assistant(self, text: str) -> None:
         self.conversation.append(text)
-        self._add("assistant", message={"role": "assistant", "content": [{"type": "text", "text": text}]})
+        if self._is_codex:
+            self._add(
+                "response_item", payload={"role": "assistant", "content": [{"type": "output_text", "text": text}]}
+            )
+        else:
+            self._add("assistant", message={"role": "assistant", "content": [{"type": "text", "text": text}]})
 
     def api_error(self, failure: Failure) -> None:
         """Record an error as Claude Code does, which then plans to continue by itself after a reset."""

@@ -3,7 +3,7 @@
 The core stores each task's work, so nothing here has to survive a restart. Rules:
 
 1. Work begins with the tool call that leaves it running, or else when the harness first lists it. A command in the
-   first list that this daemon sees may be an old server, so it counts only if a tool call may have been missed.
+   first list that this daemon sees is an old server, unless the transcript or a missed tool call says otherwise.
 2. Work ends for its task when the model is told. If it is merely missing from the list at the end of a turn, its
    notification may still be queued. It then ends after that turn, and the task gets another one either way.
 3. Only a notification that starts a turn gives that turn to the task. Otherwise the turn belongs to something else.
@@ -51,6 +51,7 @@ class BackgroundWork:
         starts_turn = event.kind is EventType.PROMPT and not (step.is_late or step.joins)
         if starts_turn and not step.is_queued:
             self._saw_start = report is None and not is_saved
+        self._has_list |= event.is_new and event.kind is EventType.SESSION_STARTED
         if report is None:
             return []
         events = report.events(gid, step.turn, starts_turn=starts_turn)
@@ -59,9 +60,14 @@ class BackgroundWork:
             events += (WorkStarted(gid, work, SUBAGENT, step.turn) for work in sorted(self.untold))
             self._repeated, self.untold = self.untold, set()
         if report.running is not None and not step.is_late:
-            command_turn = _EARLIER_TURN if self._saw_start and not self._has_list else step.turn
             for work, kind in self._nested.own(report.running).items():
-                events += [WorkStarted(gid, work, kind, command_turn if kind == COMMAND else step.turn)] if kind else []
+                is_older = bool(event.prompts) and work not in (*report.started, *report.unexplained)
+                is_server = (
+                    kind == COMMAND and self._saw_start and not self._has_list and work not in report.unexplained
+                )
+                events += (
+                    [WorkStarted(gid, work, kind, _EARLIER_TURN if is_server else step.turn, is_older)] if kind else []
+                )
             self._has_list = True
         return events
 

@@ -15,7 +15,6 @@ from fleettrio._util.observe import get_logger
 from fleettrio.core.inbound.selection import FRAME_OVERHEAD
 from fleettrio.core.model.calls import Offered, Unanswered
 from fleettrio.core.model.events import HookDeliveryObserved
-from fleettrio.core.model.outage import Outage
 from fleettrio.core.model.requests import HookDeliveryRequested, ReplyReminderRequested
 from fleettrio.core.model.rows import InboxRow, Key
 from fleettrio.daemon.api.server.listener import Connection
@@ -23,7 +22,6 @@ from fleettrio.daemon.api.server.results import abandon_on_cancel, result_within
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.framing import framed, interface_of
-from fleettrio.daemon.runtime.tasks.turn_end import end_turn
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.transports.base import Text
@@ -50,7 +48,7 @@ class FramedMessage(msgspec.Struct, frozen=True):
 
 
 class HookDeliverer:
-    """Fetches messages for hooks, and reports confirmations and turn ends to the core."""
+    """Fetches messages for hooks, and reports confirmations to the core."""
 
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
@@ -103,17 +101,6 @@ class HookDeliverer:
         """Record that the agent received the messages with these nonces. Late confirmations also count."""
         if ids := self._executor.nonces.delivered(nonces, gid):
             await self._executor.handle(HookDeliveryObserved(gid, ids, turn))
-
-    async def turn_ended(
-        self, gid: Gid, output: bytes | None, how: str, turn: str = "", problem: str = "", outage: Outage | None = None
-    ) -> None:
-        """Report the end of a turn, with the agent's final output (see `core.model.events.TurnEnded`).
-
-        Call this before the turn's last hook fetches messages. Those fetched so far belong to this turn, and later ones
-        to the next.
-        """
-        await self._executor.send_spooled_replies()
-        await end_turn(gid, output, how, self._executor, turn, problem, outage=outage)
 
     async def reply_reminder(self, gid: Gid) -> str:
         """Return a reminder of the agent's unanswered messages, or an empty string if its turn may end."""

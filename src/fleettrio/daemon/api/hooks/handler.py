@@ -19,47 +19,45 @@
     tasks that have failed, if no frame does.
 11. An event from the token socket makes the daemon read no file and call no URL, and is never saved. The end of a turn
     brings the end of its transcript.
+12. If the transcript lags, the end of a turn and the agent's later events are deferred, and then count as saved.
 """
 
 from __future__ import annotations
 
 import dataclasses
-import functools
 import hashlib
 import math
 import time
 from collections import OrderedDict
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import trio
 
 from fleettrio import schema
-from fleettrio._util.files import read_tail
 from fleettrio._util.observe import COUNTERS, failpoint, get_logger
-from fleettrio._util.processes import environment_of
 from fleettrio.core.inbound.hook_delivery import HOOK, REWAKE
 from fleettrio.core.inbound.inbox import ALL_WHENS
 from fleettrio.core.model.events import (
     AgentSeen,
+    ConversationChecked,
     ConversationReplaced,
     ModelResponded,
     TurnResumed,
     TurnSeen,
     WithdrawalsRead,
 )
-from fleettrio.core.model.outage import USAGE_LIMIT
 from fleettrio.core.model.rows import Entity
-from fleettrio.daemon.api.auth.callers import Caller, below_server
+from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.hooks.background import BackgroundWork
+from fleettrio.daemon.api.hooks.calls import SAVED, Call, complete, has_token_session, identify, number_in
 from fleettrio.daemon.api.hooks.conversations import report_conversation, report_while_starting
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
 from fleettrio.daemon.api.hooks.questions import QuestionRelay
 from fleettrio.daemon.api.hooks.spool import Spool
-from fleettrio.daemon.api.hooks.transcript import ANSWER_TAIL_BYTES, TAIL_BYTES, TranscriptWatcher, when_recorded
-from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_notification, is_typed
+from fleettrio.daemon.api.hooks.transcript import TAIL_BYTES, TranscriptWatcher
+from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker
 from fleettrio.daemon.api.hooks.withdrawals import WithdrawalNotes
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
@@ -69,13 +67,14 @@ from fleettrio.daemon.runtime.permissions import Request
 from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools, is_client
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.turn_end import outage_seen
+from fleettrio.daemon.runtime.tasks.turn_evidence import end_checked_turn, find_transcript
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
-from fleettrio.integrations.harnesses import HARNESSES, find_integration, integration_of
-from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent, Unreadable
-from fleettrio.integrations.harnesses.record import Integration
+from fleettrio.integrations.harnesses import find_integration
+from fleettrio.integrations.harnesses.dialect import EventType
+from fleettrio.integrations.harnesses.reports import Prompt
 from fleettrio.transports.base import AgentState
-from fleettrio.transports.nonces import nonces_in, short_ids_in
+from fleettrio.transports.nonces import is_notification, is_typed, nonces_in, short_ids_in
 
 __all__ = ("MAX_CONTEXT_CHARS", "DuplicateFilter", "HookMethods")
 
@@ -115,10 +114,7 @@ _STATES = {
     EventType.FAILED: AgentState.IDLE,
     EventType.SESSION_ENDED: AgentState.GONE,
 }
-_T = TypeVar("_T")
 _NOTHING = schema.HookAnswer()
-_SAVED = Connection(pid=0, uid=-1)
-"""A placeholder connection for spooled events, whose hook has already exited."""
 
 log = get_logger("hooks")
 
@@ -158,37 +154,7 @@ class _Agent:
     """The agent's status and its time, after the latest hook of a running turn."""
     transcript: str = ""
     status_file: Path | None = None
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class _Call:
-    entity: Entity
-    event: HookEvent
-    integration: Integration
-    connection: Connection
-    program: int
-    at: float
-    """The monotonic time at which the hook started."""
-    is_token_only: bool = False
-    sent_tail: bytes = b""
-    """The end of the transcript, which only a hook behind the token socket sends."""
-
-    async def search_transcript(self, find: Callable[[bytes, float], _T | None], size: int) -> _T | None:
-        """Apply `find` to the end of the transcript and the event's Unix time. It returns None if the file lags."""
-        if self.is_token_only:  # its clocks may be another machine's
-            return await trio.to_thread.run_sync(find, self.sent_tail, math.inf) if self.sent_tail else None
-        if not (path := self.event.transcript):
-            return None
-        wall, waits = time.time() - (time.monotonic() - self.at), self.connection is not _SAVED
-        return await when_recorded(path, lambda: find(read_tail(path, size), wall), waits=waits)
-
-    @property
-    def dialect(self) -> Dialect:
-        return self.integration.dialect
-
-    @property
-    def accepts_context(self) -> bool:
-        return self.connection is not _SAVED and self.dialect.accepts_context(self.event)
+    deferred: list[Call] = dataclasses.field(default_factory=list)
 
 
 class HookMethods:
@@ -237,9 +203,14 @@ class HookMethods:
         for entity in list(self._executor.gateway.roster.entities.values()):
             with isolated("session file check", entity.gid):
                 await self._follow_running_turn(entity)
+                if is_client(entity) and has_token_session(entity):  # the operator may have typed meanwhile
+                    await self._executor.handle(ConversationChecked(entity.gid, is_empty=False))
         task_status.started()
         while True:
             await trio.sleep(REPLAY_S)
+            for agent in [agent for agent in self._agents.values() if agent.deferred]:
+                with isolated("deferred hook"):
+                    await self._apply_deferred(agent)
             await self._replay()
             gateway = self._executor.gateway
             for entity in [one for one in gateway.roster.entities.values() if gateway.background_work(one.gid)]:
@@ -251,7 +222,7 @@ class HookMethods:
 
         Only an agent's newest call keeps waiting. An older call returns any messages that it has already taken.
         """
-        call = self._identify(params, caller, connection)
+        call = identify(params, caller, connection, self._sessions)
         if call is None or call.event.is_subagent:
             return _NOTHING
         gid, agent_states = call.entity.gid, self._executor.agent_states
@@ -290,7 +261,7 @@ class HookMethods:
 
     async def decision(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         """Wait for an operator to decide the permission request that this hook has reported."""
-        call, permissions = self._identify(params, caller, connection), self._executor.permissions
+        call, permissions = identify(params, caller, connection, self._sessions), self._executor.permissions
         if call is None or (request := permissions.find(call.entity.gid, call.at)) is None:
             return _NOTHING
         allow = await self._questions.wait(call.entity.gid, request, connection.session)
@@ -307,7 +278,7 @@ class HookMethods:
         async with self._replaying:
             for params in self._spool.drain() if self._spool else ():
                 with isolated("hook replay"):
-                    await self._handle(params, Caller(), _SAVED)
+                    await self._handle(params, Caller(), SAVED)
 
     async def _follow_running_turn(self, entity: Entity) -> None:
         """Watch the transcript of a turn that began under an earlier daemon. If it fails, no hook may run."""
@@ -315,7 +286,11 @@ class HookMethods:
         reader = integration.session_file if integration else None
         if integration is None or reader is None or reader.find or not self._executor.gateway.current_turn(gid):
             return
-        if is_client(entity) and not states.has_hooks(gid) and (path := await _find_transcript(entity, integration)):
+        if (
+            is_client(entity)
+            and not states.has_hooks(gid)
+            and (path := await find_transcript(entity, integration.dialect))
+        ):
             states.set_session_file(gid, entity.session, Path(path), reader)
             states.record_hook(gid, AgentState.WORKING, WallMs(0))
 
@@ -326,7 +301,7 @@ class HookMethods:
             return
         agent = self._agent_of(entity)
         if not agent.transcript:  # no hook has run since the daemon started
-            agent.transcript = await _find_transcript(entity, integration)
+            agent.transcript = await find_transcript(entity, integration.dialect)
         if agent.transcript:
             over = await trio.to_thread.run_sync(find, agent.transcript, gateway.background_work(gid))
             if over and not gateway.current_turn(gid):
@@ -348,7 +323,7 @@ class HookMethods:
             self._agents[gid] = _Agent(turns, BackgroundWork(gid), WithdrawalNotes(), session)
         return self._agents[gid]
 
-    def _save_handed(self, call: _Call, agent: _Agent) -> None:
+    def _save_handed(self, call: Call, agent: _Agent) -> None:
         if self._spool:
             self._spool.save_handed(call.entity.gid, agent.turns.handed(call.at))
 
@@ -357,39 +332,15 @@ class HookMethods:
             entities = self._executor.gateway.roster.entities.values()
             self._spool.watch({entity.session for entity in entities if entity.session and not entity.is_detached})
 
-    def _identify(self, params: schema.Hook, caller: Caller, connection: Connection) -> _Call | None:
-        harness, integration = params.harness, find_integration(params.harness)
-        if integration is None:
-            log.warning("hook of an unknown harness", harness=harness[:40])
-            COUNTERS.count("hook-unreadable", "harness")
-            return None
-        try:
-            event = integration.dialect.read(params.input)
-        except Unreadable as problem:
-            log.warning("hook cannot be read", harness=harness, reason=str(problem)[:200])
-            COUNTERS.count("hook-unreadable", harness)
-            return None
-        if caller.is_token_only:
-            event = _without_references(event, caller.gid)
-        program, ancestors = _program(params.env, harness), connection.ancestors
-        entity = self._sessions.entity_of(caller, connection, harness=harness, session=event.session, program=program)
-        if entity is None and (connection is _SAVED or below_server(ancestors) != ancestors):
-            entity = self._sessions.recipient_of(event.prompt, harness, is_saved=connection is _SAVED)
-        COUNTERS.count("hook" if entity else "hook-dormant", harness)
-        at = min(_number(params.env, b"STAMP") / 1e9 or float("inf"), time.monotonic())
-        if entity is None:
-            return None
-        return _Call(entity, event, integration, connection, program, at, caller.is_token_only, params.transcript)
-
     async def _handle(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
-        call = self._identify(params, caller, connection)
+        call = identify(params, caller, connection, self._sessions)
         if call is None:
             if not caller.is_token_only:
                 await report_while_starting(Gid(caller.gid), params.harness, params.input, self._executor)
             return _NOTHING
         entity, harness = call.entity, params.harness
         failpoint("H1-event-read")
-        agent = self._agent_of(entity, call.at if connection is _SAVED else math.inf)
+        agent = self._agent_of(entity, call.at if connection is SAVED else math.inf)
         async with agent.lock:
             is_duplicate = self._duplicates.is_duplicate(entity.gid, params.input, call.at)
             wait_s = 0.0
@@ -397,7 +348,7 @@ class HookMethods:
                 is_duplicate, wait_s = await self._open_request(call, params.env)
             if is_duplicate:
                 COUNTERS.count("hook-repeated", harness)
-                if connection is _SAVED:
+                if connection is SAVED:
                     agent.turns.output_lost()
                     agent.withdrawals.output_lost()
                     self._save_handed(call, agent)
@@ -409,28 +360,32 @@ class HookMethods:
                 try:
                     if is_refused:
                         await self._executor.handle(TurnResumed(entity.gid))
+                    elif not agent.deferred and (completed := await self._complete(call, agent)):
+                        text = await self._apply(completed, agent)
                     else:
-                        text = await self._apply(await self._complete(call), agent)
+                        agent.deferred.append(dataclasses.replace(call, connection=SAVED))
+                        if self._spool and not call.is_token_only:
+                            self._spool.hold(params, call.stamp)
                 except FleetTrioError as problem:  # never fail the hook: a user is waiting at the prompt
                     log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
                     COUNTERS.count("hook-failed", harness)
             self._save_handed(call, agent)
-            if self._spool and connection is not _SAVED and not call.is_token_only:
+            if self._spool and connection is not SAVED and not call.is_token_only:
                 self._spool.keep_if_unstored(params, call.at)
         failpoint("H2-event-applied")
         if is_refused:
             return schema.HookAnswer(call.dialect.refusal)
         return _answer(call, call.dialect.context(call.event, text) if text else b"", wait_s)
 
-    def _is_unwanted(self, call: _Call, agent: _Agent) -> bool:
+    def _is_unwanted(self, call: Call, agent: _Agent) -> bool:
         """Return whether all that the harness is about to continue by itself has been withdrawn."""
         is_withdrawn = bool(self._withdrawn(call)) and not self._executor.gateway.tasks.of(call.entity.gid)
         return is_withdrawn and call.accepts_context and not agent.withdrawals.has_other_work
 
-    def _withdrawn(self, call: _Call) -> tuple[MsgId, ...]:
+    def _withdrawn(self, call: Call) -> tuple[MsgId, ...]:
         return self._executor.gateway.roster.entities.get(call.entity.gid, call.entity).withdrawn
 
-    async def _open_request(self, call: _Call, env: bytes) -> tuple[bool, float]:
+    async def _open_request(self, call: Call, env: bytes) -> tuple[bool, float]:
         """Record a permission request. Return whether it was known, and how long this hook may wait for a decision."""
         gid, event, permissions = call.entity.gid, call.event, self._executor.permissions
         await permissions.refresh(gid)
@@ -438,66 +393,36 @@ class HookMethods:
         request = twin or Request(event, call.at)
         if twin is None:
             permissions.open(gid, request)
-        if request.wait_s or not (event.is_decidable or event.question) or not _number(env, b"DECIDES"):
+        if request.wait_s or not (event.is_decidable or event.question) or not number_in(env, b"DECIDES"):
             return twin is not None, 0.0
         request.at = call.at
-        request.is_held = not call.dialect.shows_dialog(event) or bool(_number(env, b"HEADLESS"))
+        request.is_held = not call.dialect.shows_dialog(event) or bool(number_in(env, b"HEADLESS"))
         request.wait_s = self._approval_wait_s * event.is_decidable if request.is_held else DECISION_WAIT_S
         return twin is not None, request.wait_s
 
     # --- events
 
-    async def _complete(self, call: _Call) -> _Call:
-        """Add the transcript's path and the final output to an event with a `stamp`, or else the rest of its output.
+    async def _complete(self, call: Call, agent: _Agent) -> Call | None:
+        gid = call.entity.gid
+        states = self._executor.agent_states
+        completed = await complete(call, states, {*self._executor.gateway.background_work(gid), *agent.work.untold})
+        if completed is None:
+            states.defer_end(gid, self._executor.clock.now().wall)
+        return completed
 
-        A prompt also waits for the transcript while a turn seems to be running, since an interrupt may have ended that.
-        """
-        gid, event, states = call.entity.gid, call.event, self._executor.agent_states
-        if event.is_subagent or (event.stamp and call.is_token_only):
-            return call
-        if event.outage:
-            return await self._complete_outage(call)
-        if not event.stamp:
-            is_end = event.kind is EventType.TURN_ENDED
-            return await self._complete_work(await self._complete_output(call)) if is_end else call
-        path, output, problem = event.transcript, None, ""
-        if not path:
-            env = await trio.to_thread.run_sync(environment_of, call.connection.pid or call.entity.process)
-            path = call.dialect.find_transcript(event.session, env)
-        is_in_turn = event.kind is EventType.PROMPT and states.reported_state(gid) is AgentState.WORKING
-        if is_in_turn or event.kind is EventType.TURN_ENDED:
-            find = functools.partial(call.dialect.report_at_hook, path, event.stamp)
-            if report := await when_recorded(path, find, waits=call.connection is not _SAVED):
-                output, problem = report.output, report.problem
-            await states.refresh_file(gid)
-        problem = problem if event.kind is EventType.TURN_ENDED else ""
-        event = msgspec.structs.replace(event, transcript=path, final_output=output, problem=problem)
-        return dataclasses.replace(call, event=event)
+    async def _apply_deferred(self, agent: _Agent) -> None:
+        async with agent.lock:
+            while agent.deferred:
+                call = agent.deferred.pop(0)
+                if entity := self._executor.gateway.roster.entities.get(call.entity.gid):
+                    if (completed := await self._complete(dataclasses.replace(call, entity=entity), agent)) is None:
+                        agent.deferred.insert(0, call)
+                        return
+                    await self._apply(completed, agent)
+                if self._spool:
+                    self._spool.release(call.params, call.stamp)
 
-    async def _complete_outage(self, call: _Call) -> _Call:
-        find, outage = call.dialect.with_reset, call.event.outage
-        if find is None or outage is None or outage.reason != USAGE_LIMIT:
-            return call
-        whole = await call.search_transcript(lambda tail, until: find(tail, until, outage), TAIL_BYTES)
-        return dataclasses.replace(call, event=msgspec.structs.replace(call.event, outage=whole or outage))
-
-    async def _complete_output(self, call: _Call) -> _Call:
-        find, output = call.dialect.whole_output, call.event.final_output or ""
-        if find is None:
-            return call
-        whole = await call.search_transcript(lambda tail, until: find(tail, until, output), ANSWER_TAIL_BYTES)
-        event = msgspec.structs.replace(call.event, final_output=whole or call.event.final_output)
-        return dataclasses.replace(call, event=event)
-
-    async def _complete_work(self, call: _Call) -> _Call:
-        find, event = call.dialect.work_at_end, call.event
-        if find is None:
-            return call
-        known = {*self._executor.gateway.background_work(call.entity.gid), *self._agent_of(call.entity).work.untold}
-        work = await call.search_transcript(lambda tail, until: find(tail, until, event.turn, known), ANSWER_TAIL_BYTES)
-        return dataclasses.replace(call, event=msgspec.structs.replace(event, work=work or event.work))
-
-    async def _apply(self, call: _Call, agent: _Agent) -> str:
+    async def _apply(self, call: Call, agent: _Agent) -> str:
         """Report the event to the core and return the text for the agent, if any."""
         gid, event = call.entity.gid, call.event
         self._executor.agent_states.record_activity(gid, event, call.at, self._executor.clock.now().wall)
@@ -510,7 +435,7 @@ class HookMethods:
         self._update_wakes(call)
         if interrupted := self._executor.agent_states.take_interrupt(gid):
             agent.turns.interrupted(*interrupted)
-        if self._status_revision(gid) != agent.status_revision and call.connection is not _SAVED:
+        if self._status_revision(gid) != agent.status_revision and call.connection is not SAVED:
             agent.turns.seen_status_change()
         if event.kind is EventType.TURN_ENDED:
             await self._apply_unreported_prompts(call, agent)
@@ -518,11 +443,11 @@ class HookMethods:
         step = agent.turns.observe(
             event, call.at, ids, queues=call.dialect.queues, mid_turn=self._is_mid_turn(call, ids)
         )
-        step.events += agent.work.observe(event, step, is_saved=call.connection is _SAVED)
+        step.events += agent.work.observe(event, step, is_saved=call.connection is SAVED)
         if step.is_late:
             await self._executor.handle(*step.events)
             self._executor.echoes.confirm(event.prompt)
-            await self._end_turn(gid, step)
+            await self._end_turn(call, agent, step)
             return ""
         if call.entity.has_outage and call.dialect.shows_response(event):
             step.events.append(ModelResponded(gid))
@@ -541,7 +466,7 @@ class HookMethods:
             return agent.withdrawals.added_to(text, event, step, withdrawn)
         return text
 
-    def _update_wakes(self, call: _Call) -> None:
+    def _update_wakes(self, call: Call) -> None:
         gid, event = call.entity.gid, call.event
         if event.kind is EventType.SESSION_STARTED:
             self._wakes_left.setdefault(gid, MAX_WAKES)
@@ -562,18 +487,18 @@ class HookMethods:
         entity = self._executor.gateway.roster.entities.get(gid)
         return (entity.status, entity.since) if entity else None
 
-    async def _apply_unreported_prompts(self, call: _Call, agent: _Agent) -> None:
+    async def _apply_unreported_prompts(self, call: Call, agent: _Agent) -> None:
         """Add the prompts for which no hook ran to the turn that is ending. Its final output answers them too."""
         if (find := call.dialect.unreported_prompts) is None:
             return
         output = call.event.final_output or ""
-        prompts = await call.search_transcript(lambda tail, until: find(tail, until, output), TAIL_BYTES)
+        prompts = await call.search_transcript(lambda tail, until: find(tail, until, output), TAIL_BYTES, waits=False)
         for prompt in prompts or ():
             event = msgspec.structs.replace(call.event, kind=EventType.PROMPT, prompt=prompt)
             step = agent.turns.observe(event, call.at, self._messages_in(prompt, call.entity.gid), mid_turn=True)
             await self._executor.handle(*step.events)
 
-    async def _respond(self, call: _Call, agent: _Agent, step: Step) -> str:
+    async def _respond(self, call: Call, agent: _Agent, step: Step) -> str:
         gid, event = call.entity.gid, call.event
         match event.kind:
             case EventType.SESSION_STARTED:
@@ -604,7 +529,7 @@ class HookMethods:
                 await self._report(call, event.kind)
         return ""
 
-    async def _on_inactive(self, call: _Call) -> None:
+    async def _on_inactive(self, call: Call) -> None:
         """Apply an event after which the agent shows no work, although its turn may not have ended."""
         gid, event, executor = call.entity.gid, call.event, self._executor
         if event.kind is EventType.RETRYING:
@@ -623,7 +548,7 @@ class HookMethods:
         drawn = self._executor.nonces.delivered(nonces_in(prompt) | shorts, gid)
         return tuple(sorted({*drawn, *(msg_id for msg_id in unbound if short_id(msg_id) in shorts)}))
 
-    def _is_mid_turn(self, call: _Call, ids: tuple[MsgId, ...]) -> bool:
+    def _is_mid_turn(self, call: Call, ids: tuple[MsgId, ...]) -> bool:
         """Judge by the agent's state where the turn id cannot tell: there is none, or the turn's start was missed."""
         gid, executor = call.entity.gid, self._executor
         if not call.event.turn:
@@ -632,7 +557,7 @@ class HookMethods:
         is_working = call.entity.status == "working" and executor.agent_states.reported_state(gid) is None
         return is_working and row is not None and row.when == "now" and row.msg_id in ids
 
-    async def _follow(self, call: _Call, agent: _Agent) -> None:
+    async def _follow(self, call: Call, agent: _Agent) -> None:
         """Record the agent's current session and the file that holds its state."""
         entity, event, reader = call.entity, call.event, call.integration.session_file
         if entity.session and event.session not in ("", entity.session):
@@ -656,7 +581,7 @@ class HookMethods:
             return
         self._executor.agent_states.set_session_file(entity.gid, event.session, file, reader)
 
-    async def _digest(self, call: _Call, agent: _Agent) -> str:
+    async def _digest(self, call: Call, agent: _Agent) -> str:
         """Return the start-up digest at the first event of a session that can carry it."""
         was_missed = call.entity.harness and agent.digest_session != call.event.session
         if not (call.event.kind is EventType.SESSION_STARTED or was_missed) or not call.accepts_context:
@@ -664,14 +589,14 @@ class HookMethods:
         agent.digest_session = call.event.session
         return await self._digests.digest_of(call.entity.gid)
 
-    async def _on_turn_end(self, call: _Call, agent: _Agent, step: Step) -> str:
+    async def _on_turn_end(self, call: Call, agent: _Agent, step: Step) -> str:
         """Settle the turn's tasks, then continue it with the next message that may be delivered here."""
         gid, may_continue = call.entity.gid, agent.continuations < MAX_CONTINUATIONS and call.accepts_context
         await self._transcripts.search(gid)
         text = await self._deliverer.reply_reminder(gid) if may_continue else ""
         untold = [] if text else agent.work.missing(call.event, self._executor.gateway.background_work(gid))
         if not text:
-            await self._end_turn(gid, step)
+            await self._end_turn(call, agent, step)
             await self._executor.handle(*untold)
             may_continue &= not untold  # a notification is about to start the next turn
             text = await self._context(call, agent, step) if may_continue else ""
@@ -682,12 +607,18 @@ class HookMethods:
         await self._report(call, EventType.TOOL_USE if text or untold or agent.turns.has_queued else call.event.kind)
         return text
 
-    async def _end_turn(self, gid: Gid, step: Step) -> None:
-        if end := step.end:
-            output = end.final_output.encode("utf-8", "replace") if end.final_output else None
-            await self._deliverer.turn_ended(gid, output, ENDS[end.kind], step.turn, end.problem, end.outage)
+    async def _end_turn(self, call: Call, agent: _Agent, step: Step) -> None:
+        if (end := step.end) is None:
+            return
+        if step.turn == agent.continued_turn and call.dialect.prompts:  # its start belongs to its earlier end
+            prompts = tuple(Prompt(None, starts_turn=True) if one.starts_turn else one for one in end.prompts)
+            end = msgspec.structs.replace(end, prompts=prompts)
+        unsaved_until = 0.0 if call.is_token_only else self._spool.overflowed_at if self._spool else -math.inf
+        lost_hooks = agent.turns.began_by(step.turn, unsaved_until)
+        await self._executor.send_spooled_replies()
+        await end_checked_turn(call.entity.gid, end, ENDS[end.kind], step.turn, self._executor, lost_hooks=lost_hooks)
 
-    async def _context(self, call: _Call, agent: _Agent, step: Step, notes: str = "") -> str:
+    async def _context(self, call: Call, agent: _Agent, step: Step, notes: str = "") -> str:
         """Take and frame the messages that may be delivered at this event, after `notes`."""
         gid, event = call.entity.gid, call.event
         messages = await self._deliverer.take(
@@ -709,10 +640,10 @@ class HookMethods:
         ]
         return "\n\n".join(filter(None, (notes, *texts)))
 
-    async def _report(self, call: _Call, kind: EventType) -> None:
+    async def _report(self, call: Call, kind: EventType) -> None:
         """Record the agent's state, for the core and for the transports."""
         gid, state = call.entity.gid, _STATES[kind]
-        age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is _SAVED else 0
+        age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is SAVED else 0
         at = self._executor.clock.now().wall - age_ms
         # With the harness's own time, a slow hook cannot override what the transcript has recorded since.
         self._executor.agent_states.record_hook(gid, state, WallMs(min(at, call.event.stamp or at)))
@@ -722,18 +653,7 @@ class HookMethods:
         await self._executor.handle(AgentSeen(gid, status, observed=True))
 
 
-async def _find_transcript(entity: Entity, integration: Integration) -> str:
-    env = await trio.to_thread.run_sync(environment_of, entity.process)
-    return await trio.to_thread.run_sync(integration.dialect.find_transcript, entity.session, env)
-
-
-def _without_references(event: HookEvent, gid: str) -> HookEvent:
-    """Drop the event's path and URL, and replace its session id by one that can name no file and no other session."""
-    session = event.session and hashlib.blake2b(f"{gid} {event.session}".encode(), digest_size=16).hexdigest()
-    return msgspec.structs.replace(event, session=session, transcript="", api="")
-
-
-def _answer(call: _Call, output: bytes, wait_s: float) -> schema.HookAnswer:
+def _answer(call: Call, output: bytes, wait_s: float) -> schema.HookAnswer:
     """Only a question outlasts the daemon, and only beside its dialog: a hook must not hold a client without one."""
     repeats = call.event.question is not None and wait_s == DECISION_WAIT_S
     return schema.HookAnswer(output, wait_s=math.ceil(wait_s), repeats=repeats)
@@ -741,18 +661,3 @@ def _answer(call: _Call, output: bytes, wait_s: float) -> schema.HookAnswer:
 
 def _joined(messages: list[FramedMessage]) -> str:
     return "\n\n".join(message.text.framed for message in messages)
-
-
-def _program(env: bytes, harness: str) -> int:
-    """Return the process id of the hook's harness or, failing that, of a harness that it runs under; 0 if unknown."""
-    variables = filter(None, (integration_of(name).pid_variable for name in (harness, *HARNESSES)))
-    return next(filter(None, (_number(env, variable.encode()) for variable in variables)), 0)
-
-
-def _number(env: bytes, variable: bytes) -> int:
-    """Return a number that the hook passed on, or 0."""
-    for entry in env.split(b"\0"):
-        name, _, value = entry.partition(b"=")
-        if name == variable and value.isdigit() and len(value) <= 20:
-            return int(value)
-    return 0

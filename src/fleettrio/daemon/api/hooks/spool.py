@@ -12,8 +12,10 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 import re
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -23,6 +25,7 @@ from fleettrio._util.observe import get_logger
 from fleettrio.errors import FleetTrioError
 from fleettrio.identity.private_files import make_private_folder, write_private
 from fleettrio.ids import Gid, MsgId
+from fleettrio.integrations.hook import SPOOL_LIMIT
 from fleettrio.schema import Hook
 from fleettrio.transports.durable_files import reserve_space, save_record
 
@@ -58,6 +61,9 @@ class Spool:
         """The events that an earlier daemon could not store."""
         self._has_unstored = bool(self._inherited)
         self._is_full = False
+        self._held: set[str] = set()
+        self.overflowed_at = -math.inf
+        """The latest monotonic time at which a hook may have found no room for its event."""
 
     def watch(self, sessions: set[str]) -> None:
         """Publish the sessions whose events are to be saved."""
@@ -77,7 +83,9 @@ class Spool:
         names: list[str] = []
         with contextlib.suppress(OSError):
             names = os.listdir(self._folder)
-        for match in filter(None, map(_NAME.fullmatch, sorted({*names, *self._inherited}))):
+        if sum(name[0].isdigit() for name in names) >= SPOOL_LIMIT:
+            self.overflowed_at = time.monotonic()
+        for match in filter(None, map(_NAME.fullmatch, sorted({*names, *self._inherited} - self._held))):
             path = self._folder / match[0]
             with contextlib.suppress(OSError):
                 if match[0] in self._inherited:
@@ -86,12 +94,25 @@ class Spool:
                 elif match[0] not in self._applied:
                     yield Hook(match[2], path.read_bytes(), f"STAMP={match[1]}".encode())
                     self._applied.add(match[0])
-                if self._is_stored():
+                if self._is_stored() and match[0] not in self._held:
                     path.unlink(missing_ok=True)
                     self._applied.remove(match[0])
         if self._has_unstored and self._is_stored():
             with contextlib.suppress(OSError):
                 self._clear_unstored()
+
+    def hold(self, hook: Hook, stamp: int) -> None:
+        """Save an event that this daemon will apply later, in case it dies first."""
+        name = f"{stamp:020}.{hook.harness}"
+        self._held.add(name)
+        with contextlib.suppress(OSError, FleetTrioError):
+            write_private(self._folder / name, hook.input, replace=True)
+
+    def release(self, hook: Hook, stamp: int) -> None:
+        """Let `drain` delete a held event, which has been applied."""
+        name = f"{stamp:020}.{hook.harness}"
+        self._held.discard(name)
+        self._applied.add(name)
 
     def keep_if_unstored(self, hook: Hook, at: float) -> None:
         """Save an applied event for the next daemon. Once one does not fit, later ones could mislead, so none is."""

@@ -19,7 +19,6 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
 
 __all__ = (
-    "ANSWER_TAIL_BYTES",
     "TAIL_BYTES",
     "TranscriptWatcher",
     "run_transcript_watcher",
@@ -32,8 +31,6 @@ SEARCH_TIMEOUT_S = 30.0
 POLL_S = 0.25
 TAIL_BYTES = 1024 * 1024
 """The number of bytes to search at the end of a transcript."""
-ANSWER_TAIL_BYTES = 8 * TAIL_BYTES
-"""The same for the pieces of a long answer, between which a transcript may repeat each request."""
 RECORD_S, RECORD_POLL_S = 3.0, 0.03
 """Copilot CLI writes its transcript about 0.1 s late. The hook waits 5 s for its answer."""
 _T = TypeVar("_T")

@@ -24,9 +24,9 @@ from fleettrio.core.model.events import Event, HookDeliveryObserved, PromptTyped
 from fleettrio.daemon.api.hooks.spool import Handed
 from fleettrio.ids import Gid, MsgId
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
-from fleettrio.transports.nonces import carries_frame
+from fleettrio.transports.nonces import is_notification, is_typed
 
-__all__ = ("ENDS", "Step", "TurnTracker", "is_notification", "is_typed")
+__all__ = ("ENDS", "Step", "TurnTracker")
 
 ENDS = {EventType.TURN_ENDED: "done", EventType.INTERRUPTED: "interrupt", EventType.FAILED: "error"}
 """Events that end a turn, with their `TurnEnded.how`."""
@@ -80,6 +80,10 @@ class TurnTracker:
     def has_queued(self) -> bool:
         """Whether the harness has a prompt with which it will start the next turn."""
         return bool(self._queued) or self._queued_typed
+
+    def began_by(self, name: str, at: float) -> bool:
+        """Return whether a turn had begun by a monotonic time. One from before the daemon's start began at 0."""
+        return name in self._turns and self._turns[name].began_at <= at
 
     def returned(self, ids: Iterable[MsgId]) -> None:
         """Record messages that a hook of the running turn is returning."""
@@ -202,13 +206,3 @@ class TurnTracker:
             step.events.append(HookDeliveryObserved(self._gid, tuple(received), step.turn))
         if event.kind in ENDS and at >= turn.prompted_at:
             step.end, turn.end = event, turn.end or event
-
-
-def is_typed(prompt: str) -> bool:
-    """Return whether the operator wrote this prompt, rather than fleettrio or the harness."""
-    return not carries_frame(prompt) and not is_notification(prompt)
-
-
-def is_notification(prompt: str) -> bool:
-    """Return whether the prompt is the output of a background hook or task."""
-    return prompt.lstrip().startswith(("<task-notification>", "<system_notification>"))

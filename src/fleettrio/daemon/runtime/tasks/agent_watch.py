@@ -14,6 +14,7 @@ import sys
 
 import trio
 
+from fleettrio._util.files import read_tail
 from fleettrio._util.observe import get_logger
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.requests import DetachRequested
@@ -21,8 +22,11 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
-from fleettrio.daemon.runtime.tasks.turn_end import end_turn
+from fleettrio.daemon.runtime.tasks.turn_evidence import TURN_BYTES, end_checked_turn, with_transcript
 from fleettrio.ids import Gid
+from fleettrio.integrations.harnesses import integration_of
+from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
+from fleettrio.integrations.harnesses.reports import Report
 from fleettrio.panes.processes import Process
 
 __all__ = ("wait_for_exit", "watch_program", "watch_session_files")
@@ -102,11 +106,29 @@ async def _check_session_file(gid: Gid, executor: Executor) -> None:
     if gid in entities and entities[gid].status == "away":  # a program that was killed leaves its last report behind
         states.forget_hook(gid, entities[gid].since)
     elif end := states.ended_silently(gid, executor.clock.now().wall):
-        idle = AgentSeen(gid, "idle", observed=True)
-        if turn := end.turn or executor.gateway.current_turn(gid):
-            output = end.output.encode() if end.output else None
-            await end_turn(gid, output, end.how, executor, turn, end.problem, idle, outage=end.outage)
+        if gid in entities and (turn := end.turn or executor.gateway.current_turn(gid)):
+            await _end_silent_turn(entities[gid], end, turn, executor)
         else:
-            await executor.handle(idle)
+            await executor.handle(AgentSeen(gid, "idle", observed=True))
     elif (busy := states.not_ready(gid, "idle")) and gid in entities and entities[gid].status != busy.state:
         await executor.handle(AgentSeen(gid, str(busy.state), observed=True))
+
+
+async def _end_silent_turn(entity: Entity, report: Report, turn: str, executor: Executor) -> None:
+    """End a turn whose last hook was missed. Only a session file that is the transcript has an output."""
+    gid = entity.gid
+    end = HookEvent(
+        kind=EventType.TURN_ENDED,
+        name="",
+        turn=turn,
+        final_output=report.output,
+        problem=report.problem,
+        outage=report.outage,
+    )
+    if report.output and (path := executor.agent_states.session_file(gid)):
+        tail = await trio.to_thread.run_sync(read_tail, path, TURN_BYTES)
+        dialect = integration_of(entity.harness).dialect
+        known = executor.gateway.background_work(gid)
+        end = await trio.to_thread.run_sync(with_transcript, end, dialect, tail, report.at / 1000, known)
+        await executor.handle(*(end.work.events(gid, turn, starts_turn=False) if end.work else ()))
+    await end_checked_turn(gid, end, report.how, turn, executor, AgentSeen(gid, "idle", observed=True))

@@ -4,6 +4,7 @@
 2. A program that the daemon runs is restarted without its session.
 3. A client in a terminal gets its harness's `new_command`. Its hook must then report a new session. One that reports a
    session only with its first prompt must show `new_screen`. Otherwise its conversation counts as unknown.
+4. Its transcript is searched first, because the hook of the operator's prompt may have been missed.
 """
 
 from __future__ import annotations
@@ -13,10 +14,11 @@ import functools
 import trio
 
 from fleettrio._util.observe import failpoint
-from fleettrio.core.model.events import ConversationChecked, ConversationReplaced, WithdrawalsRead
+from fleettrio.core.model.events import ConversationChecked, ConversationReplaced, PromptTyped, WithdrawalsRead
 from fleettrio.core.model.rows import Conversation, Entity, InboxRow
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools
+from fleettrio.daemon.runtime.tasks.turn_evidence import has_typed_prompt
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.panes.herdr import HerdrError
@@ -79,6 +81,9 @@ async def _restart(row: InboxRow, transport: Renewable, executor: Executor) -> N
 async def _clear(row: InboxRow, terminal: Typable, transport: Transport, executor: Executor) -> NotReady | None:
     gid = row.gid
     harness = load_harness(executor.gateway.roster.entities[gid].harness)
+    known = executor.gateway.roster.entities[gid]
+    if known.conversation in (Conversation.FLEET, Conversation.EMPTY) and await has_typed_prompt(known):
+        await executor.handle(PromptTyped(gid, "unreported"))
     view = await terminal.view() if harness.new_screen else None
     if (entity := _entity_for(row, executor)) is None or awaits_tools(gid, executor):
         return NotReady(AgentState.IDLE, "the agent's client is not ready for a new conversation")

@@ -11,7 +11,7 @@ from fleettrio.ids import Gid
 from fleettrio.transports.text.credentials import mask_credentials
 from fleettrio.transports.text.sanitise import error_line, one_line
 
-__all__ = ("end_turn", "outage_seen", "turn_ended")
+__all__ = ("end_turn", "outage_seen", "report_end", "turn_ended")
 
 
 async def end_turn(
@@ -24,10 +24,15 @@ async def end_turn(
     *then: Event,
     outage: Outage | None = None,
 ) -> None:
-    """Report a turn's end, and `then` in the same batch. A long answer is stored before the reply that refers to it."""
-    for data in executor.gateway.answer_files(gid, turn, output) if output else ():
+    """Report a turn's end, and `then` in the same batch."""
+    await report_end(turn_ended(gid, output, how, executor, turn, problem, outage), executor, *then)
+
+
+async def report_end(end: TurnEnded, executor: Executor, *then: Event) -> None:
+    """Store a long answer before the reply that refers to it."""
+    for data in executor.gateway.answer_files(end.gid, end.turn, end.final_output) if end.final_output else ():
         await executor.files.keep(data)
-    await executor.handle(turn_ended(gid, output, how, executor, turn, problem, outage), *then)
+    await executor.handle(end, *then)
 
 
 def turn_ended(

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 import msgspec
 
+from fleettrio.integrations.harnesses.claude import sessions, turns
 from fleettrio.integrations.harnesses.claude.errors import is_resumption, with_reset
 from fleettrio.integrations.harnesses.claude.questions import with_question
 from fleettrio.integrations.harnesses.claude.work import work_in
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.final_message import whole_output
+from fleettrio.integrations.harnesses.work import WorkReport
 
 __all__ = ("Claude",)
 
@@ -40,9 +44,18 @@ class Claude(CommandDialect):
     turn_field = "prompt_id"
     questions = ("AskUserQuestion", "ExitPlanMode")
     input_marks = (b"hook_additional_context",)
+    find_transcript = staticmethod(sessions.find_transcript)
+    prompts = staticmethod(turns.prompts)
     whole_output = staticmethod(whole_output)
     with_reset = staticmethod(with_reset)
     refusal = b'{"decision":"block","reason":"fleettrio: the task that reached the usage limit has been withdrawn"}'
+
+    def has_end(self, transcript: bytes, until: float, end: HookEvent) -> bool:
+        output = end.final_output or end.problem
+        return not output or turns.has_output(transcript, until, output)
+
+    def work_at_end(self, transcript: bytes, until: float, end: HookEvent, known: Collection[str]) -> WorkReport | None:
+        return end.work and turns.with_started_work(transcript, until, end.work)
 
     def shows_dialog(self, event: HookEvent) -> bool:
         """A subagent's dialog opens only after its hooks have exited."""

@@ -16,7 +16,15 @@ from fleettrio.ids import WallMs
 from fleettrio.integrations.harnesses.claude.errors import with_error
 from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Report
 
-__all__ = ("explain_end", "find_status_file", "is_saved", "read_status", "session_of_process", "watch_interrupts")
+__all__ = (
+    "explain_end",
+    "find_status_file",
+    "find_transcript",
+    "is_saved",
+    "read_status",
+    "session_of_process",
+    "watch_interrupts",
+)
 
 _MAX_FILE_BYTES = 65_536
 _MARK = b'"[Request interrupted by user'
@@ -47,7 +55,12 @@ def session_of_process(pid: int) -> str:
 
 def is_saved(session: str, env: Mapping[str, str]) -> bool:
     """Return whether the session has a transcript. It is created at the first prompt."""
-    return any((project / f"{session}.jsonl").is_file() for project in _folder(env).glob("projects/*"))
+    return bool(find_transcript(session, env))
+
+
+def find_transcript(session: str, env: Mapping[str, str]) -> str:
+    paths = (project / f"{session}.jsonl" for project in _folder(env).glob("projects/*"))
+    return next((str(path) for path in paths if os.path.isfile(path)), "")
 
 
 def find_status_file(transcript: str, pid: int, candidates: Iterable[int]) -> Path | None:

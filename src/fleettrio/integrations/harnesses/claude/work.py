@@ -14,7 +14,7 @@ from fleettrio.core.model.events import COMMAND, SUBAGENT
 from fleettrio.integrations.harnesses.dialect import Fields
 from fleettrio.integrations.harnesses.work import WorkReport
 
-__all__ = ("work_in",)
+__all__ = ("notified_work", "work_in")
 
 _KINDS = {"shell": COMMAND, "subagent": SUBAGENT, "workflow": SUBAGENT}
 """Other types include idle teammates, and watchers that Claude Code starts by itself."""
@@ -29,12 +29,19 @@ def work_in(name: str, fields: Fields) -> WorkReport | None:
     """Return what the input of the hook event `name` says about background work."""
     if name == "PostToolUse":
         return _of_tool(fields.text("tool_name"), fields.mapping("tool_response"))
-    if name == "UserPromptSubmit" and (found := _NOTIFICATION.match(fields.text("prompt"))):
-        is_over = "<status>" in found[2] and _INTERIM not in found[2]  # a monitor's event has no status
-        return WorkReport(ended=(found[1],)) if is_over else WorkReport(interim=(found[1],))
+    if name == "UserPromptSubmit":
+        return notified_work(fields.text("prompt"))
     if name == "Stop" and (tasks := fields.objects("background_tasks")) is not None:
         return WorkReport(running={one.text("id"): _KINDS.get(one.text("type"), "") for one in tasks})
     return None
+
+
+def notified_work(prompt: str) -> WorkReport | None:
+    """Return the work that a prompt reports on, if it is such a notification."""
+    if (found := _NOTIFICATION.match(prompt)) is None:
+        return None
+    is_over = "<status>" in found[2] and _INTERIM not in found[2]  # a monitor's event has no status
+    return WorkReport(ended=(found[1],)) if is_over else WorkReport(interim=(found[1],))
 
 
 def _of_tool(tool: str, response: Mapping[str, Any] | None) -> WorkReport | None:

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Literal
 
 import msgspec
 
 from fleettrio.integrations.edits.plans import home_of
-from fleettrio.integrations.harnesses.codex import work
-from fleettrio.integrations.harnesses.codex.plans import with_plan
+from fleettrio.integrations.harnesses.codex import turns, work
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
+from fleettrio.integrations.harnesses.work import WorkReport
 
 __all__ = ("Codex",)
 
@@ -44,13 +44,19 @@ class Codex(CommandDialect):
     context_events = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop")
     turn_field = "turn_id"
     input_marks = (b'"type":"response_item"',)
-    whole_output = staticmethod(with_plan)
-    work_at_end = staticmethod(work.work_at_end)
+    whole_output = staticmethod(turns.whole_output)
+    prompts = staticmethod(turns.prompts)
     work_over = staticmethod(work.work_over)
 
     def event_of(self, fields: Fields) -> HookEvent:
         event = super().event_of(fields)
         return msgspec.structs.replace(event, work=work.work_in(event.name, fields))
+
+    def has_end(self, transcript: bytes, until: float, end: HookEvent) -> bool:
+        return not end.final_output or turns.has_end(transcript, until, end.turn)
+
+    def work_at_end(self, transcript: bytes, until: float, end: HookEvent, known: Collection[str]) -> WorkReport | None:
+        return work.work_at_end(transcript, until, end.turn, known)
 
     def find_transcript(self, session: str, env: Mapping[str, str]) -> str:
         folder = Path(env.get("CODEX_HOME") or home_of(env) / ".codex")

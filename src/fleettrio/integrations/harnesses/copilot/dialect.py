@@ -13,7 +13,7 @@ from datetime import datetime
 
 import msgspec
 
-from fleettrio.integrations.harnesses.copilot.sessions import report_at_hook
+from fleettrio.integrations.harnesses.copilot.sessions import prompts, report_at_hook
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.launch import UUID
@@ -37,6 +37,7 @@ class Copilot(Dialect):
     queues = False
     begins_idle = False
     input_marks = (b'"type":"user.message"', b'"type":"tool.execution_')
+    prompts = staticmethod(prompts)
     report_at_hook = staticmethod(report_at_hook)
 
     def event_of(self, fields: Fields) -> HookEvent:

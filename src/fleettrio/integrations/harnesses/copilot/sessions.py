@@ -12,9 +12,9 @@ from fleettrio._util.answers import OUTPUT_LIMIT, omission
 from fleettrio._util.files import read_tail
 from fleettrio.ids import WallMs
 from fleettrio.integrations.harnesses.outages import classify
-from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Report, wall_of
+from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Prompt, Report, wall_of
 
-__all__ = ("current_state", "report_at_hook")
+__all__ = ("current_state", "prompts", "report_at_hook")
 
 _HISTORY_BYTES = 16 * TAIL_BYTES
 """A saved hook event may be followed by further turns."""
@@ -36,6 +36,8 @@ class _Data(msgspec.Struct, rename="camel"):
     hook_type: str = ""
     input: _HookInput = _HookInput()
     content: object = None
+    delivery: object = None
+    source: object = None
     summary: object = None
     chunk_index: object = None
     usage: _Usage | None = None
@@ -107,6 +109,14 @@ def report_at_hook(transcript: str, stamp: int) -> Report | None:
         output = omission("Copilot did not keep the beginning, which reached the token limit").lstrip() + output
     problem = OUTPUT_LIMIT if any(is_cut[:1]) else ""
     return Report(AgentState.IDLE, WallMs(stamp), how="done", output=output or None, problem=problem)
+
+
+def prompts(transcript: bytes, until: float) -> Iterator[Prompt]:
+    """Yield the prompts, newest first. One that Copilot has added itself names its source."""
+    for event in _events(transcript):
+        if event.type == "user.message" and not event.subagent and event.timestamp.timestamp() <= until:
+            text = str(event.data.content) if event.data.source in (None, "user") else None
+            yield Prompt(text, starts_turn=event.data.delivery != "steering")
 
 
 def _events(data: bytes) -> Iterator[_Event]:

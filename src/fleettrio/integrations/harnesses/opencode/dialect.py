@@ -58,6 +58,7 @@ class OpenCode(Dialect):
             session=fields.text("session"),
             turn=fields.text("message"),
             prompt=fields.text("prompt"),
+            prompts=fields.prompts(),
             final_output=fields.text_or_none("words"),
             problem=OUTPUT_LIMIT if fields.text("finish") == "length" else problem,
             outage=_outage(error) if problem else None,

@@ -16,7 +16,7 @@ const MAX_OUTPUT_CHARS = 2097152 // above every body limit, so the reply marks t
 // opencode can load the plugin from two places and initialise it again, after which only some instances get events.
 const shared = (globalThis[Symbol.for("fleettrio.state")] ??= {
   parents: new Map(), // session → its parent session, or ""
-  turns: new Map(), // session → its running turn: { id, prompt (the latest), error, hasRetried }
+  turns: new Map(), // session → its running turn: { id, prompt (the latest), prompts, error, hasRetried }
   queue: Promise.resolve(),
 })
 globalThis[Symbol.for("fleettrio.plugin")] = true // disables an installed copy from release 0.1.0
@@ -100,7 +100,7 @@ export const Fleettrio = async ({ client, serverUrl }) => {
       for (const [id, call] of calls) if (call.turn === turn) calls.delete(id)
       const words = text(answer?.parts, MAX_OUTPUT_CHARS)
       const failure = event === "session.error" ? describe(error) : undefined
-      await tell(event, sessionID, { message: turn.id, words, finish, error: failure })
+      await tell(event, sessionID, { message: turn.id, prompts: turn.prompts, words, finish, error: failure })
       if (!(await parentOf(sessionID))) awaitMessage(sessionID, turn.prompt).catch(() => {})
     },
     "session.status": async ({ sessionID, status }) => {
@@ -137,7 +137,8 @@ export const Fleettrio = async ({ client, serverUrl }) => {
     "chat.message": ({ sessionID }, output) =>
       inOrder(async () => {
         if (turns.get(sessionID)?.prompt.id === output.message.id) return
-        turns.set(sessionID, { id: turns.get(sessionID)?.id ?? output.message.id, prompt: output.message })
+        const prompts = [...(turns.get(sessionID)?.prompts ?? []), excerpt(text(output.parts))]
+        turns.set(sessionID, { id: turns.get(sessionID)?.id ?? output.message.id, prompt: output.message, prompts })
         const answer = await tell("chat.message", sessionID, { prompt: text(output.parts) })
         if (answer?.context) output.parts.push(behind(output, sessionID, answer.context))
       }),
@@ -170,6 +171,9 @@ const behind = (output, sessionID, context) => {
 }
 
 const describe = ({ name, data }) => ({ name, message: data?.message?.slice(0, MAX_CHARS), status: data?.statusCode })
+
+// The end of a turn lists its prompts again, in case a report was lost. One line shows whether each is a fleet message.
+const excerpt = (prompt) => ({ text: prompt.match(/^[ \t]*\[?fleettrio[ :].{0,80}/m)?.[0] ?? prompt.slice(0, 80) })
 
 const text = (parts, limit = MAX_CHARS) =>
   (parts ?? [])

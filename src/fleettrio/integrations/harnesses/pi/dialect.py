@@ -44,6 +44,7 @@ class Pi(Dialect):
             session=fields.text("session"),
             turn=fields.text("turn"),
             prompt=fields.text("prompt"),
+            prompts=fields.prompts(),
             final_output=fields.text_or_none("output"),
             problem=OUTPUT_LIMIT if fields.text("stop_reason") == "length" else error,
             outage=classify(error) if error else None,

@@ -17,7 +17,7 @@ const FRAME = /^\[fleettrio \w+\] /
 
 export default function (pi) {
   let session, waiting, timer
-  let turn // { id, answer (the latest), isAborted, awaitsPrompt }
+  let turn // { id, answer (the latest), isAborted, awaitsPrompt, prompts }
   let queue = Promise.resolve()
   let sequence = 0 // the daemon would take two equal events for one
   // Messages that arrived while pi was busy. In pi's own queue, an interrupt would move them into the editor.
@@ -29,9 +29,10 @@ export default function (pi) {
     return (queue = queue.then(async () => (await run(["pi"], input, LIMIT_MS).done).stdout))
   }
 
-  const reportEnd = (event, { id, answer, isAborted }) =>
+  const reportEnd = (event, { id, answer, isAborted, prompts }) =>
     report(event, {
       turn: id,
+      prompts: prompts.splice(0),
       stop_reason: isAborted ? "aborted" : answer?.stopReason,
       error: answer?.errorMessage?.slice(0, MAX_CHARS),
       output: text(answer, MAX_OUTPUT_CHARS),
@@ -41,6 +42,7 @@ export default function (pi) {
   const begin = async (event, prompt) => {
     const previous = turn
     turn = { id: randomUUID(), awaitsPrompt: event === "prompt" && prompt !== undefined }
+    turn.prompts = [excerpt(prompt ?? "")]
     const context = await report(event, { prompt: prompt?.slice(0, MAX_CHARS) })
     if (previous) await reportEnd("replaced", previous)
     return context
@@ -103,7 +105,10 @@ export default function (pi) {
     if (message.role !== "user") return
     if (turn.awaitsPrompt) turn.awaitsPrompt = false
     else if (turn.answer?.stopReason === "stop") await begin("queued_prompt", text(message))
-    else await report("queued_prompt", { prompt: text(message) })
+    else {
+      turn.prompts.push(excerpt(text(message)))
+      await report("queued_prompt", { prompt: text(message) })
+    }
   })
 
   pi.on("message_end", ({ message }) => {
@@ -140,6 +145,9 @@ export default function (pi) {
 }
 
 const note = (content) => ({ customType: TYPE, content, display: true })
+
+// The end of a turn lists its prompts again, in case a report was lost. One line shows whether each is a fleet message.
+const excerpt = (prompt) => ({ text: prompt.match(/^[ \t]*\[?fleettrio[ :].{0,80}/m)?.[0] ?? prompt.slice(0, 80) })
 
 const text = (message, limit = MAX_CHARS) => {
   const content = message?.content ?? []

@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
-from fleettrio.integrations.harnesses.qwen.sessions import steering_prompts
+from fleettrio.integrations.harnesses.qwen.sessions import find_transcript, prompts, steering_prompts
 
 __all__ = ("Qwen",)
 
@@ -35,6 +35,11 @@ class Qwen(CommandDialect):
     turn_field = "prompt_id"
     questions = ("ask_user_question", "exit_plan_mode")
     unreported_prompts = staticmethod(steering_prompts)
+    find_transcript = staticmethod(find_transcript)
+    prompts = staticmethod(prompts)
+
+    def has_end(self, transcript: bytes, until: float, end: HookEvent) -> bool:
+        return steering_prompts(transcript, until, end.final_output or "") is not None
 
     def event_of(self, fields: Fields) -> HookEvent:
         event = super().event_of(fields)

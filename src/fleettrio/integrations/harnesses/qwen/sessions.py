@@ -9,8 +9,11 @@ from pathlib import Path
 import msgspec
 
 from fleettrio.integrations.harnesses.qwen.configuration import home_of
+from fleettrio.integrations.harnesses.reports import Prompt
 
-__all__ = ("is_saved", "steering_prompts")
+__all__ = ("find_transcript", "is_saved", "prompts", "steering_prompts")
+
+_JOINED = "mid_turn_user_message"
 
 
 class _Part(msgspec.Struct):
@@ -30,8 +33,21 @@ class _Record(msgspec.Struct):
 
 def is_saved(session: str, env: Mapping[str, str]) -> bool:
     """Return whether the session has a transcript. It is created at the first prompt."""
+    return bool(find_transcript(session, env))
+
+
+def find_transcript(session: str, env: Mapping[str, str]) -> str:
     folder = Path(env.get("QWEN_RUNTIME_DIR") or home_of(env))
-    return any((chats / f"{session}.jsonl").is_file() for chats in folder.glob("projects/*/chats"))
+    paths = (chats / f"{session}.jsonl" for chats in folder.glob("projects/*/chats"))
+    return next((str(path) for path in paths if path.is_file()), "")
+
+
+def prompts(transcript: bytes, until: float) -> Iterator[Prompt]:
+    """Yield the prompts, newest first."""
+    for record in _messages_before(transcript, until):
+        if record.type == "user":
+            text = "\n".join(part.text for part in record.message.parts)
+            yield Prompt(text if record.subtype in ("", _JOINED) else None, starts_turn=record.subtype != _JOINED)
 
 
 def steering_prompts(transcript: bytes, until: float, output: str) -> list[str] | None:
@@ -45,7 +61,7 @@ def steering_prompts(transcript: bytes, until: float, output: str) -> list[str] 
         if index == 0 and not (record.type == "assistant" and output.rstrip().endswith("".join(texts[-1:]).strip())):
             return None
         if record.type == "user":
-            if record.subtype != "mid_turn_user_message":
+            if record.subtype != _JOINED:
                 break
             prompts.insert(0, "".join(texts))
     return prompts

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.daemon.api.hooks import handler, transcript
+from fleettrio.daemon.api.hooks import calls, transcript
 from fleettrio.integrations.harnesses.copilot import INTEGRATION
 from fleettrio.integrations.harnesses.copilot.dialect import Copilot
 from fleettrio.integrations.harnesses.copilot.sessions import report_at_hook
@@ -128,7 +128,7 @@ def test_transcript_reports_idleness_and_answered_dialogs(events, write_until, m
 
 @pytest.fixture
 async def session(tmp_path, monkeypatch, write_until):
-    monkeypatch.setattr(handler, "environment_of", lambda _pid: {"COPILOT_HOME": str(tmp_path)})
+    monkeypatch.setattr(calls, "environment_of", lambda _pid: {"COPILOT_HOME": str(tmp_path)})
     write_until('"session.start"')
     async with recorded_session("copilot", RECORDED, tmp_path) as session:
         yield session
@@ -150,6 +150,7 @@ async def start_task(session, prompt):
 async def test_task_is_answered_unless_the_user_joins_its_turn(session, events, write_until, prompt, is_answered):
     task = await start_task(session, "prompt")
     write_until('"agentStop"')
+    events.write_text(events.read_text().replace("SAY hello", "[fleettrio 0123abcd] an earlier message"))
     await session.fire("prompt", prompt=prompt)
     assert await session.fire("stop", transcript_path=str(events)) is None
     assert (await session.answer(task) == "auto") == is_answered

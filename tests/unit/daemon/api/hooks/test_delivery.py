@@ -16,6 +16,7 @@ from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
+from fleettrio.daemon.runtime.tasks.turn_end import end_turn
 from fleettrio.ids import MsgId
 from fleettrio.schema import Confirm, Pull
 from fleettrio.testing.broker_model.session import MemoryBroker
@@ -157,7 +158,7 @@ async def test_final_output_answers_every_message_of_the_turn(beta: RuntimeHost)
     deliverer, gid = HookDeliverer(beta.executor), beta.gid("worker")
     ids = [await send_task(beta, when="now") for _ in range(3)]
     await deliverer.confirm(gid, nonces=[one.nonce for one in await take(beta)])
-    await deliverer.turn_ended(gid, b"all is well", "done")
+    await end_turn(gid, b"all is well", "done", beta.executor)
     rows = await beta.store.lookup_inbox([(msg_id, gid) for msg_id in ids])
     assert [row.answer for row in rows if row] == ["auto"] * 3
 

@@ -14,6 +14,7 @@ from fleettrio.transports.text.frame import unframe
 from tests.support.recorded_hooks import recorded_session
 
 RECORDED = json.loads(Path(__file__).with_name("qwen-0.24.4.json").read_text())
+FRAME = "[fleettrio 0123abcd] an earlier message"
 TRANSCRIPT = "\n".join(map(json.dumps, RECORDED["transcript"])).encode()
 
 
@@ -73,7 +74,7 @@ def test_only_the_steering_prompts_of_the_ending_turn_are_found(until, output, p
 @pytest.fixture
 async def session(tmp_path):
     async with recorded_session("qwen", RECORDED, tmp_path) as session:
-        await session.fire("prompt", prompt="[fleettrio 0123abcd] an earlier message")
+        await session.fire("prompt", prompt=FRAME)
         yield session
 
 
@@ -100,6 +101,7 @@ async def test_final_output_is_withheld_if_the_user_steered_the_turn(session, tm
     task = await session.send("do it", "now")
     await session.fire("tool results")
     records = RECORDED["transcript"][5 : 9 if is_steered else 7]
+    records[0] = records[0] | {"message": {"parts": [{"text": FRAME}]}}
     transcript = tmp_path / "session.jsonl"
     transcript.write_text("\n".join(json.dumps(one | {"timestamp": "2020-01-01T00:00:00Z"}) for one in records))
     await session.fire("stop", transcript_path=str(transcript), last_assistant_message="two" if is_steered else "one")

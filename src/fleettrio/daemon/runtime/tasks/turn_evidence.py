@@ -1,0 +1,104 @@
+"""Check the end of a turn against the client's transcript, because any hook may have been missed.
+
+1. A prompt that only the transcript shows counts as if its hook had run: the operator's makes the turn private.
+2. If no hook reported the message or notification that started the turn, the turn answers nothing. Nor does it if hooks
+   could not be saved during it, unless the transcript shows all of it.
+3. An output that the transcript does not confirm is marked. `core.tasks.completion` decides who may read it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+
+import msgspec
+import trio
+
+from fleettrio._util.answers import omission
+from fleettrio._util.files import read_tail
+from fleettrio._util.processes import environment_of
+from fleettrio.core.model.events import Event, PromptTyped
+from fleettrio.core.model.rows import Entity, InboxState
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.turn_end import report_end, turn_ended
+from fleettrio.ids import Gid, short_id
+from fleettrio.integrations.harnesses import find_integration
+from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent
+from fleettrio.integrations.harnesses.reports import Prompt
+from fleettrio.transports.nonces import is_typed, nonces_in, short_ids_in
+
+__all__ = ("TURN_BYTES", "end_checked_turn", "find_transcript", "has_typed_prompt", "with_transcript")
+
+TURN_BYTES = 8 * 1024 * 1024
+"""How much of the end of a transcript is searched for a turn."""
+_UNCONFIRMED = omission("the client's transcript does not confirm that this is the whole answer").lstrip()
+
+
+def with_transcript(
+    end: HookEvent, dialect: Dialect, tail: bytes, until: float, known: Collection[str] = ()
+) -> HookEvent:
+    """Complete the end of a turn at the Unix time `until`. `known` is the agent's background work. No I/O."""
+    ends = (at for at in (until, math.inf) if dialect.has_end(tail, at, end))  # the clock may have been set back
+    recorded_by = next(ends, None)
+    until = recorded_by or until
+    prompts: list[Prompt] = []
+    for prompt in dialect.prompts(tail, until) if dialect.prompts else ():
+        prompts.insert(0, prompt)
+        if prompt.starts_turn:
+            break
+    end = msgspec.structs.replace(end, prompts=tuple(prompts), is_unrecorded=bool(tail) and not recorded_by)
+    if end.kind is not EventType.TURN_ENDED:
+        return end
+    output = (dialect.whole_output and dialect.whole_output(tail, until, end.final_output or "")) or end.final_output
+    if output and not recorded_by:
+        output = _UNCONFIRMED + output
+    return msgspec.structs.replace(end, final_output=output, work=dialect.work_at_end(tail, until, end, known))
+
+
+async def end_checked_turn(
+    gid: Gid, end: HookEvent, how: str, turn: str, executor: Executor, *then: Event, lost_hooks: bool = False
+) -> None:
+    """Report the end of a turn. `lost_hooks` says that hooks could be neither answered nor saved for a part of it."""
+    has_start = any(prompt.starts_turn for prompt in end.prompts)
+    has_gap = lost_hooks and (end.is_unrecorded or not has_start)
+    if any(map(_is_typed, end.prompts)) and turn not in executor.gateway.turns[gid].typed:
+        has_gap = True
+        if not end.is_unrecorded:  # or else the prompt may be an earlier turn's
+            await executor.handle(PromptTyped(gid, turn))
+    has_gap |= has_start and _missed_start(gid, end, executor)
+    output = end.final_output.encode("utf-8", "replace") if end.final_output else None
+    ended = turn_ended(gid, output, how, executor, turn, end.problem, end.outage)
+    await report_end(msgspec.structs.replace(ended, has_gap=has_gap, is_unrecorded=end.is_unrecorded), executor, *then)
+
+
+async def find_transcript(entity: Entity, dialect: Dialect) -> str:
+    """Return the path of an agent's transcript when no hook has given it, or ""."""
+    return await trio.to_thread.run_sync(
+        lambda: dialect.find_transcript(entity.session, environment_of(entity.process))
+    )
+
+
+async def has_typed_prompt(entity: Entity) -> bool:
+    """Return whether an agent's transcript shows a prompt of the operator in any turn."""
+    integration = find_integration(entity.harness)
+    if integration is None or (prompts := integration.dialect.prompts) is None or not entity.session:
+        return False
+    path = await find_transcript(entity, integration.dialect)
+    return await trio.to_thread.run_sync(lambda: any(map(_is_typed, prompts(read_tail(path, TURN_BYTES), math.inf))))
+
+
+def _is_typed(prompt: Prompt) -> bool:
+    return prompt.text is not None and is_typed(prompt.text)
+
+
+def _missed_start(gid: Gid, end: HookEvent, executor: Executor) -> bool:
+    gateway = executor.gateway
+    text = end.prompts[0].text or ""
+    ended = {*end.prompts[0].ended_work} - {*(end.work.running or () if end.work else ())}
+    rows = filter(None, (gateway.ledger.get((one, gid)) for one in executor.nonces.delivered(nonces_in(text), gid)))
+    unopened = (row for row in rows if row.wants_reply and not (row.answer or gateway.tasks.get(gid, row.msg_id)))
+    return (
+        not ended.isdisjoint(gateway.background_work(gid))
+        or not short_ids_in(text).isdisjoint(map(short_id, gateway.unreported_messages(gid)))
+        or any(row.state is InboxState.INJECTING for row in unopened)
+    )

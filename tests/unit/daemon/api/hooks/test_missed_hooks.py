@@ -1,0 +1,148 @@
+"""A turn is checked against the transcript, which may be late, before it answers a task."""
+
+import functools
+import json
+
+import pytest
+import trio
+
+from fleettrio._util.answers import has_omission
+from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.hooks import calls, handler, transcript
+from fleettrio.daemon.api.hooks.delivery import HookDeliverer
+from fleettrio.daemon.api.hooks.spool import Spool
+from fleettrio.daemon.api.server.listener import Connection
+from fleettrio.daemon.api.server.sessions import Sessions
+from fleettrio.daemon.api.views.digest import Digests
+from fleettrio.integrations.hook import SPOOL_LIMIT
+from fleettrio.schema import Hook
+from tests.support import claude_transcripts
+from tests.support.claude_transcripts import CUT, GO_ON, REST, WHOLE, said, transcript_of
+from tests.support.core.hook_delivery import ALL
+from tests.support.recorded_hooks import recorded_session
+
+PIPE = Connection(pid=1, uid=1)
+JOINED = {"attachment": {"type": "queued_command", "prompt": "private", "origin": {"kind": "human"}}}
+user = functools.partial(claude_transcripts.record, "user")
+STARTED = user([{"type": "tool_result"}], extra={"toolUseResult": {"backgroundTaskId": "job1"}})
+TOLD = "<task-notification><task-id>job1</task-id><status>completed</status>"
+LISTED = [{"id": "job1", "type": "shell"}]
+
+
+class Turn:
+    def __init__(self, session, folder):
+        self.session, self.folder = session, folder
+        self.executor = session.host.executor
+        self.is_token_only = False
+        self.write()
+        self.restart()
+
+    def restart(self):
+        executor = self.executor
+        watcher = transcript.TranscriptWatcher(HookDeliverer(executor))
+        spool = Spool(self.folder / "hooks")
+        self.hooks = handler.HookMethods(executor, Sessions(executor), watcher, Digests(executor), spool)
+
+    def write(self, *records):
+        self.tail = transcript_of(one | {"timestamp": "2026-01-01T00:00:00Z"} for one in records)
+        (self.folder / "transcript").write_bytes(self.tail)
+
+    async def fire(self, name, **fields):
+        fields |= {"hook_event_name": name, "session_id": "s", "prompt_id": "t"}
+        data = json.dumps(fields | {"transcript_path": str(self.folder / "transcript")}).encode()
+        caller = Caller(self.session.gid, "worker", is_token_only=self.is_token_only)
+        await self.hooks.hook(Hook("claude", data, transcript=self.tail), caller, PIPE)
+
+    async def begin(self):
+        self.task = await self.session.send("task", "idle")
+        take = HookDeliverer(self.executor).take
+        (taken,) = await take(self.session.gid, whens=ALL, budget=9000, limit=1, via="hook", connection=PIPE)
+        await self.fire("UserPromptSubmit", prompt=taken.text.framed)
+        return user(taken.text.framed)
+
+    async def stop(self, *records, running=()):
+        self.write(*records)
+        await self.fire("Stop", last_assistant_message="Tests pass.", background_tasks=running)
+        return await self.result()
+
+    async def result(self):
+        """Return the answer, the way in which the task has ended, or None if it is open."""
+        host = self.session.host
+        for row in self.executor.gateway.ledger.queue(host.gid("human")):
+            if row.kind == "REPLY" and (stored := await host.store.message(*row.key)):
+                return stored.body.decode()
+        (row,) = await host.store.lookup_inbox([(self.task, self.session.gid)])
+        return next((how for how, detail in END_DETAILS.items() if detail == row.detail), None)
+
+
+@pytest.fixture
+async def turn(tmp_path, monkeypatch):
+    monkeypatch.setattr(transcript, "RECORD_S", 0.0)
+    monkeypatch.setattr(calls, "LAG_S", 600.0)
+    monkeypatch.setattr(handler, "REPLAY_S", 0.01)
+    async with recorded_session("claude", {}, tmp_path) as session:
+        yield Turn(session, tmp_path)
+
+
+@pytest.mark.parametrize("is_token_only", [False, True])
+@pytest.mark.parametrize(
+    ("before", "during", "running", "result"),
+    [
+        pytest.param([user("private"), said("Secret.", "0")], [], [], "Tests pass.", id="an earlier prompt"),
+        pytest.param([], [JOINED], [], "typed", id="a prompt has joined"),
+        pytest.param([], [user("a skill", extra={"isMeta": True})], [], "Tests pass.", id="added context"),
+        pytest.param([], [JOINED, user("summary", extra={"isCompactSummary": True})], [], "typed", id="compacted"),
+        pytest.param([], [STARTED], LISTED, None, id="a command"),
+        pytest.param([], [STARTED], [], None, id="a command whose notification is queued"),
+        pytest.param([], [], LISTED, None, id="a command of unknown origin"),
+        pytest.param([STARTED], [], LISTED, "Tests pass.", id="an old server"),
+        pytest.param(
+            [], [STARTED, {"attachment": {"type": "queued_command", "prompt": TOLD}}], [], "Tests pass.", id="told"
+        ),
+    ],
+)
+async def test_the_transcript_replaces_a_missed_hook(turn, is_token_only, before, during, running, result):
+    turn.is_token_only = is_token_only
+    assert await turn.stop(*before, await turn.begin(), *during, REST, running=running) == result
+
+
+@pytest.mark.parametrize("has_start", [False, True])
+@pytest.mark.parametrize("cause", ["token socket", "full spool", ""])
+async def test_a_turn_with_lost_hooks_needs_its_whole_transcript(turn, cause, has_start):
+    turn.is_token_only = cause == "token socket"
+    prompt = await turn.begin()
+    for number in range(SPOOL_LIMIT if cause == "full spool" else 0):
+        (turn.folder / "hooks" / f"{number:020}.claude").write_text("{}")
+    turn.restart()
+    result = await turn.stop(*[prompt] * has_start, REST)
+    assert result == ("unverified" if cause and not has_start else "Tests pass.")
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("written", [0, 1, 2, 3])
+async def test_an_answer_waits_for_a_late_transcript(turn, written, restarts):
+    earlier = [REST, {"type": "system", "subtype": "stop_hook_summary"}]
+    records = [await turn.begin(), CUT, GO_ON, REST]
+    assert await turn.stop(*earlier, *records[:written]) is None
+    turn.write(*earlier, *records)
+    if restarts:
+        turn.restart()
+    async with trio.open_nursery() as nursery:
+        await nursery.start(turn.hooks.run_replay)
+        with trio.fail_after(60):
+            while list(turn.folder.glob("hooks/0*")):  # noqa: ASYNC110
+                await trio.sleep(0.01)
+        nursery.cancel_scope.cancel()
+    assert await turn.result() == WHOLE
+
+
+async def test_an_answer_that_the_transcript_never_confirms_is_marked(turn, monkeypatch):
+    monkeypatch.setattr(calls, "LAG_S", 0.0)
+    answer = await turn.stop(await turn.begin())
+    assert (has_omission(answer.encode()), answer.endswith("Tests pass.")) == (True, True)
+
+
+async def test_a_prompt_in_an_unfinished_transcript_withholds_the_answer(turn, monkeypatch):
+    monkeypatch.setattr(calls, "LAG_S", 0.0)
+    assert await turn.stop(await turn.begin(), JOINED) == "unverified"
