@@ -49,7 +49,12 @@ FILE_FAULTS = frozenset((*FILE_CHANCES, "full-disk"))
 """The faults of runs with attachments. `tests.sim.files.workload` schedules the full disks."""
 STEERING_CHANCES = {"late-hook": 1 / 4, "lost-hook": 1 / 6}
 """The faults of hook events, which only `tests.sim.steering` enables."""
-TASK_CHANCES = {"lost-report": 1 / 15, "crash-in-a-turn": 1 / 25, "full-disk-in-a-turn": 1 / 20}
+TASK_CHANCES = {
+    "lost-report": 1 / 15,
+    "late-transcript": 1 / 20,
+    "crash-in-a-turn": 1 / 25,
+    "full-disk-in-a-turn": 1 / 20,
+}
 """The faults that only `tests.sim.tasks` enables."""
 SHARE = 0.33
 """The fraction of runs that enable each kind."""

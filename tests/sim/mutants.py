@@ -75,9 +75,11 @@ from fleettrio.daemon.routing.receiver import Receiver
 from fleettrio.daemon.routing.sender import Sender as RelaySender
 from fleettrio.daemon.runtime import distribution
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks import turn_evidence
 from fleettrio.daemon.runtime.tasks.consume import Consumer
 from fleettrio.daemon.store import erasing
 from fleettrio.daemon.store.files import blobs
+from fleettrio.integrations.harnesses.claude.dialect import Claude
 from fleettrio.wire import fleetfile, sealing
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.relay import Hop
@@ -615,6 +617,13 @@ def _repeat_for_delta(finish: Any) -> Any:
     return broken
 
 
+def _forget_overflow(end: Any) -> Any:
+    def broken(self: OpenTasks, task: Any, trigger: Any, how: str, now: Any) -> Any:
+        return (self.forget(task) or []) if how == "overflow" else end(self, task, trigger, how, now)
+
+    return broken
+
+
 def _forget_work_at_delivery(_: Any) -> Any:
     return lambda self, row, state=TaskState.INJECTING: self._tasks.open(row, state)
 
@@ -740,6 +749,30 @@ MUTANTS = (
     Mutant("steering: output published as plaintext", ((Encryption, "readers", _plaintext("STEERED")),), run_steering),
     Mutant("tasks: settled by the first turn", ((Pending, "has_work", _constant(False)),), _tasks_with()),
     Mutant("tasks: requests do not count", ((Requests, "_counts", lambda _: lambda *_, **__: False),), _tasks_with()),
+    Mutant(
+        "tasks: a missed prompt is not looked for",
+        ((turn_evidence, "_is_typed", _returning(False)),),
+        _tasks_with("lost-report"),
+        check="T1",
+    ),
+    Mutant(
+        "tasks: work of an unreported turn holds no task",
+        ((TaskTracker, "may_work_on", _returning([])),),
+        _tasks_with("lost-report"),
+        check="T1",
+    ),
+    Mutant(
+        "tasks: a late transcript is believed",
+        ((Claude, "has_end", _returning(True)),),
+        _tasks_with("late-transcript"),
+        check="T1",
+    ),
+    Mutant(
+        "tasks: the oldest is forgotten",
+        ((OpenTasks, "end", _forget_overflow),),
+        _tasks_with("few-open-tasks"),
+        check="T0",
+    ),
     Mutant("tasks: no wake-up", ((WaitingTasks, "_on_due", _only_remind),), _tasks_with()),
     Mutant(
         "tasks: answered by another task's turn", ((TaskTracker, "_tasks_of", _every_open_task),), _tasks_with(), seed=1

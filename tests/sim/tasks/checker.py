@@ -1,7 +1,8 @@
 """Compare what senders learnt about their tasks with what the models really did.
 
 Invariants, besides T0 in `tests.sim.silent_waits`:
-T1. An automatic reply is the final message of a completed turn of that task, after which nothing was pending.
+T1. An automatic reply is the final message of a completed turn of that task, after which nothing was pending. It is
+    whole or marked. No lost report excuses a wrong answer.
 T2. A task that no failure, interrupt or operator has ended is answered, and so is one with an explicit reply. A usage
     limit or an overload is a failure only if it has no reset time and has outlasted every try.
 T3. The reason why a task has ended is true.
@@ -10,25 +11,28 @@ T5. A model is told the outcome of each of its requests, unless it has ended tha
 T6. A gateway sends a script no message, except about an interrupted or scheduled one.
 T7. Other hosts do not list a model as idle while its background work keeps a task open.
 
-The daemon cannot know what a lost report would have said (`Client.has_gap`), or which turn started the work that is
-running when it starts (`Work.listed_in`). A result is written to a model at most once, and not at all
-if its host is revoked first.
+A lost report is a true reason for a task to end without an answer. The daemon cannot know which turn started the work
+that is running when it starts (`Work.listed_in`). A result is written to a model at most once, and not at all if its
+host is revoked first.
 """
 
 import math
 
+from fleettrio._util.answers import has_omission
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.notices import PROBE
 from fleettrio.core.model.outage import REASONS
 from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.state.outcomes import REPLY_FAILED
+from fleettrio.core.tasks import open_tasks
 from fleettrio.core.tasks.availability import MAX_TRIES
 from fleettrio.core.tasks.states import END_DETAILS, END_REASONS, STILL_RUNNING, WORKER_FAILED
 from fleettrio.ids import short_id
 from tests.sim.checker import LEDGER_LOST, NOT_DELIVERED
 from tests.sim.silent_waits import TASK_S, requests_of
 from tests.sim.tasks.records import DONE, ERROR, INTERRUPT, SCREEN, TRANSIENT
+from tests.sim.tasks.transcript import BEGINNING
 
 DOUBT_S = 15.0
 """For how long a lost report can leave the daemon in doubt about which turn is running."""
@@ -80,8 +84,10 @@ class Checker:
         self._counts["stalled-task-answered"] += bool(task) and any(one.is_stalled for one in task.turns)
         if task is None or not self._is_turn_of(model, task, turn):
             problem = "which was not for it"
-        elif turn.how != DONE or (turn.is_typed and not _has_gap(model, turn)):
+        elif turn.how != DONE or turn.is_typed:
             problem = "which failed, or was the operator's"
+        elif BEGINNING + prefix + name not in arrival.text and not has_omission(arrival.text.encode()):
+            problem = "without its beginning or a mark"
         elif pending := self._pending(model, task, turn.ended_at):
             problem = f"although {pending[0]} was pending"
         else:
@@ -89,12 +95,12 @@ class Checker:
         self.violations.append(f"T1 {self._name(arrival.row.re)} was answered by turn {name}, {problem}")
 
     def _is_turn_of(self, model, task, turn):
-        return task in turn.tasks or (task in turn.related and (not turn.has_new_task or _has_gap(model, turn)))
+        return task in turn.tasks or (task in turn.related and not turn.has_new_task)
 
     def _pending(self, model, task, at):
         """Describe the work and the requests for which the task was certainly waiting."""
-        work = [one for one in task.work if one.turn.began_at < at < one.ended_at and not _has_gap(model, one.turn)]
-        requests = [one for one in task.requests if one.turn.began_at < at and not _has_gap(model, one.turn)]
+        work = [one for one in task.work if one.turn.began_at < at < one.ended_at]
+        requests = [one for one in task.requests if one.turn.began_at < at]
         awaited = (one.message for one in requests if one.is_needed and one.is_acknowledged)
         return [*(one.id for one in work), *(one.name for one in awaited if self._over_at(model, one) > at)]
 
@@ -141,9 +147,13 @@ class Checker:
         """Return, for each reason, whether it was true of the task by this time."""
         turns = [turn for turn in model.turns if turn.began_at <= at and task in turn.related]
         ends = {turn.how for turn in turns if turn.ended_at <= at}
-        first, has_gap = task.turns[0], model.client.has_gap(task.at - DOUBT_S, min(at, turns[-1].ended_at + DOUBT_S))
+        first, was_lost = (
+            task.turns[0],
+            model.client.lost_report(task.at - DOUBT_S, min(at, turns[-1].ended_at + DOUBT_S)),
+        )
         is_interrupted = INTERRUPT in ends or self.interrupted_at(task.row.msg_id, task.row.sender) <= at
-        hosts = {one.row.from_host for turn in turns for one in turn.arrivals} - {task.row.from_host}
+        hosts = {one.row.from_host for turn in turns for one in (*turn.arrivals, *turn.tasks)} - {task.row.from_host}
+        has_joined = first.arrivals[0].row is not task.row or first.tasks[0] is not task
         commands = (work for work in model.work if work.kind == COMMAND and task in work.possible_tasks)
         return {
             "done": model.style == SCREEN and bool(ends),
@@ -153,11 +163,17 @@ class Checker:
             "session": any(task.arrival.at <= killed_at <= at for killed_at in model.kills),
             WORKER_FAILED: task.failed_at <= at,
             "typed": any(turn.is_typed for turn in turns),
-            "joined": (first.arrivals[0].row is not task.row and bool(hosts)) or has_gap,
-            "unreported": is_interrupted or has_gap,
-            "unproven": has_gap,
+            "joined": (has_joined and bool(hosts)) or was_lost,
+            "unreported": is_interrupted or was_lost,
+            "unproven": was_lost,
+            "unverified": was_lost or any(turn.is_recorded_late for turn in turns),
+            "overflow": self._given(model, at) > open_tasks.MAX_OPEN_TASKS,
             STILL_RUNNING: any(work.ended_at > min(at, self._history.settled_at) for work in commands),
         }
+
+    def _given(self, model, at):
+        arrivals = self._history.arrivals.values()
+        return sum(one.row.gid == model.party.gid and one.row.wants_reply and one.at <= at for one in arrivals)
 
     def has_failed(self, model, arrival):
         """Return whether the reason is true for which a model's host has ended an attempt."""
@@ -190,7 +206,7 @@ class Checker:
         if turn.outage.until and self._has_true_clocks and until > turn.ended_at + client.lag_s(turn):
             return False
         done = (one.ended_at for one in model.turns if one.how == DONE and one.ended_at < turn.ended_at)
-        since = max((at for at in done if not client.has_gap(at, at)), default=0.0)
+        since = max((at for at in done if not client.lost_report(at, at)), default=0.0)
         arrivals = (one for one in self._history.arrivals.values() if one.row.gid == model.party.gid)
         tries = [*(one.at for one in client.outages), *(one.at for one in arrivals if one.row.subject == PROBE)]
         return sum(since < at < turn.ended_at for at in tries) >= MAX_TRIES
@@ -285,7 +301,3 @@ class Checker:
                 self._counts["announcement-checked"] += 1
                 if listed and listed.status == "idle" and not viewer.sees_offline(model.host.name):
                     self.violations.append(f"T7 {viewer.name} lists {model.party.address} as idle during {task.name}")
-
-
-def _has_gap(model, turn):
-    return model.client.has_gap(turn.began_at - DOUBT_S, turn.ended_at)

@@ -1,7 +1,7 @@
 """A model's client: how its messages arrive, and how its turns and background work are reported.
 
 Reports are applied in order. While the daemon is down they wait, as hook events do in the spool and a stream's events
-in its file. A hook's report can also be lost.
+in its file. A hook's report can also be lost, and the transcript can be written late.
 """
 
 import collections
@@ -22,10 +22,13 @@ from fleettrio.core.model.events import (
     WorkStarted,
 )
 from fleettrio.core.model.requests import HookDeliveryRequested
+from fleettrio.daemon.api.hooks.calls import LAG_S
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS
+from fleettrio.daemon.runtime.tasks import turn_evidence
 from fleettrio.daemon.runtime.tasks.framing import framed
 from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
 from fleettrio.ids import short_id
+from fleettrio.integrations.harnesses.claude.dialect import Claude
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.integrations.harnesses.work import WorkReport
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved
@@ -34,6 +37,7 @@ from fleettrio.transports.steering import SteeringError
 from fleettrio.transports.text.frame import withdrawal
 from tests.sim.agent import AgentTransport
 from tests.sim.tasks.records import DONE, ERROR, HOOKS, INTERRUPT, REWAKE, SCREEN, STREAM, OutageReport
+from tests.sim.tasks.transcript import BEGINNING, EPOCH_S, Transcript, notification
 
 SESSION, TYPED = "s", "mine"
 _ENDS = {how: kind for kind, how in ENDS.items()}
@@ -61,6 +65,7 @@ class Client:
         self._applied_at = {}
         self._listening_at = None
         self._unsaved = []
+        self._transcript = Transcript(self._world)
         self.gaps = []
         """The periods of which the daemon has lost reports."""
         self.outages = []
@@ -81,19 +86,19 @@ class Client:
         """Return for how long after its end the daemon may have taken a turn to be running."""
         return self._applied_at.get(turn, math.inf) - turn.ended_at if turn.how else 0.0
 
-    def has_gap(self, start, end):
+    def lost_report(self, start, end):
         """Return whether a report from this period was lost, or was only in the memory of a daemon that then died."""
         unsaved = [(at, at) for process, at in self._unsaved if process.is_dead]
         return any(first <= end and start <= last for first, last in (*self.gaps, *unsaved))
 
     # --- reporting
 
-    def prompted(self, turn, prompt, *, may_be_lost=True):
+    def prompted(self, turn, prompt):
         if self._has_hooks:
-            self._report(EventType.PROMPT, turn, may_be_lost=may_be_lost, prompt=prompt)
+            self._report(EventType.PROMPT, turn, prompt=prompt)
 
     def notified(self, turn, finished):
-        self._report(EventType.PROMPT, turn, prompt="<task-notification>", work=WorkReport(ended=_ids(finished)))
+        self._report(EventType.PROMPT, turn, prompt=notification(*finished), work=WorkReport(ended=_ids(finished)))
 
     def resumed(self, turn):
         event = TurnResumed(self._gid, self._name(turn))
@@ -109,10 +114,15 @@ class Client:
         self._report(None, None, work=WorkReport(ended=_ids(finished)))
 
     def used_tool(self, turn, started, finished):
+        if self._has_hooks:
+            self._transcript.tool(turn, started, finished)
         if started or finished:
             self._report(EventType.TOOL_USE, turn, work=WorkReport(started=_kinds(started), ended=_ids(finished)))
 
     def ended(self, turn):
+        if self._has_hooks and turn.how != INTERRUPT:
+            self._transcript.answer(self._output(turn))
+            turn.is_recorded_late = self._transcript.written_at > self._world.now + LAG_S
         running = _kinds(work for work in self._model.work if work.ended_at == math.inf)
         self._report(_ENDS[turn.how], turn, work=WorkReport(running=running if turn.how == DONE else None))
 
@@ -123,6 +133,8 @@ class Client:
         world = self._world
         if self._model.style == SCREEN:
             return
+        if self._has_hooks and kind is EventType.PROMPT:
+            self._transcript.prompt(turn, fields["prompt"])
         if self._has_hooks and may_be_lost and world.faults.fires("lost-report"):
             self.gaps.append((world.now, world.now))
         else:
@@ -139,6 +151,9 @@ class Client:
         while self._reports and (self._has_hooks or not self.is_receiving):
             report = self._reports[0]
             if report.applied_by is not process:
+                if self._has_hooks and self._is_deferred(report):
+                    self._world.after(1.0, self._flush_later)
+                    return
                 report.applied_by = process
                 await (self._apply_hook if self._has_hooks else self._apply_event)(process, report)
                 await self._apply_outage(process, report)
@@ -152,6 +167,18 @@ class Client:
             self._reports.popleft()
         if self._model.style == REWAKE and self._listening_at is not process and not self._model.running:
             await self._listen(process)
+
+    def _is_deferred(self, report):
+        may_wait = report.kind is EventType.TURN_ENDED and self._world.now < report.at + LAG_S
+        return may_wait and self._event(report).is_unrecorded
+
+    def _event(self, report):
+        turn = report.turn
+        fields = {"kind": report.kind, "name": "", "session": SESSION, "turn": turn.name, "work": report.work}
+        if report.kind not in ENDS:
+            return HookEvent(prompt=report.prompt, **fields)
+        end = HookEvent(final_output=self._output(turn), problem=_problem(turn), outage=turn.outage, **fields)
+        return turn_evidence.with_transcript(end, Claude(), self._transcript.read(), EPOCH_S + report.at)
 
     async def _apply_outage(self, process, report):
         if report.event:
@@ -173,8 +200,8 @@ class Client:
         if report.kind is None:
             await executor.handle(*(WorkEnded(gid, work) for work in report.work.ended))
             return
-        fields = {"turn": turn.name, "prompt": report.prompt, "work": report.work}
-        event, background = HookEvent(kind=report.kind, name="", session=SESSION, **fields), process.background[gid]
+        event = self._event(report)
+        background = process.background[gid]
         step = process.tracker(gid).observe(event, report.at, self._messages_in(report.prompt, executor))
         self._note_work(process, report)
         step.events += background.observe(event, step, is_saved=report.process is not process)
@@ -185,7 +212,7 @@ class Client:
             await self._add_withdrawals(executor)
         if step.end:
             untold = [] if step.is_late else background.missing(event, executor.gateway.background_work(gid))
-            await executor.handle(self._turn_ended(turn, executor))
+            await turn_evidence.end_checked_turn(gid, step.end, turn.how, turn.name, executor)
             await executor.handle(*untold, *([] if step.is_late else [AgentSeen(gid, "idle", observed=True)]))
 
     async def _add_withdrawals(self, executor):
@@ -198,7 +225,7 @@ class Client:
     def _note_work(self, process, report):
         for work in self._model.work if report.work else ():
             is_listed = work.id in (report.work.running or ())
-            if is_listed and (work.known_to is not process or self.has_gap(work.turn.began_at, report.at)):
+            if is_listed and (work.known_to is not process or self.lost_report(work.turn.began_at, report.at)):
                 work.listed_in.append(report.turn)
             if is_listed or work.id in report.work.started:
                 work.known_to = process
@@ -218,10 +245,12 @@ class Client:
             events.append(AgentSeen(gid, "idle", observed=True))
         await executor.handle(*events)
 
+    def _output(self, turn):
+        return None if turn.how == INTERRUPT else f"{self._model.party.address} {turn.name}"
+
     def _turn_ended(self, turn, executor):
-        output = None if turn.how == INTERRUPT else f"{self._model.party.address} {turn.name}".encode()
-        problem = "the request was invalid" if turn.how == ERROR and not turn.outage else ""
-        return turn_ended(self._gid, output, turn.how, executor, self._name(turn), problem, turn.outage)
+        output = (text := self._output(turn)) and (BEGINNING + text).encode()
+        return turn_ended(self._gid, output, turn.how, executor, "", _problem(turn), turn.outage)
 
     # --- receiving
 
@@ -252,6 +281,10 @@ class Client:
         await process.executor.handle(
             HookDeliveryRequested(call=call, session=f"hook-{call}", gid=self._gid, via=VIA_REWAKE, wait=True, **limits)
         )
+
+
+def _problem(turn):
+    return "the request was invalid" if turn.how == ERROR and not turn.outage else ""
 
 
 def _ids(work):

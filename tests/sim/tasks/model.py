@@ -194,6 +194,7 @@ class Model(Agent):
             turn, finished = self._begin(), self._take_finished(1)
             self._counts["woke-itself"] += 1
             turn.finished += finished
+            turn.concerns += dict.fromkeys(finished[0].possible_tasks)
             self._resume(turn, [task for work in finished for task in work.tasks])
             self.client.notified(turn, finished)
         else:
@@ -251,7 +252,7 @@ class Model(Agent):
             turn = self.running or self._begin()
             turn.is_typed = True
             self._counts["task-typed-into"] += bool(turn.tasks)
-            self.client.prompted(turn, TYPED, may_be_lost=False)
+            self.client.prompted(turn, TYPED)
 
     # --- tools
 

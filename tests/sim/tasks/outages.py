@@ -96,7 +96,7 @@ class Outages:
         for task in (one for one in arrivals if one.row.wants_reply and one.taken_at):
             reports = [one for one in model.client.outages if one.applied_at < task.taken_at[-1]]
             self._counts["task-held-by-an-outage"] += any(one.applied_at < task.at < one.at + 2.0 for one in reports)
-            if not reports or model.client.has_gap(reports[-1].at, task.taken_at[-1]):
+            if not reports or model.client.lost_report(reports[-1].at, task.taken_at[-1]):
                 continue
             last, reasons = reports[-1], [*model.provider.responses, *self._resumes(model)]
             if last.outage.until:
@@ -130,7 +130,7 @@ class Outages:
         for at in probes:
             last = max((one.at for one in client.outages if one.applied_at <= at), default=None)
             done = (one for one in model.turns if one.how == DONE and one.ended_at + client.lag_s(one) < at)
-            if last is None or (any(one.ended_at > last for one in done) and not client.has_gap(last, at)):
+            if last is None or (any(one.ended_at > last for one in done) and not client.lost_report(last, at)):
                 yield f"U3 {model.party.address} was probed at {at:.1f}, although it was available"
         resets = [*model.provider.responses, *self._resumes(model), *model.host.stores_lost_at]
         for first, second, third in zip(probes, probes[1:], probes[2:], strict=False):

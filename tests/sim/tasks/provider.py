@@ -86,6 +86,6 @@ class Provider:
         self.responses.append(self._world.now)
         last = max((index for index, one in enumerate(self._refused) if one.tasks or one.is_typed), default=0)
         earlier, later = self._refused[:last], self._refused[last:]
-        is_unclear = model.client.has_gap(self._refused[0].began_at, self._world.now)
+        is_unclear = model.client.lost_report(self._refused[0].began_at, self._world.now)
         concerns = [task for one in (*later, *(earlier if is_unclear else ())) for task in one.related]
         model.resume_by_itself([] if later[0].is_typed else later[0].tasks, concerns)

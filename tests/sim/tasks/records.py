@@ -51,6 +51,8 @@ class Turn:
     ended_at: float = math.inf
     how: str = ""
     is_typed: bool = False
+    is_recorded_late: bool = False
+    """Whether its end reached the transcript later than the daemon waits."""
     outage: object = None
     """The provider's error that ended it."""
 

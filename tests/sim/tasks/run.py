@@ -10,7 +10,7 @@ from unittest import mock
 
 from fleettrio.core.model.events import COMMAND, SUBAGENT
 from fleettrio.core.model.requests import SendRequested, SteerRequested
-from fleettrio.core.tasks import waiting
+from fleettrio.core.tasks import open_tasks, waiting
 from fleettrio.wire.bodies import SteerBody
 from tests.sim.faults import TASK_CHANCES
 from tests.sim.feature import Feature
@@ -44,6 +44,7 @@ ACTIONS = {
 }
 """A model's tool calls, and their frequencies."""
 MAX_REQUESTS = 10
+CROWDED = "few-open-tasks"
 CASES = (
     *(*TASK_CHANCES, RESTORE, REBUILD, "crash", SUBAGENT, COMMAND, "server", "task-to-a-full-inbox"),
     *(f"sent-{action}" for action in ("delegate", "pool", "ask-back", "mention", "call", "note")),
@@ -89,6 +90,7 @@ class Tasks(Feature):
         rng = random.Random(f"outages {self.world.seed}")
         self.world.faults.enabled |= {kind for kind in (OUTAGE, ATTEMPTS, KILL, FRESH) if rng.random() < 0.35}
         stage.cleanup.enter_context(mock.patch.object(waiting, "REMIND_S", REMIND_S))
+        self.world.faults.enabled |= {CROWDED} if rng.random() < 0.1 else set()
         self.notes = set()
         self._requests = 0
 
@@ -99,6 +101,8 @@ class Tasks(Feature):
         return ModelHost, {"styles": {name: rng.choice(STYLES) for name in names}}
 
     def prepare(self):
+        if CROWDED in self.world.faults.enabled:
+            self.stage.cleanup.enter_context(mock.patch.object(open_tasks, "MAX_OPEN_TASKS", 2))
         self._models = [model for host in self.world.hosts for model in host.models]
         self._checker, self._losses = Checker(self.world, self._models), Losses(self.stage)
         self._outages = Outages(self.stage, self._models)
