@@ -6,7 +6,7 @@ import time
 import pytest
 
 from fleettrio._util.answers import has_omission
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.testing.waiting import wait_until
 from tests.real.clients import Client, fleet, word
 from tests.real.model import Model

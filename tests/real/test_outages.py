@@ -2,7 +2,7 @@
 
 import pytest
 
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import withdrawal
 from tests.real.clients import Client, fleet, word

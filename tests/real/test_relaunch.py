@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.errors import FAILED
 from fleettrio.ids import short_id
 from fleettrio.testing.waiting import wait_until

@@ -5,8 +5,8 @@ import re
 
 import pytest
 
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
-from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.digest import briefing
 from tests.real.acp import AcpClient

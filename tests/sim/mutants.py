@@ -66,7 +66,7 @@ from fleettrio.core.tasks.states import TaskState
 from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
-from fleettrio.core.tasks.worker_failures import WorkerFailures
+from fleettrio.core.tasks.workers import WorkerFailures
 from fleettrio.daemon.api.messages import work
 from fleettrio.daemon.routing import routes
 from fleettrio.daemon.routing.fleet_sync import FleetFileSync

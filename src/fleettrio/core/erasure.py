@@ -31,6 +31,7 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.rate_limit import RateLimiter
 from fleettrio.core.inbound.tombstones import RECALL_RATE
 from fleettrio.core.model.actions import Action, AppendJournal, RecordErasure, Resolve, Scrub
+from fleettrio.core.model.endings import end_reason
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
@@ -40,7 +41,6 @@ from fleettrio.core.model.timers import HostRetries, Timers
 from fleettrio.core.outbound.handoffs import handoffs_of, without_details
 from fleettrio.core.state.outbox import Outbox, may_have_copy
 from fleettrio.core.state.outcomes import OTHER_COPY
-from fleettrio.core.tasks.states import end_reason
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import HostId, MsgId, Now, Seconds, TraceId
 from fleettrio.wire.files import contents_of

@@ -114,8 +114,7 @@ from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.turns import Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
-from fleettrio.core.tasks.worker_failures import WorkerFailures
-from fleettrio.core.tasks.workers import Workers
+from fleettrio.core.tasks.workers import WorkerFailures, Workers
 from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.bodies import TEAMS
 from fleettrio.wire.envelope import Envelope, Kind

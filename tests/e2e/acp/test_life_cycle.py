@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from fleettrio.acp.adapter import LOST_FOR_MODEL, LOST_FOR_SENDER
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, call, failing_checks, take, view, wait_status_text

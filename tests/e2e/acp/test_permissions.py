@@ -3,7 +3,7 @@
 import pytest
 
 from fleettrio.client.connection import CallFailed
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, call, inbox, take, wait_state

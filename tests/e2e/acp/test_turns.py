@@ -6,7 +6,7 @@ import json
 import pytest
 
 from fleettrio._util.answers import has_omission
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, call, send, take, view

@@ -4,7 +4,7 @@ import secrets
 
 import pytest
 
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.testing.settling import settle
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import call, inbox, send, view, wait_state

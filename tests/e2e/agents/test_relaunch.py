@@ -12,7 +12,7 @@ import pytest
 
 from fleettrio._util.processes import arguments_of, environment_of, is_running
 from fleettrio.client.errors import CallFailed
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.errors import FAILED, NO_DAEMON, USAGE
 from fleettrio.identity.private_files import write_private
 from fleettrio.testing.settling import statuses

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.proxy import Proxy

@@ -19,9 +19,9 @@ hook nor the screen has shown the running process a sign of that, it cannot tell
 import dataclasses
 
 from fleettrio.core.model import actions as do
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.events import Arrived, Steered, TurnEnded
 from fleettrio.core.model.requests import SteerRequested
-from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.wire.bodies import SteerBody, SteeredBody
 from tests.sim.steering.agent import COMMAND, SECRET
 from tests.sim.steering.host import Job

@@ -20,6 +20,7 @@ import math
 
 from fleettrio._util.answers import has_omission
 from fleettrio.core.fleet.links import HOST_REVOKED
+from fleettrio.core.model.endings import END_DETAILS, END_REASONS, STILL_RUNNING, WORKER_FAILED
 from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.notices import PROBE
 from fleettrio.core.model.outage import REASONS
@@ -27,7 +28,6 @@ from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.state.outcomes import REPLY_FAILED
 from fleettrio.core.tasks import open_tasks
 from fleettrio.core.tasks.availability import MAX_TRIES
-from fleettrio.core.tasks.states import END_DETAILS, END_REASONS, STILL_RUNNING, WORKER_FAILED
 from fleettrio.ids import short_id
 from tests.sim.checker import LEDGER_LOST, NOT_DELIVERED
 from tests.sim.silent_waits import TASK_S, requests_of

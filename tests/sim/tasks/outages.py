@@ -16,11 +16,11 @@ import math
 import re
 from unittest import mock
 
+from fleettrio.core.model.endings import ERROR, INTERRUPTED, SESSION_ENDED
 from fleettrio.core.model.events import OutageSeen
 from fleettrio.core.model.notices import PROBE, WAKE_UP
 from fleettrio.core.model.outage import LOGIN, REASONS, Outage
 from fleettrio.core.tasks import availability
-from fleettrio.core.tasks.states import ERROR, INTERRUPTED, SESSION_ENDED
 from fleettrio.ids import short_id
 from tests.sim.tasks.provider import ENDS_TURN, RESUMES, RETRIES
 from tests.sim.tasks.records import DONE, SCREEN, TRANSIENT

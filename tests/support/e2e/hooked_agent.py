@@ -9,7 +9,7 @@ import signal
 from pathlib import Path
 from typing import Any
 
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.integrations.harnesses.claude import configuration as claude
 from fleettrio.integrations.harnesses.codex import configuration as codex
 from fleettrio.testing.agents.room import StandIn, TmuxRoom, harness

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, RecordSetting, StoreAction, StoreMessage
+from fleettrio.core.model.endings import INTERRUPTED, end_reason
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.notices import request_of
@@ -24,7 +25,6 @@ from fleettrio.core.model.outcome import UNDELIVERED_STATES, has_failed
 from fleettrio.core.model.rows import Answer, InboxState, Key, SentRow
 from fleettrio.core.notify.operator import is_new_failure, reported_keys
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.tasks.states import INTERRUPTED, end_reason
 from fleettrio.ids import Gid, Now, WallMs
 
 __all__ = ("ENDINGS_PREFIX", "MAX_PER_SENDER", "REPORTED_PREFIX", "Failures", "FailuresReported")

@@ -28,6 +28,7 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, Resolve
 from fleettrio.core.model.calls import NO_CALL, Accepted, CallRegistry, WaitResult
 from fleettrio.core.model.depth import HopContext
+from fleettrio.core.model.endings import INTERRUPTED, end_reason
 from fleettrio.core.model.envelopes import GatewayIdentity, claim_of
 from fleettrio.core.model.notices import queued_notice, request_of, subject_of
 from fleettrio.core.model.outcome import UNDELIVERED_STATES, Outcome, has_failed, may_get_reply, outcome_of
@@ -39,7 +40,6 @@ from fleettrio.core.outbound.scheduler import Scheduler
 from fleettrio.core.state.recent import Recent
 from fleettrio.core.tasks.open_tasks import OpenTasks
 from fleettrio.core.tasks.requests import name_of
-from fleettrio.core.tasks.states import INTERRUPTED, end_reason
 from fleettrio.ids import Gid, MsgId, Now, WallMs, short_id
 from fleettrio.wire.envelope import Kind, decode_envelope
 

@@ -18,23 +18,14 @@ import msgspec
 from fleettrio._util.answers import shorten
 from fleettrio.core.model.actions import Action, AutoReply, RecordInbox
 from fleettrio.core.model.depth import HopContext
+from fleettrio.core.model.endings import END_DETAILS, END_REASONS, ERROR, FAILURES, INTERRUPTED, WORKER_FAILED
 from fleettrio.core.model.rows import Answer, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.receipt_queue import MAX_SINGLE_DETAIL, ReceiptQueue
 from fleettrio.core.state.recent import Recent
 from fleettrio.core.tasks.pending import Pending
-from fleettrio.core.tasks.states import (
-    END_DETAILS,
-    END_REASONS,
-    ERROR,
-    FAILURES,
-    INTERRUPTED,
-    TRANSITIONS,
-    WORKER_FAILED,
-    TaskState,
-    Trigger,
-)
+from fleettrio.core.tasks.states import TRANSITIONS, TaskState, Trigger
 from fleettrio.ids import Gid, HostId, MsgId, Now
 
 __all__ = ("LAPSE_TIMER", "MAX_OPEN_TASKS", "WAKE_TIMER", "OpenTasks", "Task", "was_received")
@@ -187,7 +178,8 @@ class OpenTasks:
         row = self.row(task)
         if row.state not in _HAS_RESULT:
             return []
-        pending, turn = task.pending.encode(), row.turn_id if turn is None else turn
+        pending = task.pending.encode()
+        turn = row.turn_id if turn is None else turn
         waits_for = (task.pending.summary() or "the agent's next turn") if task.state is TaskState.WAITING else ""
         is_news = waits_for != row.waits_for or task.progress != row.progress
         if not is_news and pending == row.pending and turn == row.turn_id:
@@ -231,7 +223,8 @@ class OpenTasks:
 
     def replied(self, row: InboxRow, now: Now) -> list[Action]:
         """Record that the agent sent a reply itself."""
-        row, actions = self._ledger.get(row.key) or row, list[Action]()
+        row = self._ledger.get(row.key) or row
+        actions = list[Action]()
         if task := self.get(row.gid, row.msg_id):
             self._replied.put(row.key, msgspec.structs.replace(task))
             self.advance(task, Trigger.REPLY)
@@ -306,10 +299,12 @@ class OpenTasks:
 
     def on_store_recovered(self, now: Now) -> list[Action]:
         """Record the results that were kept."""
-        kept, self._rolled_back = self._rolled_back, {}
+        kept = self._rolled_back
+        self._rolled_back = {}
         actions: list[Action] = []
         for key, action in kept.items():
-            row, lost = self._ledger.get(key) or action.before, action.row
+            row = self._ledger.get(key) or action.before
+            lost = action.row
             assert row is not None
             if not action.reply:
                 task = {"pending": lost.pending, "progress": lost.progress}

@@ -24,6 +24,7 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, AutoReply, RecordInbox, Resolve
 from fleettrio.core.model.calls import Unanswered
 from fleettrio.core.model.depth import Depths, HopContext
+from fleettrio.core.model.endings import STILL_RUNNING
 from fleettrio.core.model.events import (
     AgentSeen,
     ConversationReplaced,
@@ -41,7 +42,7 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.tasks.availability import Availability
 from fleettrio.core.tasks.completion import Answer, Facts, Fail, Wait, decide
 from fleettrio.core.tasks.open_tasks import LAPSE_TIMER, OpenTasks, Task
-from fleettrio.core.tasks.states import STILL_RUNNING, TaskState, Trigger
+from fleettrio.core.tasks.states import TaskState, Trigger
 from fleettrio.core.tasks.turns import MAX_WORK, Turn, Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
@@ -118,7 +119,8 @@ class TaskTracker:
                 self._ledger.put(row)
 
     def _restore(self, task: Task) -> None:
-        row, agent = task.row, self._turns[task.row.gid]
+        row = task.row
+        agent = self._turns[task.row.gid]
         agent.work.update(dict.fromkeys(task.pending.work))
         agent.has_hooks |= _has_session_hooks(self._roster.entities[row.gid])
         if task.pending.is_between_turns:
@@ -256,7 +258,8 @@ class TaskTracker:
         return turn in self._turns[gid].typed or any(task.turn in ("", turn) for task in others)
 
     def _resume(self, task: Task, turn: str, now: Now) -> list[Action]:
-        row, actions = task.row, list[Action]()
+        row = task.row
+        actions = list[Action]()
         if task.is_between_turns:
             task.worked, task.is_overtaken = self._turns[row.gid].is_working, False
             actions = self._tasks.withdraw_notice(task, now)
@@ -302,7 +305,8 @@ class TaskTracker:
     # --- background work
 
     def _work_started(self, event: WorkStarted, now: Now) -> list[Action]:
-        entity, agent = self._roster.entities.get(event.gid), self._turns[event.gid]
+        entity = self._roster.entities.get(event.gid)
+        agent = self._turns[event.gid]
         if entity is None or not entity.is_model:
             return []
         if event.id not in agent.work:
@@ -323,7 +327,8 @@ class TaskTracker:
         return [action for task in tasks for action in self._waiting.review(task, now)]
 
     def _work_ended(self, event: WorkEnded, now: Now) -> list[Action]:
-        is_free, actions = event.turn is not None and not self._is_taken(event.gid, event.turn), list[Action]()
+        is_free = event.turn is not None and not self._is_taken(event.gid, event.turn)
+        actions = list[Action]()
         if event.is_interim:
             owners = [t for t in self._tasks.of(event.gid) if t.is_between_turns and event.id in t.pending.work]
             owners = [task for task in owners if event.id not in task.pending.doubtful]
@@ -393,7 +398,8 @@ class TaskTracker:
 
     def on_agent_seen(self, event: AgentSeen, now: Now) -> list[Action]:
         """Apply an observation of the agent's state."""
-        agent, tasks = self._turns[event.gid], self._tasks.of(event.gid)
+        agent = self._turns[event.gid]
+        tasks = self._tasks.of(event.gid)
         if event.status in ("away", "stopping", "gone"):
             del self._turns[event.gid]
             if event.may_be_running and event.status == "away":
@@ -415,8 +421,10 @@ class TaskTracker:
         return actions
 
     def _on_idle(self, task: Task, now: Now) -> None:
-        agent, entity = self._turns[task.row.gid], self._roster.entities[task.row.gid]
-        is_unconfirmed, is_run_here = task.state is TaskState.UNCONFIRMED, entity.transport in COMMAND_TRANSPORTS
+        agent = self._turns[task.row.gid]
+        entity = self._roster.entities[task.row.gid]
+        is_unconfirmed = task.state is TaskState.UNCONFIRMED
+        is_run_here = entity.transport in COMMAND_TRANSPORTS
         if agent.has_hooks or (is_unconfirmed and _has_session_hooks(entity)):
             self._set_deadline(task, GRACE_S, now)
         elif task.worked or (is_unconfirmed and is_run_here):
@@ -427,7 +435,8 @@ class TaskTracker:
     def _turn_ended(self, event: TurnEnded, now: Now) -> list[Action]:
         agent = self._turns[event.gid]
         actions = self._inbox.hook_delivery.on_turn_ended(event.gid, event.turn, now) if event.how == _DONE else []
-        turn, tasks = event.turn or agent.name, self._tasks_of(event.gid, event.turn)
+        turn = event.turn or agent.name
+        tasks = self._tasks_of(event.gid, event.turn)
         is_typed = turn in agent.typed
         stalls, recorded = self._availability.on_turn_ended(event, now)
         actions += recorded

@@ -23,6 +23,7 @@ from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.depth import HopContext
+from fleettrio.core.model.endings import STILL_RUNNING
 from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.notices import queued_notice
@@ -32,7 +33,7 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.tasks.open_tasks import WAKE_TIMER, OpenTasks, Task
 from fleettrio.core.tasks.pending import Pending
 from fleettrio.core.tasks.requests import Requests, request_for
-from fleettrio.core.tasks.states import STILL_RUNNING, TaskState, Trigger
+from fleettrio.core.tasks.states import TaskState, Trigger
 from fleettrio.ids import Gid, MsgId, Now, Seconds, short_id
 from fleettrio.states import outage_text
 
@@ -98,7 +99,10 @@ class WaitingTasks:
             task.progress = fit_answer(joined.encode(), MAX_BODY_BYTES).decode()
         self._tasks.advance(task, Trigger.SUSPEND)
         task.pending.went_idle = False
-        task.turn, task.joined, task.pending.carrier, task.pending.withheld = "", None, task.late_carrier, ""
+        task.turn = ""
+        task.joined = None
+        task.pending.carrier = task.late_carrier
+        task.pending.withheld = ""
         if task.pending.has_only_commands and task.pending.reminders >= MAX_REMINDERS:
             return self._tasks.end(task, Trigger.GIVE_UP, STILL_RUNNING, now)
         return self.review(task, now)
@@ -107,7 +111,8 @@ class WaitingTasks:
         """Store a change in a task's pending work, and set the time of its next notice."""
         if not task.is_between_turns:
             return self._tasks.save(task, now)
-        pending, timer = task.pending, (WAKE_TIMER, task.row.gid, task.row.msg_id)
+        pending = task.pending
+        timer = (WAKE_TIMER, task.row.gid, task.row.msg_id)
         if pending.outage:
             entity = self._roster.entities.get(task.row.gid)
             backoff_s = min(RESUME_S * (2 ** min(pending.prompts, _MAX_DOUBLINGS) - 1), REMIND_S)

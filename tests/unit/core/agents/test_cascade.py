@@ -4,9 +4,9 @@ import pytest
 
 from fleettrio.core.agents.cascade import KEEP_MS
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.requests import SteerRequested
-from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.wire.bodies import SteerBody, SteeredBody
 from tests.support.core.builders import TRACE, World, fleet_of
 from tests.support.core.models import Model

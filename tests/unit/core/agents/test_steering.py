@@ -8,8 +8,8 @@ from fleettrio.core.agents.steering import MAX_JOBS
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.envelopes import control
-from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.wire.bodies import SteerBody, SteeredBody
 from fleettrio.wire.kinds import Kind
 from tests.support.core.builders import TRACE, World, agent, fleet_of, gid_of

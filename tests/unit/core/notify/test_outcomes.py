@@ -6,11 +6,11 @@ from fleettrio.config.settings import NotifySection
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.notices import WAKE_UP
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.settings import LoopLimits
 from fleettrio.core.notify.outcomes import BATCH, MAX_NOTICES
-from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.core.tasks.waiting import RESUME_S
 from tests.support.core.builders import TRACE, agent, pair
 from tests.support.core.models import Model

@@ -4,13 +4,13 @@ import pytest
 
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.endings import ERROR, INTERRUPTED, SESSION_ENDED
 from fleettrio.core.model.notices import PROBE, WAKE_UP
 from fleettrio.core.model.outage import CREDIT, LOGIN, OVERLOADED, USAGE_LIMIT, Outage
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.requests import PauseRequested
 from fleettrio.core.tasks import availability
 from fleettrio.core.tasks.availability import FIRST_WAIT_S, MAX_TRIES, MAX_WAIT_S, RESET_MARGIN_S
-from fleettrio.core.tasks.states import ERROR, INTERRUPTED, SESSION_ENDED
 from fleettrio.core.tasks.waiting import RESUME_S
 from tests.support.core.models import Model
 from tests.unit.core.tasks.scene import Scene

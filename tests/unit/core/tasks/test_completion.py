@@ -4,10 +4,10 @@ import msgspec
 import pytest
 
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.outage import Outage
 from fleettrio.core.tasks import open_tasks
 from fleettrio.core.tasks.completion import Answer, Facts, Fail, Wait, decide
-from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.core.tasks.waiting import RESUME_S
 from tests.support.core.models import Model
 from tests.unit.core.tasks.scene import Scene

@@ -3,10 +3,11 @@
 import pytest
 
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.endings import END_DETAILS, STILL_RUNNING
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.rows import Waits
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
-from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING, TRANSITIONS, TaskState, Trigger
+from fleettrio.core.tasks.states import TRANSITIONS, TaskState, Trigger
 from fleettrio.core.tasks.waiting import MAX_REMINDERS, REMIND_S, RESUME_S
 from tests.support.core.builders import pair
 from tests.support.core.models import Model

@@ -7,8 +7,8 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import WaitResult
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.requests import AttachRequested
-from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.core.tasks.tracker import UNSEEN_S
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, World, agent, pair, summarise

@@ -4,7 +4,7 @@ import pytest
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.tasks.tracker import SHARED_REPLY_HEADER
 from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent

@@ -6,10 +6,10 @@ import pytest
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import Unanswered
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.events import HookDeliveryObserved, PromptTyped, TurnSeen
 from fleettrio.core.model.requests import AttachRequested, ReplyReminderRequested
 from fleettrio.core.model.rows import Spawnable
-from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.core.tasks.tracker import SHARED_REPLY_HEADER
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, agent, pair, summarise

@@ -3,7 +3,7 @@
 import pytest
 
 from fleettrio.core.model import events as ev
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.tasks.tracker import GRACE_S
 from fleettrio.core.tasks.waiting import RESUME_S
 from tests.support.core.builders import pair

@@ -17,10 +17,10 @@ import trio
 
 from fleettrio.core.control.pause import ALL
 from fleettrio.core.fleet.inactive import INACTIVE
+from fleettrio.core.model.endings import end_reason
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.rows import CALL, SIZE_SEPARATOR, AgentStatus, InboxRow, InboxState
 from fleettrio.core.tasks.availability import needs_person
-from fleettrio.core.tasks.states import end_reason
 from fleettrio.daemon.api.attention.wording import PREVIEW
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.api.views.outages import unavailable_view

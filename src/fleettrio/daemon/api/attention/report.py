@@ -10,7 +10,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from fleettrio.core.tasks.states import end_reason
+from fleettrio.core.model.endings import end_reason
 from fleettrio.daemon.api.attention.managed import LIMIT_S, ManagedHosts
 from fleettrio.daemon.api.attention.wording import PREVIEW
 from fleettrio.daemon.api.auth.callers import Caller

@@ -58,7 +58,8 @@ class BackgroundWork:
         self.untold -= {*report.ended}
         if event.kind is EventType.TURN_ENDED and not step.is_late:
             events += (WorkStarted(gid, work, SUBAGENT, step.turn) for work in sorted(self.untold))
-            self._repeated, self.untold = self.untold, set()
+            self._repeated = self.untold
+            self.untold = set()
         if report.running is not None and not step.is_late:
             for work, kind in self._nested.own(report.running).items():
                 is_older = bool(event.prompts) and work not in (*report.started, *report.unexplained)

@@ -261,7 +261,8 @@ class HookMethods:
 
     async def decision(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         """Wait for an operator to decide the permission request that this hook has reported."""
-        call, permissions = identify(params, caller, connection, self._sessions), self._executor.permissions
+        call = identify(params, caller, connection, self._sessions)
+        permissions = self._executor.permissions
         if call is None or (request := permissions.find(call.entity.gid, call.at)) is None:
             return _NOTHING
         allow = await self._questions.wait(call.entity.gid, request, connection.session)
@@ -282,7 +283,9 @@ class HookMethods:
 
     async def _follow_running_turn(self, entity: Entity) -> None:
         """Watch the transcript of a turn that began under an earlier daemon. If it fails, no hook may run."""
-        gid, states, integration = entity.gid, self._executor.agent_states, find_integration(entity.harness)
+        gid = entity.gid
+        states = self._executor.agent_states
+        integration = find_integration(entity.harness)
         reader = integration.session_file if integration else None
         if integration is None or reader is None or reader.find or not self._executor.gateway.current_turn(gid):
             return
@@ -296,7 +299,9 @@ class HookMethods:
 
     async def _poll_work(self, entity: Entity) -> None:
         """Report the work that has ended while the agent is idle."""
-        gid, gateway, integration = entity.gid, self._executor.gateway, find_integration(entity.harness)
+        gid = entity.gid
+        gateway = self._executor.gateway
+        integration = find_integration(entity.harness)
         if integration is None or (find := integration.dialect.work_over) is None or gateway.current_turn(gid):
             return
         agent = self._agent_of(entity)
@@ -354,7 +359,8 @@ class HookMethods:
                     self._save_handed(call, agent)
                 return _answer(call, b"", wait_s)
             self.last_seen[harness] = self._executor.clock.now().wall
-            text, is_refused = "", call.event.is_resumption and self._is_unwanted(call, agent)
+            text = ""
+            is_refused = call.event.is_resumption and self._is_unwanted(call, agent)
             # The event counts as applied from here on, even if the hook hangs up.
             with trio.CancelScope(shield=True, deadline=trio.current_time() + APPLY_LIMIT_S):
                 try:
@@ -544,7 +550,8 @@ class HookMethods:
 
     def _messages_in(self, prompt: str, gid: Gid) -> tuple[MsgId, ...]:
         """Identify the messages in a prompt. Nonces do not survive a restart; the ids of open tasks do."""
-        shorts, unbound = short_ids_in(prompt), self._executor.gateway.unreported_messages(gid)
+        shorts = short_ids_in(prompt)
+        unbound = self._executor.gateway.unreported_messages(gid)
         drawn = self._executor.nonces.delivered(nonces_in(prompt) | shorts, gid)
         return tuple(sorted({*drawn, *(msg_id for msg_id in unbound if short_id(msg_id) in shorts)}))
 
@@ -591,7 +598,8 @@ class HookMethods:
 
     async def _on_turn_end(self, call: Call, agent: _Agent, step: Step) -> str:
         """Settle the turn's tasks, then continue it with the next message that may be delivered here."""
-        gid, may_continue = call.entity.gid, agent.continuations < MAX_CONTINUATIONS and call.accepts_context
+        gid = call.entity.gid
+        may_continue = agent.continuations < MAX_CONTINUATIONS and call.accepts_context
         await self._transcripts.search(gid)
         text = await self._deliverer.reply_reminder(gid) if may_continue else ""
         untold = [] if text else agent.work.missing(call.event, self._executor.gateway.background_work(gid))
@@ -642,7 +650,8 @@ class HookMethods:
 
     async def _report(self, call: Call, kind: EventType) -> None:
         """Record the agent's state, for the core and for the transports."""
-        gid, state = call.entity.gid, _STATES[kind]
+        gid = call.entity.gid
+        state = _STATES[kind]
         age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is SAVED else 0
         at = self._executor.clock.now().wall - age_ms
         # With the harness's own time, a slow hook cannot override what the transcript has recorded since.

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from fleettrio.core.erasure import ERASED_TEXT, redacted
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.endings import INTERRUPTED, end_reason
 from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.obstacle import UNAVAILABLE
 from fleettrio.core.model.outcome import Outcome, outcome_of
@@ -16,7 +17,6 @@ from fleettrio.core.model.rows import Answer, InboxRow, InboxState, JournalRow, 
 from fleettrio.core.receipts.hold_reports import NOT_READY
 from fleettrio.core.state.receipt_queue import progress_of
 from fleettrio.core.tasks.pending import MAX_SUMMARY
-from fleettrio.core.tasks.states import INTERRUPTED, end_reason
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
 from fleettrio.daemon.api.views.encryption import is_ciphertext, unencrypted_warning, was_encrypted
 from fleettrio.daemon.api.views.erasures import erasure_views

@@ -15,6 +15,7 @@ from fleettrio.core.files.receiving import WAITING_FOR_FILES
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
+from fleettrio.core.model.endings import FAILURES, INTERRUPTED, WORKER_FAILED, end_reason
 from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
 from fleettrio.core.model.outcome import may_get_reply
@@ -36,7 +37,6 @@ from fleettrio.core.receipts.hold_reports import NOT_READY
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import NO_REPLY_DETAILS, OTHER_COPY, REFUSED, REPLY_FAILED, WAITING_STATES
 from fleettrio.core.tasks.pending import MAX_SUMMARY
-from fleettrio.core.tasks.states import FAILURES, INTERRUPTED, WORKER_FAILED, end_reason
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
 from fleettrio.daemon.api.views.files import progress_text
 from fleettrio.daemon.api.views.outages import is_paused_in_task, outage_sentence, unavailable_view

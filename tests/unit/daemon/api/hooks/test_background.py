@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 import pytest
 import trio
 
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
-from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.daemon.api.hooks.background import BackgroundWork
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
 from fleettrio.daemon.api.hooks.turn_tracker import Step

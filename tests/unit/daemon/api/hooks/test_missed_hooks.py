@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from fleettrio._util.answers import has_omission
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.hooks import calls, handler, transcript
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer

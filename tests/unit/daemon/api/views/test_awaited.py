@@ -5,7 +5,7 @@ import pytest
 from fleettrio.client.results import wait_error
 from fleettrio.client.tracker import Tracker
 from fleettrio.core.model import events as ev
-from fleettrio.core.tasks.states import STILL_RUNNING
+from fleettrio.core.model.endings import STILL_RUNNING
 from fleettrio.core.tasks.waiting import MAX_REMINDERS, REMIND_S
 from fleettrio.daemon.api.views.awaited import Awaited
 from fleettrio.errors import FAILED, UNKNOWN

@@ -6,10 +6,10 @@ import pytest
 from fleettrio.client.tracker import Tracker
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.actions import StoreMessage
+from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.outage import LOGIN, USAGE_LIMIT, Outage
 from fleettrio.core.model.requests import PauseRequested
 from fleettrio.core.tasks.availability import FIRST_WAIT_S, RESET_MARGIN_S
-from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.core.tasks.waiting import REMIND_S
 from fleettrio.daemon.api.views.awaited import Awaited
 from fleettrio.daemon.api.views.messages import sent_view
