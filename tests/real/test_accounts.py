@@ -57,14 +57,15 @@ def assert_task_ends(client, reason):
 
 
 @pytest.mark.clients("codex")
-def test_codex_takes_tasks_at_95_percent_of_its_limit(client):
+@pytest.mark.parametrize("mode", ["launch", "setup"])
+def test_codex_takes_tasks_at_95_percent_of_its_limit(client, mode):
     config = client.home / ".codex/config.toml"
     openai = f'openai_base_url = "{client.model.url}/v1"'  # only its built-in provider offers a cheaper model
     config.write_text(config.read_text().replace('model_provider = "scripted"', openai))
     (client.home / ".codex/auth.json").write_text('{"OPENAI_API_KEY": "none"}')
     window = {"used-percent": 95, "window-minutes": 300, "reset-at": RESETS_AT}
     client.model.headers = {f"x-codex-primary-{key}": value for key, value in window.items()}
-    with client.running("launch"):
+    with client.running(mode):
         for _ in range(3):
             client.assert_answers()
 
@@ -78,9 +79,6 @@ def test_codex_workspace_lacks_credit(client, limit):
         assert_task_ends(client, "credit")
         client.model.end_outage()
         client.host.ok("resume", client.name)
-        if "member" in limit:  # Codex offers to ask the workspace's owner
-            client.wait_status("blocked")
-            client.keys("Escape")
         client.assert_answers()
 
 

@@ -76,6 +76,7 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     pasted: list[str] = []
     busy: list[str] = []
     dialog: list[str] = []
+    offer: list[str] = []
     first_run: list[str] = []
     first_run_yes: list[str] = []
     busy_title: str = ""
@@ -159,6 +160,8 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     new_screen: re.Pattern[str] | None = None
     """Matches the screen of a conversation without a prompt, for a program that reports no session before one."""
 
+    offer: re.Pattern[str] | None = None
+    """Matches a dialog between turns that needs no decision, and that Escape declines."""
     first_run: re.Pattern[str] | None = None
     """Matches the whole of a question that comes before the first prompt, and that `approve` may answer."""
     first_run_yes: re.Pattern[str] | None = None
@@ -287,6 +290,7 @@ def parse_harness(name: str, data: bytes) -> Harness:
         command_running=_compile(name, "command_running", file.command_running),
         stop_command=file.stop_command,
         new_command=file.new_command,
+        offer=_compile(name, "offer", file.offer),
         new_screen=_compile(name, "new_screen", file.new_screen),
     )
 

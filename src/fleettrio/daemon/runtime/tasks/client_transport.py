@@ -10,10 +10,12 @@ Rules:
    show the end of the turn, even if a queued prompt keeps the screen busy.
 5. If none of those ways has reached it for `STUCK_S`, it is blocked for as long as messages are queued. The interrupt
    key is then pressed although the screen is not recognised, since it probably shows a new kind of dialog.
+6. An offer, such as that of a cheaper model, is declined, since the agent could work without it.
 """
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Awaitable, Callable, Mapping
 
@@ -27,10 +29,13 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
-from fleettrio.transports.abilities import CommandRunner, Typable
+from fleettrio.panes.herdr import HerdrError
+from fleettrio.panes.terminal import TerminalError
+from fleettrio.transports.abilities import CommandRunner, Typable, unwrap
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.client_program import client_version
 from fleettrio.transports.factory import WITHOUT_TERMINAL, open_fallback
+from fleettrio.transports.harness import load_harness
 from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.steering import Interruptible, Observable, SteeringError
 
@@ -68,6 +73,7 @@ class ClientTransport:
         self._executor = executor
         self._states = executor.agent_states
         self._fallback = integration_of(entity.harness).fallback_transport
+        self._declining = trio.Lock()
         self._no_composer_since: float | None = None
         self._stuck_since: float | None = None
         """Since when its screen has kept a message waiting."""
@@ -159,6 +165,8 @@ class ClientTransport:
     async def _check_screen(self, when: str) -> Reserved | NotReady:
         gid, problems = self._entity.gid, self._states.screen_problems
         found = await self._terminal.reserve(when)
+        if found.state is AgentState.BLOCKED and await self._decline_offer():
+            found = await self._terminal.reserve(when)
         if isinstance(found, Reserved) or not found.no_composer:
             self._no_composer_since = None
             self._states.set_screen_problem(gid, "")
@@ -168,6 +176,17 @@ class ClientTransport:
             client = f"{self._entity.harness} {await client_version(self._entity, self._env) or '(unknown version)'}"
             self._states.set_screen_problem(gid, f"the screen of {client} is not recognised: no input box was found")
         return found
+
+    async def _decline_offer(self) -> bool:
+        """Close the dialog if it is an offer. A second Escape would reach the composer, so callers take turns."""
+        with contextlib.suppress(ConfigError, HerdrError, SteeringError, TerminalError):
+            offer = load_harness(self._entity.harness).offer
+            if offer and isinstance(terminal := unwrap(self._terminal), Typable):
+                async with self._declining:
+                    view = await terminal.view()
+                    if not view.obstacle and offer.search(view.text.rstrip()) and await terminal.send_key("Escape"):
+                        return await self._state_after_redraw() is not AgentState.BLOCKED
+        return False
 
     def _is_stuck(self) -> bool:
         gid = self._entity.gid

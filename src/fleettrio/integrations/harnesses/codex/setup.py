@@ -29,8 +29,7 @@ def plan(env: Mapping[str, str], style: Style) -> Plan:
             JsonEdit(folder / "hooks.json", hook_entries(configuration.hooks(style))),
         ),
         "The next time it starts, Codex asks whether you trust these hooks (you can also use /hooks). Until you do, it"
-        " silently skips them. For unattended work, set hide_rate_limit_model_nudge = true under [notice] in"
-        " config.toml, or Codex stops at a menu at 90% of its usage limit.",
+        " silently skips them.",
         hashed=folder / "hooks.json",
     )
 
