@@ -37,6 +37,8 @@ QUIET_S = 0.25
 """How long the text must pause after the end of a turn. Some programs send its last chunks after their response."""
 LATE_QUIET_S = 3.0
 """The same for a program that has done so. After this pause, a new message counts as the output of background work."""
+ACTIVE_S = 2.0
+"""The minimum interval between two `active` lines."""
 RETRYING_S = 60.0
 """How long a program may retry within a turn before that counts as an outage."""
 _STOP_PROBLEMS = {"end_turn": "", "max_tokens": OUTPUT_LIMIT}
@@ -104,6 +106,7 @@ class _Adapter:
         self._answer, self._side = Answer(), SideChannel()
         self._sdk = SdkRecords()
         self._chunks = self._responses = self._quota_reset_ms = 0
+        self._active_due = 0.0
         self._refused = ""
         """The title of the last call that was refused."""
         self._last_key = ""
@@ -257,6 +260,7 @@ class _Adapter:
 
     def _on_update(self, session: Session, params: Json) -> None:
         update, is_own = as_object(params.get("update")), self._is_own(params)
+        self._report_activity(update, is_own=is_own)
         match update:
             case {"sessionUpdate": "agent_message_chunk", "content": dict(block)} if is_own and not is_subagent(update):
                 self._chunks += 1
@@ -295,6 +299,15 @@ class _Adapter:
         if turn.asker:
             notice = omission(f"the agent wrote more after its turn for task {turn.task}; ask it to repeat its answer")
             self._nursery.start_soon(self._approvals.tell, notice.strip(), turn.asker)
+
+    def _report_activity(self, update: Json, *, is_own: bool) -> None:
+        """Report the work that may leave no other line. The agent's own text does, unless it only announces a retry."""
+        kind = update.get("sessionUpdate")
+        is_subagent_text = kind == "agent_message_chunk" and (is_subagent(update) or not is_own)
+        is_step = kind in ("agent_thought_chunk", "tool_call") or update.get("status") in ("completed", "failed")
+        if (is_step or is_subagent_text) and trio.current_time() >= self._active_due:
+            self._active_due = trio.current_time() + ACTIVE_S
+            emit("active")
 
     def _track(self, params: Json, update: Json) -> Json:
         """Merge what is known of a tool call, and return it. A permission request may give only its id."""

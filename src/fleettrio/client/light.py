@@ -33,7 +33,7 @@ RESULTS = {
     "beside": "away_since meanwhile mail waiting",
     "show": "messages journal interrupted attempts",
     "peek": "agent status since paused turn task waiting queued queue dialog output attach may unavailable project "
-    "branch",
+    "branch active_at",
 }
 """The fields of each method's result, in order. A test compares them with `schema`."""
 NESTED = {

@@ -27,7 +27,6 @@ from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.topology import InboxQueue
-from fleettrio.core.notify.activity import Activity
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.core.tasks.open_tasks import Task, was_received
 from fleettrio.core.wiring import Components
@@ -67,16 +66,7 @@ class Gateway:
         self.files = components.files
         self.erasures = components.erasures
         self.clock_guard = components.clock_guard
-        self.activity = Activity(
-            settings,
-            self.roster,
-            components.presence,
-            components.inbox,
-            self.outbox,
-            self.tasks,
-            self.pauses,
-            notify=components.alerts.on_inactive,
-        )
+        self.activity = components.activity
         self._restored = restored
         self.safe_mode_reason = ""
         self.handlers, self.timer_handlers = self._handlers(), self._timer_handlers()
@@ -361,7 +351,6 @@ class Gateway:
                 requests.RetryRequested: self.components.outbound.retry,
                 requests.CancelRequested: self._cancel,
             },
-            self.activity.handlers,
             *(part.handlers for part in self.components if hasattr(part, "handlers")),
         )
 

@@ -74,6 +74,7 @@ from fleettrio.core.model.requests import ReplyRequested
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import HostRetries, Timers
+from fleettrio.core.notify.activity import Activity
 from fleettrio.core.notify.attention import NotificationLimit
 from fleettrio.core.notify.failures import Failures
 from fleettrio.core.notify.nudges import NUDGE, Nudges
@@ -647,6 +648,16 @@ class Components:
             settings.me, self.roster, self.link, self.ssh, self.file_receiver, self.timers, outages, limit
         )
         self.stalls = Stalls(self.roster, self.pools, self.outbox, self.timers, notify=self.alerts.on_stall)
+        self.activity = Activity(
+            settings,
+            self.roster,
+            self.presence,
+            self.inbox,
+            self.outbox,
+            self.tasks,
+            self.pauses,
+            notify=self.alerts.on_inactive,
+        )
         self.failures = Failures(settings.me.gid, self.outbox, restored.unreported)
         self.outcome_notices = OutcomeNotices(
             settings.me,

@@ -88,6 +88,11 @@ class Peeked(msgspec.Struct, kw_only=True):
     project: str = ""
     branch: str = ""
     """The last two are as in `places`."""
+    active_at: int = 0
+    """The time of its last activity: the start of its task, a model's or script's output, or a tool's start or end.
+
+    It is 0 if none is known, or if the agent's host runs release 0.4.0 or earlier.
+    """
 
 
 class Interrupt(msgspec.Struct, forbid_unknown_fields=True):

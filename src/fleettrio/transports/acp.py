@@ -12,6 +12,7 @@ It extends the `lines` dialect:
             {"type": "unblocked", "request": ID, "allowed": true}
             {"type": "retrying", "outage": OBJECT}     the program has been trying its model again for some time
             {"type": "responded"}                      the model has called a tool, or ended such retries
+            {"type": "active"}                         the model or a subagent has written, or a tool has ended
             {"type": "sdk", "record": OBJECT}          a `stream-json` record (`acp.sdk_records`)
             {"type": "note" or "text", "text": TEXT}   for `peek`: whole lines, or a fragment of the answer
 

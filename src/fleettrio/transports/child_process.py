@@ -118,6 +118,10 @@ class ChildProcess:
         return self._process is not None and self._process.is_alive
 
     @property
+    def output_file(self) -> Path:
+        return self._output
+
+    @property
     def generation(self) -> str:
         return f"{self._process.pid}/{self._process.started}" if self._process else ""
 

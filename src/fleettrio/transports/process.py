@@ -200,6 +200,9 @@ class ProcessTransport:
             output = b"\n".join((output.removesuffix(b"\n"), b"[standard error]", *last_errors))
         return (output or errors).decode("utf-8", "replace")
 
+    def output_files(self) -> list[Path]:
+        return [file for file in (self._output, self._errors) if file]
+
     def _tails(self) -> tuple[bytes, bytes]:
         if self._output is None or self._errors is None:
             return b"", b""

@@ -187,6 +187,9 @@ class StreamTransport:
             described += ["[standard error]", *last_errors]
         return "\n".join(described)
 
+    def output_files(self) -> list[Path]:
+        return [self._child.output_file]
+
     def _describe(self, lines: Sequence[bytes]) -> list[str]:
         return [text for line in lines[-_MAX_DESCRIBED_LINES:] if (text := self._dialect.describe(line))]
 

@@ -37,3 +37,14 @@ def test_exited_recipient_of_a_direct_task_is_listed_until_the_task_is_cancelled
     wait_until("it is notified", lambda: any(item.command in line for line in notified(laptop, "blocked")))
     laptop.ok("cancel", task.short)
     wait_none(laptop, "stalled")
+
+
+def test_output_of_a_command_is_activity(box, tmp_path):
+    script = 'cat > /dev/null; until test -e "$0"; do sleep 0.1; done; echo compiling >&2; sleep 600'
+    attach(box, "slow", command=["/bin/sh", "-c", script, str(tmp_path / "go")])
+    send(box, "slow")
+    since = wait_item(box, "inactive").since
+    assert box.ok("peek", "slow", "--json").json()["active_at"] >= since
+    (tmp_path / "go").touch()
+    wait_until("it counts", lambda: box.ok("peek", "slow", "--json").json()["active_at"] > since)
+    box.ok("interrupt", "slow")

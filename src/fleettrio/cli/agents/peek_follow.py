@@ -117,4 +117,4 @@ def _without_times(peeked: Peeked) -> Peeked:
     """Clear the times, which vary with the estimate of the other host's clock."""
     task = peeked.task and replace(peeked.task, since=0)
     queue, waiting = ([replace(each, since=0) for each in tasks] for tasks in (peeked.queue, peeked.waiting))
-    return replace(peeked, since=0, task=task, queue=queue, waiting=waiting)
+    return replace(peeked, since=0, active_at=0, task=task, queue=queue, waiting=waiting)

@@ -59,6 +59,8 @@ def format_peeked(peeked: Peeked) -> Sections:
     """Format the agent's state, task, queue, output and dialog."""
     paused = f", paused by {peeked.paused}" if peeked.paused else ""
     state = [one_line(f"{peeked.agent}: {peeked.status} for {_age(peeked.since)}{paused}", 200)]
+    if peeked.active_at and (peeked.task or peeked.turn):
+        state.append(f"  last activity {_age(peeked.active_at)} ago")
     if peeked.project:
         state.append(f"  in {one_line(format_place(peeked.project, peeked.branch), 220)}")
     if peeked.unavailable:

@@ -30,7 +30,8 @@ function summary(agent, peek, isLive) {
     [
       badge(agentState(agent, status)), paused && badge("paused"), agent.full && badge("full"),
       host && host.status !== "up" && badge(host.status, `host ${host.status === "left" ? "shut down" : host.status}`),
-      h("span", { class: "hint" }, since > 0 && `for ${age(since)}`, about && [since > 0 && " · ", name(about)], peek?.project && [" · ", place(peek)]),
+      h("span", { class: "hint" }, since > 0 && `for ${age(since)}`, about && [since > 0 && " · ", name(about)], peek?.project && [" · ", place(peek)],
+        isLive && peek.task && peek.active_at > 0 && ` · last activity ${age(peek.active_at)} ago`),
       h("div", { class: "actions" },
         button("Send message", "compose", agent.address), pauseButton(pauseOf("agent", agent.address) || unavailable || agent.resting, agent.address, agent.address), stop),
     ],

@@ -80,6 +80,8 @@ class SteeringMethods:
         peer = self._roster.peers.get(host)
         offset_ms = round(peer.offset_ms, -3) if peer else 0  # whole seconds, so that repeated results are equal
         peeked.since -= offset_ms
+        if peeked.active_at:
+            peeked.active_at -= offset_ms
         for task in filter(None, (peeked.task, *peeked.waiting, *peeked.queue)):
             task.since -= offset_ms
         if peeked.unavailable and peeked.unavailable.until:

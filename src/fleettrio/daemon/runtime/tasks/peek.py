@@ -16,6 +16,7 @@ from fleettrio.core.state.receipt_queue import progress_of
 from fleettrio.daemon.git.place import project_and_branch
 from fleettrio.daemon.launch.launcher import attach_command
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.activity_watch import sample_activity
 from fleettrio.daemon.runtime.tasks.client_transport import AT_QUESTION
 from fleettrio.daemon.runtime.tasks.deliver import acp_transport
 from fleettrio.daemon.runtime.tasks.first_run import first_run_question
@@ -42,6 +43,7 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
     """Return the fields of `Peeked` for the operator of `host`, without those that are null."""
     gateway, me = executor.gateway, executor.gateway.settings.me.host
     output = await _output(gid, min(lines, MAX_LINES), executor)
+    await sample_activity(gid, executor)
     await executor.permissions.refresh(gid)
     acp = acp_transport(gid, executor)
     request = await acp.current_request() if acp else None
@@ -75,6 +77,7 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
         unavailable=Unavailable(outage.reason, outage.text, outage.until or None) if outage else None,
         project=places[0].project if places else "",
         branch=places[0].branch if places else "",
+        active_at=gateway.activity.active_at(gid),
     )
     queued = [(row, row.arrived_at) for row in itertools.islice(queue.in_order(), MAX_QUEUE)]
     peeked.queue = await _views(queued, QUEUED_CHARS, executor)

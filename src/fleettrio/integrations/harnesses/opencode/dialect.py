@@ -22,6 +22,7 @@ _EVENT_TYPES = {
     "session.compacted": EventType.COMPACTED,
     "chat.message": EventType.PROMPT,
     "tool.execute.after": EventType.TOOL_USE,
+    "activity": EventType.TOOL_USE,
     "permission.asked": EventType.NEEDS_INPUT,
     "permission.replied": EventType.TOOL_USE,
     "question.asked": EventType.NEEDS_INPUT,

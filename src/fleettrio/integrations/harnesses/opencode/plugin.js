@@ -10,6 +10,7 @@ import { spawn } from "node:child_process"
 
 const HOOK = JSON.parse(process.env.FLEETTRIO_HOOK || '["fleettrio-hook"]')
 const LIMIT_MS = 8000
+const ACTIVE_MS = 3000 // minimum interval between two reports of activity
 const MAX_CHARS = 262144 // limit on a reported prompt
 const MAX_OUTPUT_CHARS = 2097152 // above every body limit, so the reply marks the cut
 
@@ -22,6 +23,7 @@ const shared = (globalThis[Symbol.for("fleettrio.state")] ??= {
 globalThis[Symbol.for("fleettrio.plugin")] = true // disables an installed copy from release 0.1.0
 const { parents, turns } = shared
 const calls = (shared.calls ??= new Map()) // id of a running tool call → { turn, tool, args }
+const activeAt = (shared.activeAt ??= new Map()) // session → when its activity was last reported
 const inOrder = (step) => (shared.queue = shared.queue.then(step).catch(() => {}))
 
 export const Fleettrio = async ({ client, serverUrl }) => {
@@ -84,6 +86,13 @@ export const Fleettrio = async ({ client, serverUrl }) => {
     })
   const questionClosed = ({ sessionID, requestID }) => tell("question.replied", sessionID, { id: requestID })
 
+  // With a parent, the event changes no turn or session. With a `tool_use_id`, it cannot fill the hook's spool.
+  const reportActivity = (session) => {
+    if (Math.abs(Date.now() - (activeAt.get(session) ?? 0)) < ACTIVE_MS) return
+    activeAt.set(session, Date.now())
+    tell("activity", session, { parent: session, tool_use_id: "" }).catch(() => {})
+  }
+
   const happened = {
     "session.idle": async ({ sessionID }) => {
       const turn = turns.get(sessionID)
@@ -132,6 +141,7 @@ export const Fleettrio = async ({ client, serverUrl }) => {
   await inOrder(() => tell("plugin.started", ""))
   return {
     event: async ({ event }) => {
+      if (event.type === "message.part.delta") reportActivity(event.properties.sessionID)
       if (happened[event.type]) await inOrder(() => happened[event.type](event.properties ?? {}))
     },
     "chat.message": ({ sessionID }, output) =>
@@ -144,9 +154,11 @@ export const Fleettrio = async ({ client, serverUrl }) => {
       }),
     "tool.execute.before": async ({ tool, sessionID, callID }, { args }) => {
       calls.set(callID, { turn: turns.get(sessionID), tool, args })
+      reportActivity(sessionID)
     },
     "tool.execute.after": async ({ tool, sessionID, callID }) => {
       calls.delete(callID)
+      reportActivity(sessionID)
       const turn = turns.get(sessionID)
       if (!tool.startsWith("fleet_") && !turn?.hasRetried) return
       if (turn) turn.hasRetried = false // the daemon learns that the model responds again
