@@ -4,10 +4,6 @@ Invariant: such a task is the first message of its conversation. If a conversati
 task ends for a false reason, which `tests.sim.tasks.checker` reports.
 """
 
-from unittest import mock
-
-from fleettrio.daemon.runtime.tasks import renewal
-from tests.sim.tasks.client import ModelTransport
 from tests.sim.tasks.records import STREAM
 
 FRESH = "fresh"
@@ -21,7 +17,6 @@ class Fresh:
         is_enabled = FRESH in stage.world.faults.enabled
         self._models = [model for model in models if is_enabled and model.style == STREAM]
         self._sent = set()
-        stage.cleanup.enter_context(mock.patch.object(renewal, "StreamTransport", ModelTransport))
 
     def schedule(self):
         for model in 3 * self._models:
