@@ -141,6 +141,10 @@ class OpenTasks:
         self._ledger.put(row)
         return task
 
+    def sort(self) -> None:
+        for gid, tasks in self._tasks.items():
+            self._tasks[gid] = dict(sorted(tasks.items(), key=lambda item: item[1].row.at))
+
     def trim(self, gid: Gid, now: Now) -> list[Action]:
         """End the oldest task of an agent that has too many, first among those that are overdue."""
         if len(self._tasks.get(gid, ())) <= MAX_OPEN_TASKS:

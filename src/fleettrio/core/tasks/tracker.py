@@ -114,6 +114,7 @@ class TaskTracker:
                 self.on_unconfirmed(row, now)
             elif row.state is InboxState.INJECTED:
                 self._restore(self._open(row, TaskState.RUNNING if row.turn_id else TaskState.DELIVERED))
+        self._tasks.sort()  # the inbox has opened those whose write was cut off, although they came last
         for row in delivered:
             if self._waiting.continued_by(row) and not self._ledger.get(row.key):
                 self._ledger.put(row)

@@ -6,8 +6,10 @@ import pytest
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.outage import Outage
+from fleettrio.core.model.requests import FailureReported
 from fleettrio.core.tasks import open_tasks
 from fleettrio.core.tasks.completion import Answer, Facts, Fail, Wait, decide
+from fleettrio.core.tasks.tracker import GRACE_S
 from fleettrio.core.tasks.waiting import RESUME_S
 from tests.support.core.models import Model
 from tests.unit.core.tasks.scene import Scene
@@ -77,3 +79,28 @@ def test_work_of_an_unreported_turn_keeps_a_task_open_but_does_not_answer_it(kin
     worker.end(b"42")
     assert scene.answer == b"42"
     assert b"private" not in scene.replies[0][1]
+
+
+def test_a_task_that_joins_during_a_crash_does_not_take_the_turn():
+    scene = Scene()
+    worker = scene.worker
+    joiner = scene.beta.send("worker", when="now")
+    worker.run(ev.AgentReserved(worker.gid, joiner))
+    scene.restart()
+    worker.run(ev.HookDeliveryObserved(worker.gid, (joiner,), worker.turn))
+    worker.end(b"42")
+    assert scene.answer.endswith(b"42")
+
+
+@pytest.mark.parametrize("host", ["alpha", "beta"])
+def test_a_failure_of_an_unconfirmed_task_that_has_lapsed_keeps_its_reason(host):
+    scene = Scene()
+    worker, sender = scene.worker, getattr(scene, host)
+    worker.end(b"42")
+    task = sender.send("worker@beta")
+    scene.world.settle()
+    worker.run(ev.AgentReserved(worker.gid, task), ev.Injected(worker.gid, task, "unconfirmed", "tmux"))
+    worker.wait(2 * GRACE_S)
+    assert (sender.sent(task).state, sender.sent(task).answer) == ("unconfirmed", "ended")
+    worker.run(FailureReported(scene.beta.call(), scene.beta.ledger[task, worker.gid], "impossible"))
+    assert sender.sent(task).reason == "worker-failed"

@@ -98,7 +98,7 @@ def _missed_start(gid: Gid, end: HookEvent, executor: Executor) -> bool:
     rows = filter(None, (gateway.ledger.get((one, gid)) for one in executor.nonces.delivered(nonces_in(text), gid)))
     unopened = (row for row in rows if row.wants_reply and not (row.answer or gateway.tasks.get(gid, row.msg_id)))
     return (
-        not ended.isdisjoint(gateway.background_work(gid))
+        any(not ended.isdisjoint(task.pending.work) for task in gateway.tasks.of(gid))
         or not short_ids_in(text).isdisjoint(map(short_id, gateway.unreported_messages(gid)))
         or any(row.state is InboxState.INJECTING for row in unopened)
     )

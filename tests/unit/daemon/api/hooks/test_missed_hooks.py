@@ -34,6 +34,7 @@ class Turn:
     def __init__(self, session, folder):
         self.session, self.folder = session, folder
         self.executor = session.host.executor
+        self.name = "first"
         self.is_token_only = False
         self.write()
         self.restart()
@@ -49,7 +50,7 @@ class Turn:
         (self.folder / "transcript").write_bytes(self.tail)
 
     async def fire(self, name, **fields):
-        fields |= {"hook_event_name": name, "session_id": "s", "prompt_id": "t"}
+        fields |= {"hook_event_name": name, "session_id": "s", "prompt_id": self.name}
         data = json.dumps(fields | {"transcript_path": str(self.folder / "transcript")}).encode()
         caller = Caller(self.session.gid, "worker", is_token_only=self.is_token_only)
         await self.hooks.hook(Hook("claude", data, transcript=self.tail), caller, PIPE)
@@ -146,3 +147,15 @@ async def test_an_answer_that_the_transcript_never_confirms_is_marked(turn, monk
 async def test_a_prompt_in_an_unfinished_transcript_withholds_the_answer(turn, monkeypatch):
     monkeypatch.setattr(calls, "LAG_S", 0.0)
     assert await turn.stop(await turn.begin(), JOINED) == "unverified"
+
+
+@pytest.mark.parametrize("is_reported", [False, True])
+async def test_a_turn_whose_notification_was_missed_answers_no_task_that_joins_it(turn, is_reported):
+    await turn.stop(await turn.begin(), STARTED, REST, running=LISTED)
+    turn.name = "next"
+    if is_reported:
+        await turn.fire("UserPromptSubmit", prompt=TOLD)
+        turn.executor.gateway.turns[turn.session.gid].work["job1"] = None  # as a restart restores it
+    turn.task = await turn.session.send("another", "now")
+    await turn.fire("PostToolUse")
+    assert (await turn.stop(user(TOLD), REST) == "unverified") != is_reported
