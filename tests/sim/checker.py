@@ -216,6 +216,8 @@ def _is_explained(message: Message, status: Status, history: History) -> bool:
         case "failed", "inbox-full":
             is_local = to.host == message.sender.host
             is_explained = had_fault("small inbox", to.host) if is_local else had_fault("rejected", message.msg_id)
+        case "failed", "not-fresh":
+            is_explained = message.route == "fresh"  # `tests.sim.tasks.fresh` requires its cause
         case "failed", "no-route" | "ttl":
             is_explained = history.had_fault("no route", to.host)
         case "failed", "spawn-failed" | "spawn-interrupted":

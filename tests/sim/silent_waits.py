@@ -25,6 +25,7 @@ def requests_of(host):
 
 async def show_a_turn(world):
     """Show a turn on each idle screen that has shown no work. Until then, its host cannot know that it is done (P9)."""
+    began_at = world.now
     for host in world.hosts:
         idle = [gid for gid, one in host.agents.items() if one.state is AgentState.IDLE and not one.reports_turns]
         unseen = [gid for gid in idle if gid in host.process.workers and not host.has_seen_work(gid)]
@@ -33,6 +34,12 @@ async def show_a_turn(world):
                 seen = AgentSeen(gid, status, observed=True)
                 await host.process.enter(functools.partial(host.process.executor.handle, seen))
     await world.pass_time(LAPSE_S)
+    if any(
+        one.is_model and one.turns and one.turns[-1].began_at > began_at
+        for host in world.hosts
+        for one in host.agents.values()
+    ):
+        await world.pass_time(TASK_S)  # that outcome has continued a model's task
 
 
 def find_silent_waits(world, *, is_final):

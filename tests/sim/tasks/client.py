@@ -37,7 +37,7 @@ from fleettrio.transports.steering import SteeringError
 from fleettrio.transports.text.frame import withdrawal
 from tests.sim.agent import AgentTransport
 from tests.sim.tasks.records import DONE, ERROR, HOOKS, INTERRUPT, REWAKE, SCREEN, STREAM, OutageReport
-from tests.sim.tasks.transcript import BEGINNING, EPOCH_S, Transcript, notification
+from tests.sim.tasks.transcript import BEGINNING, Transcript, notification
 
 SESSION, TYPED = "s", "mine"
 _ENDS = {how: kind for kind, how in ENDS.items()}
@@ -50,6 +50,7 @@ class _Report:
     at: float
     process: object
     """The daemon that was running at the time, if any."""
+    stamp: int
     prompt: str = ""
     work: WorkReport | None = None
     event: object = None
@@ -138,7 +139,7 @@ class Client:
         if self._has_hooks and may_be_lost and world.faults.fires("lost-report"):
             self.gaps.append((world.now, world.now))
         else:
-            self._reports.append(_Report(kind, turn, world.now, self._host.process, **fields))
+            self._reports.append(_Report(kind, turn, world.now, self._host.process, self._transcript.clock, **fields))
         world.after(0.001, self._flush_later)
 
     async def _flush_later(self):
@@ -178,7 +179,7 @@ class Client:
         if report.kind not in ENDS:
             return HookEvent(prompt=report.prompt, **fields)
         end = HookEvent(final_output=self._output(turn), problem=_problem(turn), outage=turn.outage, **fields)
-        return turn_evidence.with_transcript(end, Claude(), self._transcript.read(), EPOCH_S + report.at)
+        return turn_evidence.with_transcript(end, Claude(), self._transcript.read(), report.stamp)
 
     async def _apply_outage(self, process, report):
         if report.event:

@@ -39,4 +39,18 @@ class Fresh:
                 is_used = any(began_at < turn.began_at < task.at for turn in model.turns)
                 if is_used and not any(began_at < at < task.at for at in model.host.stores_lost_at):
                     violations.append(f"N1 {task.name} was given to a conversation that was not new")
+            for status in self._world.history.statuses:
+                if (status.gid, status.reason) == (model.party.gid, "not-fresh") and not self._may_deadlock(
+                    model, status
+                ):
+                    violations.append(
+                        f"N2 {status.msg_id} was refused, although no task of its agent waited for a reply"
+                    )
         return violations
+
+    def _may_deadlock(self, model, status):
+        """Return whether the model had sent a request by then, and had not heard its result when the task was sent."""
+        messages = self._world.history.messages.values()
+        sent_at = next(one.sent_at for one in messages if one.msg_id == status.msg_id)
+        requests = (one for one in messages if one.sender == model.party and one.sent_at <= status.at)
+        return any(model.heard.get(one.msg_id, status.at) >= sent_at for one in requests)

@@ -23,6 +23,11 @@ class Transcript:
         self.written_at = 0.0
         """When the file will have all records so far."""
 
+    @property
+    def clock(self):
+        """The time of the latest record. Each has its own, since virtual time may stand still."""
+        return EPOCH_S + len(self._lines)
+
     def read(self):
         return b"".join(line for at, line in self._lines if at <= self._world.now)
 
@@ -49,6 +54,6 @@ class Transcript:
         world = self._world
         lag_s = world.rng.choice(LAGS_S) if self._lines and world.faults.fires("late-transcript") else 0.0
         self.written_at = max(self.written_at, world.now + lag_s)
-        timestamp = datetime.fromtimestamp(EPOCH_S + world.now - 1e-5, UTC).isoformat()
+        timestamp = datetime.fromtimestamp(self.clock + 1, UTC).isoformat()
         line = json.dumps({"type": kind, "timestamp": timestamp, **fields}) + "\n"
         self._lines.append((self.written_at, line.encode()))
