@@ -39,13 +39,10 @@ class Fresh:
                 is_used = any(began_at < turn.began_at < task.at for turn in model.turns)
                 if is_used and not any(began_at < at < task.at for at in model.host.stores_lost_at):
                     violations.append(f"N1 {task.name} was given to a conversation that was not new")
-            for status in self._world.history.statuses:
-                if (status.gid, status.reason) == (model.party.gid, "not-fresh") and not self._may_deadlock(
-                    model, status
-                ):
-                    violations.append(
-                        f"N2 {status.msg_id} was refused, although no task of its agent waited for a reply"
-                    )
+            statuses = self._world.history.statuses
+            refused = (one for one in statuses if (one.gid, one.reason) == (model.party.gid, "not-fresh"))
+            needless = (one.msg_id for one in refused if not self._may_deadlock(model, one))
+            violations += [f"N2 {one} was refused, although its agent waited for no reply" for one in needless]
         return violations
 
     def _may_deadlock(self, model, status):

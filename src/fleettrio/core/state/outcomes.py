@@ -22,7 +22,6 @@ import msgspec
 
 from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import AWAITING_CONFIRM
-from fleettrio.core.model.endings import WORKER_FAILED
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.rows import ENDED, UNSENT_STATES, Answer, Key, SentRow, SentState, Source
 from fleettrio.core.state.clock_guard import LEDGER_LOST
@@ -286,8 +285,7 @@ def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: Sou
 def _turn_ended_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str, Any]:
     """Return the changes for a turn that ended without a reply. A later reply still counts."""
     is_settled = row.said_by is Source.PEER and row.state not in REPLY_COMPATIBLE_STATES
-    adds_failure = receipt.reason == WORKER_FAILED and not row.reason  # that report has first confirmed the delivery
-    is_known = row.answer is Answer.ENDED and row.state is not SentState.UNCONFIRMED and not adds_failure
+    is_known = row.answer is Answer.ENDED and row.state is not SentState.UNCONFIRMED
     if said_by is not Source.PEER or row.answered_by or is_known or is_settled:
         return {}
     why = {"reason": receipt.reason, "detail": receipt.detail, "at": receipt.at}

@@ -141,10 +141,6 @@ class OpenTasks:
         self._ledger.put(row)
         return task
 
-    def sort(self) -> None:
-        for gid, tasks in self._tasks.items():
-            self._tasks[gid] = dict(sorted(tasks.items(), key=lambda item: item[1].row.at))
-
     def trim(self, gid: Gid, now: Now) -> list[Action]:
         """End the oldest task of an agent that has too many, first among those that are overdue."""
         if len(self._tasks.get(gid, ())) <= MAX_OPEN_TASKS:
@@ -244,6 +240,7 @@ class OpenTasks:
         if detail is None:
             return [*actions, *self._write(row, now, pending="", waits_for="")]
         end: dict[str, Any] = {"answer": Answer.ENDED, "reason": WORKER_FAILED, "detail": detail, "at": now.wall}
+        end["state"] = InboxState.INJECTED if row.state is InboxState.UNCONFIRMED else row.state
         return [*actions, *self._write(row, now, is_news=True, pending="", waits_for="", **end)]
 
     def withdraw_notice(self, task: Task, now: Now) -> list[Action]:

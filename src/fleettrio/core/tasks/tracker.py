@@ -114,7 +114,6 @@ class TaskTracker:
                 self.on_unconfirmed(row, now)
             elif row.state is InboxState.INJECTED:
                 self._restore(self._open(row, TaskState.RUNNING if row.turn_id else TaskState.DELIVERED))
-        self._tasks.sort()  # the inbox has opened those whose write was cut off, although they came last
         for row in delivered:
             if self._waiting.continued_by(row) and not self._ledger.get(row.key):
                 self._ledger.put(row)
@@ -128,6 +127,7 @@ class TaskTracker:
             task.state = TaskState.OVERDUE if row.answer else TaskState.WAITING
         else:
             task.turn = row.turn_id
+            task.joined = agent.inherited_host(row, row.turn_id)
             agent.restore_task(row)
 
     # --- queries

@@ -133,7 +133,8 @@ class WorkerFailures:
         if error := _refusal(event.call, row):
             return [error]
         has_ended = row.answer is Answer.ENDED and row.state is not InboxState.UNCONFIRMED
-        actions = self._inbox.confirm_by_reply(row, now)
+        has_lapsed = row.answer is Answer.ENDED and not has_ended  # a confirmation would be an end without the reason
+        actions = [] if has_lapsed else self._inbox.confirm_by_reply(row, now)
         if row.wants_reply:
             detail = None if has_ended else _fit(event.text)
             actions += self._tasks.failed_by_worker(ledger.get(row.key) or row, detail, now)

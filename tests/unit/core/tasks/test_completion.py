@@ -81,13 +81,15 @@ def test_work_of_an_unreported_turn_keeps_a_task_open_but_does_not_answer_it(kin
     assert b"private" not in scene.replies[0][1]
 
 
-def test_a_task_that_joins_during_a_crash_does_not_take_the_turn():
+def test_a_task_that_has_joined_does_not_own_the_turn_after_a_restart():
     scene = Scene()
     worker = scene.worker
     joiner = scene.beta.send("worker", when="now")
-    worker.run(ev.AgentReserved(worker.gid, joiner))
-    scene.restart()
+    worker.run(ev.AgentReserved(worker.gid, joiner), ev.Injected(worker.gid, joiner, "submitted", "tmux"))
     worker.run(ev.HookDeliveryObserved(worker.gid, (joiner,), worker.turn))
+    row = scene.beta.ledger[joiner, worker.gid]
+    scene.beta.ledger[row.key] = msgspec.structs.replace(row, at=row.at - 5_000)  # the clock was set back
+    scene.restart()
     worker.end(b"42")
     assert scene.answer.endswith(b"42")
 
