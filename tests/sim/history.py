@@ -391,7 +391,7 @@ class History:
             arrival.taken_at.append(self._world.now)
         if row.state == "offered":
             arrival.received_at = min(arrival.received_at, self._world.now)
-        if row.answer == "ended" and (arrival.ended_at == math.inf or row.reason == "worker-failed"):
+        if row.answer == "ended" and (arrival.ended_at == math.inf or row.reason == "worker-failed" != arrival.reason):
             arrival.ended_at, arrival.reason = self._world.now, row.reason
 
     def move_task(self, task: Message, gid: Gid) -> None:

@@ -377,4 +377,9 @@ class Model(Agent):
         sent = (one for one in self._world.history.messages.values() if one.sender == self.party and one.kind == "SEND")
         awaited = (one for one in sent if one.to.is_push or one.is_call)
         unanswered = (one for one in awaited if self._is_open(one) or self._is_reopened(one))
-        return any(task in self.tasks_around(one.msg_id) for one in unanswered if one.msg_id not in self.load.notes)
+        return any(self._may_hold(one.msg_id, task) for one in unanswered if one.msg_id not in self.load.notes)
+
+    def _may_hold(self, msg_id, task):
+        """Return whether a request may keep a task open. One that was being written may have joined its turn."""
+        request = self.requests.get(msg_id)
+        return task in self.tasks_around(msg_id) or bool(request and task in request.turn.tasks)

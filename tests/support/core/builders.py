@@ -239,7 +239,7 @@ class Host:
 
     def _is_unmarked_reply(self, row: InboxRow) -> bool:
         request = self.outbox.get((row.re, row.sender)) if row.kind == Kind.REPLY else None
-        return request is not None and request.wants_reply and not (request.answered_by or request.answer)
+        return request is not None and request.wants_reply and not request.answered_by
 
     def open(self) -> list[do.Action]:
         return self.run(ev.SessionOpened(1))

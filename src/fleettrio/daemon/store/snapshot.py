@@ -106,7 +106,7 @@ _SENT_AT_START = (
 )
 _UNMARKED_REPLIES = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE kind = 'REPLY' AND (re, sender) IN ("
-    "SELECT msg_id, gid FROM outbox WHERE wants_reply = 1 AND answered_by IS NULL AND answer = '') ORDER BY seq"
+    "SELECT msg_id, gid FROM outbox WHERE wants_reply = 1 AND answered_by IS NULL) ORDER BY seq"
 )
 _LAST_TWO = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE (msg_id, gid) IN (SELECT msg_id, gid FROM ("

@@ -24,7 +24,7 @@ from fleettrio.core.model.actions import (
     RecordSetting,
     StoreMessage,
 )
-from fleettrio.core.model.rows import InboxState, SentState, Source
+from fleettrio.core.model.rows import Answer, InboxState, SentState, Source
 from fleettrio.daemon.store import Store, StoredMessage, journal, open_store, retention, snapshot
 from fleettrio.daemon.store import queries as q
 from fleettrio.daemon.store.tables import ENTITY, JOURNAL, LEDGER, OUTBOX, PEER, PEER_ENTITY
@@ -496,3 +496,11 @@ def plan(path: Path, sql: str) -> str:
     with contextlib.closing(sqlite3.connect(path)) as connection:
         marks = max([int(n) for n in re.findall(r"\?(\d)", sql)], default=sql.count("?"))
         return "\n".join(str(row[3]) for row in connection.execute(f"EXPLAIN QUERY PLAN {sql}", [None] * marks))
+
+
+@pytest.mark.parametrize("answer", [Answer.NONE, Answer.ENDED])
+async def test_a_reply_that_a_crash_left_unmarked_is_loaded(store: Store, answer: Answer) -> None:
+    request = sent_row(1, wants_reply=True, state=SentState.INJECTED, answer=answer)
+    reply = inbox_row(2, kind="REPLY", re=request.msg_id, sender=request.gid)
+    await store.submit([RecordSent(request), commit(reply)], NOW).done()
+    assert [row.msg_id for row in (await store.load()).unmarked_replies] == [reply.msg_id]
