@@ -501,6 +501,6 @@ def plan(path: Path, sql: str) -> str:
 @pytest.mark.parametrize("answer", [Answer.NONE, Answer.ENDED])
 async def test_a_reply_that_a_crash_left_unmarked_is_loaded(store: Store, answer: Answer) -> None:
     request = sent_row(1, wants_reply=True, state=SentState.INJECTED, answer=answer)
-    reply = inbox_row(2, kind="REPLY", re=request.msg_id, sender=request.gid)
-    await store.submit([RecordSent(request), commit(reply)], NOW).done()
-    assert [row.msg_id for row in (await store.load()).unmarked_replies] == [reply.msg_id]
+    reply = commit(2, kind="REPLY", re=request.msg_id, sender=request.gid)
+    await store.submit([RecordSent(request), reply], NOW).done()
+    assert [row.msg_id for row in (await store.load()).unmarked_replies] == [reply.row.msg_id]
