@@ -380,6 +380,11 @@ class Model(Agent):
         return any(self._may_hold(one.msg_id, task) for one in unanswered if one.msg_id not in self.load.notes)
 
     def _may_hold(self, msg_id, task):
-        """Return whether a request may keep a task open. One that was being written may have joined its turn."""
+        """Return whether a request may keep a task open. One that was being written may have joined its turn.
+
+        The daemon also counts a request if it cannot tell whose turn is running.
+        """
+        if self._world.now > LAST_REMINDERS_S and (self.style == SCREEN or self.client.gaps):
+            return True
         request = self.requests.get(msg_id)
         return task in self.tasks_around(msg_id) or bool(request and task in request.turn.tasks)
