@@ -112,7 +112,8 @@ def test_exit_marks_agent_away_and_returns_exit_code_and_terminal(station: Works
 @pytest.mark.usefixtures("daemon")
 def test_message_sent_while_away_is_delivered_on_next_start(station: Workstation) -> None:
     pane = station.terminal()
-    station.start(pane, 'claude --name a; echo "code $?"')
+    # The old composer would be taken for the new program's, which gets only a notice until it has set up the terminal.
+    station.start(pane, r'claude --name a; printf "\033[H\033[2Jcode $?\n"')
     before = station.wait_agent("a")
     station.wait_up(before)
     station.type(pane, "/quit")
