@@ -57,6 +57,11 @@ class Paths(msgspec.Struct, frozen=True):
         return self.state_dir / "files"
 
     @property
+    def runs_dir(self) -> Path:
+        """One folder for each run, with its tasks, repository and checkouts."""
+        return self.state_dir / "runs"
+
+    @property
     def projects_dir(self) -> Path:
         """The folder of the repositories that this host keeps for `spawn --from-here`."""
         return self.state_dir / "projects"

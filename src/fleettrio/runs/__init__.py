@@ -1,0 +1,1 @@
+"""Runs: a list of tasks for one repository becomes checked branches. This package is a client of the bus."""

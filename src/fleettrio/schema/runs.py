@@ -1,0 +1,381 @@
+"""Start, review and change runs. Each method is for an operator, and runs on the host that it names.
+
+Another host requires the `manage` grant. Every call is safe to repeat. Long texts in results are cut, with a mark.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from fleettrio.schema.base import Commit, Done, Line, Methods, Path
+from fleettrio.schema.files import PIECE_BYTES, Downloaded
+from fleettrio.schema.projects import UploadProject
+
+__all__ = (
+    "MAX_REQUEST_BYTES",
+    "MAX_TASKS",
+    "MAX_TEXT",
+    "AttemptView",
+    "ChangeTask",
+    "Changes",
+    "Combined",
+    "DownloadRun",
+    "ListRuns",
+    "NewTask",
+    "OneRun",
+    "OneTask",
+    "PackRun",
+    "PackedRun",
+    "PrepareRun",
+    "PreparedRun",
+    "RunAgent",
+    "RunOptions",
+    "RunProfile",
+    "RunRequest",
+    "RunSummary",
+    "RunTask",
+    "RunTransfer",
+    "RunView",
+    "Runs",
+    "ShowRun",
+    "StartedRun",
+    "TaskDetail",
+    "TaskDiff",
+)
+
+MAX_TASKS = 1_000
+MAX_TEXT = 32_000
+"""The characters of one task, with its context."""
+MAX_REQUEST_BYTES = 32 * 2**20
+_Text = Annotated[str, Meta(min_length=1, max_length=MAX_TEXT)]
+_Limit = Annotated[float, Meta(gt=0)]
+_Profiles = Annotated[list[Line], Meta(max_length=64)]
+
+
+class PrepareRun(msgspec.Struct, forbid_unknown_fields=True):
+    """Check that a host would accept a run, before anything is sent."""
+
+    host: Line = ""
+    profiles: _Profiles = []
+    """One entry for each agent. By default, the host chooses from its installed clients."""
+
+
+class RunProfile(msgspec.Struct):
+    """The profile of one agent."""
+
+    name: str
+    is_builtin: bool
+    has_sandbox: bool
+
+
+class PreparedRun(msgspec.Struct):
+    """The agents that the run would have, and the transfer for `run.upload`."""
+
+    host: str
+    profiles: list[RunProfile]
+    transfer: str
+    piece: int
+    """The size of the largest piece."""
+    survives_reboot: bool
+    """Whether the host's daemon starts by itself."""
+
+
+class NewTask(msgspec.Struct, forbid_unknown_fields=True):
+    """One item of a task file."""
+
+    title: Line
+    text: _Text
+    key: Line
+    """Identifies the item in later versions of the file."""
+
+
+class RunOptions(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The options of `fleettrio run`."""
+
+    setup: Path = ""
+    check: Path = ""
+    base_check: bool = True
+    skip_permissions: bool = False
+    idle_timeout_s: _Limit = 1_800.0
+    task_timeout_s: _Limit = 14_400.0
+    attempts: Annotated[int, Meta(ge=1, le=10)] = 2
+
+
+class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """What `run.upload` carries, as MessagePack."""
+
+    name: Annotated[str, Meta(pattern=r"^\w[\w-]{0,59}\Z")]
+    project: Commit
+    project_name: Line
+    base: Commit
+    """A commit that `project.import` has put on the host."""
+    tasks: Annotated[list[NewTask], Meta(max_length=MAX_TASKS)]
+    options: RunOptions
+    profiles: _Profiles = []
+    ticked: list[Line] = []
+    """The keys of ticked items, which are neither added nor dropped."""
+    cwd: Path = ""
+    """As for `project.offer`."""
+    folder: Path = ""
+    """Where agents and commands work, relative to the top of a checkout."""
+    refs: dict[str, Commit] = {}
+    """The default branch and the tags, by their full names. Annotated tags are given by their commits."""
+    annotated: list[str] = []
+    """Those of `refs` that are annotated tags."""
+    files: dict[str, tuple[int, bytes]] = {}
+    """The mode and contents of each ignored file that every checkout gets."""
+    user: Line = ""
+    email: Line = ""
+    taken: list[str] = []
+    """Names that a new run must avoid, because the caller has branches or runs with them."""
+    new: bool = False
+    rerun_failed: bool = False
+
+
+class RunTransfer(msgspec.Struct, forbid_unknown_fields=True):
+    """Complete a transfer.
+
+    - `run.start`: Start the run that `run.upload` has described, or update the one with its name.
+    - `run.fetched`: Report that refs lead to all commits of a `run.pack`.
+    """
+
+    host: Line
+    transfer: Line
+
+
+class StartedRun(msgspec.Struct, kw_only=True):
+    """A stored run. It may need its operator until its `state` is no longer `starting`."""
+
+    id: str
+    name: str
+    is_new: bool
+    added: list[int] = []
+    dropped: list[int] = []
+    repeated: list[int] = []
+    """The last three are numbers of tasks."""
+
+
+class ListRuns(msgspec.Struct, forbid_unknown_fields=True):
+    """List a host's runs."""
+
+    host: Line = ""
+    project: Line = ""
+    """Only those with this root commit."""
+
+
+class Combined(msgspec.Struct):
+    """The merge of the tasks that succeeded. All fields are null if there is none."""
+
+    branch: str | None = None
+    commit: str | None = None
+    check: str | None = None
+    """`passed` or `failed`; null without a check."""
+
+
+class RunSummary(msgspec.Struct, kw_only=True):
+    """A run, without its tasks."""
+
+    id: str
+    name: str
+    host: str
+    project: str
+    project_name: str
+    base: str
+    state: str
+    """`starting`, `refused` (it could not start), `running`, `stalled` or `finished`."""
+    reason: str
+    """While `starting`: `setup`, `check` or `agents`. While `running`: `combining`, or empty. Otherwise the cause."""
+    created_at: int
+    since: int
+    """When it entered that state."""
+    fetched_at: int
+    """When its final results were fetched, or 0."""
+    counts: dict[str, int]
+    """The number of tasks in each state."""
+    combined: Combined
+    exit_code: int
+    """That of `fleettrio review`."""
+
+
+class Runs(msgspec.Struct):
+    """A host's runs, newest first."""
+
+    runs: list[RunSummary]
+    omitted: int = 0
+    """The number of older ones that did not fit."""
+
+
+class OneRun(msgspec.Struct, forbid_unknown_fields=True):
+    """Cancel a run's unfinished tasks, and keep its results. One that never started is removed."""
+
+    host: Line
+    run: Line
+    """The run's id."""
+
+
+class ShowRun(msgspec.Struct, forbid_unknown_fields=True):
+    """Return a run, and as many of its tasks as fit."""
+
+    host: Line
+    run: Line
+    first: int = 1
+    """The number of the first task, or 0 for none."""
+
+
+class RunAgent(msgspec.Struct):
+    """One of a run's agents. It is started anew for each attempt."""
+
+    name: str
+    profile: str
+    state: str = "starting"
+    """`starting`, `blocked` (at a first-run question), `ready` or `left-out`."""
+    detail: str = ""
+
+
+class Changes(msgspec.Struct):
+    """The size of a diff."""
+
+    files: int = 0
+    insertions: int = 0
+    deletions: int = 0
+
+
+class RunTask(msgspec.Struct, kw_only=True):
+    """A task, as `fleettrio review --json` prints it."""
+
+    n: int
+    title: str
+    state: str
+    """`queued`, `working`, `checking`, `passed`, `unchecked`, `no-change`, `check-failed`, `failed` or `cancelled`."""
+    reason: str
+    agent: str | None
+    branch: str | None
+    commit: str | None
+    answer: str | None
+    attempts: int
+    tests_changed: list[str]
+    denied: list[str]
+    combined: str | None
+    """`yes`, `conflict`, `breaks-check` or `dropped`."""
+    questions: list[str]
+    """What the model asked, and was told to decide by itself."""
+    changes: Changes
+    kept: list[str]
+    """The refs of unfinished attempts, side branches and stashes."""
+
+
+class RunView(msgspec.Struct, kw_only=True):
+    """A run with a page of its tasks."""
+
+    summary: RunSummary
+    options: RunOptions
+    agents: list[RunAgent]
+    detail: str
+    """Why it was refused or has stalled, or why the combined branch fails, with the end of any output."""
+    tasks: list[RunTask]
+    next: int
+    """The `first` of the next page, or 0."""
+
+
+class OneTask(msgspec.Struct, forbid_unknown_fields=True):
+    """Return more of one task.
+
+    - `run.task`: Return its text, attempts, check output and changed files.
+    - `run.diff`: Return its diff.
+    """
+
+    host: Line
+    run: Line
+    n: int
+
+
+class AttemptView(msgspec.Struct, kw_only=True):
+    """One agent's work on a task."""
+
+    agent: str
+    started_at: int
+    ended_at: int = 0
+    outcome: str = ""
+    """The state that it led to, or the reason for which it failed."""
+    detail: str = ""
+    is_counted: bool = True
+    """False if an outage or a reboot ended it."""
+
+
+class TaskDetail(msgspec.Struct, kw_only=True):
+    """All about one task."""
+
+    task: RunTask
+    text: str
+    follow_ups: list[str]
+    history: list[AttemptView]
+    output: str
+    """The end of the output of its last check or, if it breaks the combined branch, of that one."""
+    files: list[str]
+
+
+class TaskDiff(msgspec.Struct):
+    """A task's changes, as a patch."""
+
+    text: str
+
+
+class ChangeTask(msgspec.Struct, forbid_unknown_fields=True):
+    """Continue a finished task with a follow-up, or leave a task out. The run then combines its tasks again."""
+
+    host: Line
+    run: Line
+    n: int
+    action: Literal["again", "drop"]
+    text: Annotated[str, Meta(max_length=MAX_TEXT)] = ""
+    key: Line = ""
+    """An idempotency key for a follow-up."""
+
+
+class PackRun(msgspec.Struct, forbid_unknown_fields=True):
+    """Pack a run's results. The last three fields are as for `work.pack`."""
+
+    host: Line
+    run: Line
+    transfer: Line
+    have: Annotated[list[Commit], Meta(max_length=2_000)]
+    is_partial: bool = False
+
+
+class PackedRun(msgspec.Struct):
+    """A download that consists of an index and a git pack."""
+
+    size: int
+    piece: int
+    index_size: int
+    """The index maps refs to commits, in JSON. They are below `refs/heads/run/NAME/` or `refs/fleettrio/runs/`."""
+    omitted: list[str] = []
+    """Notes on work that was too large, and stays on the host."""
+
+
+class DownloadRun(msgspec.Struct, forbid_unknown_fields=True):
+    """Read a piece of what `run.pack` has packed."""
+
+    host: Line
+    transfer: Line
+    offset: Annotated[int, Meta(ge=0, le=2**53)]
+    length: Annotated[int, Meta(ge=1, le=PIECE_BYTES)]
+
+
+METHODS: Methods = {
+    "run.prepare": (PrepareRun, PreparedRun),
+    "run.upload": (UploadProject, Done),
+    "run.start": (RunTransfer, StartedRun),
+    "run.list": (ListRuns, Runs),
+    "run.show": (ShowRun, RunView),
+    "run.task": (OneTask, TaskDetail),
+    "run.diff": (OneTask, TaskDiff),
+    "run.change": (ChangeTask, Done),
+    "run.stop": (OneRun, Done),
+    "run.pack": (PackRun, PackedRun),
+    "run.download": (DownloadRun, Downloaded),
+    "run.fetched": (RunTransfer, Done),
+}
