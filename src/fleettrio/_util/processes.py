@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 __all__ = (
     "Status",
     "arguments_of",
+    "boot_id",
     "control_groups_of",
     "descendants_of",
     "environment_of",
@@ -146,6 +147,17 @@ def has_network_socket(pid: int) -> bool:
     else:
         sockets = _ask_psutil(pid, lambda process: process.net_connections("tcp") + process.net_connections("unix"), [])
         return any(one.laddr and CLIENT_NAME not in one.laddr for one in sockets)
+
+
+def boot_id() -> str:
+    """Return a value that changes when the machine restarts."""
+    try:
+        with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
+            return file.read().strip()
+    except OSError:
+        import psutil
+
+        return str(round(psutil.boot_time()))
 
 
 def running_pids() -> list[int]:

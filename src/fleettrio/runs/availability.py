@@ -1,0 +1,76 @@
+"""Which of a run's agents can take a task. A new runner learns this anew. Threads share it."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Collection
+from typing import NamedTuple
+
+from fleettrio.runs.states import OUTAGES
+
+__all__ = ("Availability", "Obstacle")
+
+FIRST_REST_S = 15.0
+MAX_REST_S = 900.0
+_FAILURES_IN_A_ROW = 3
+
+
+class Obstacle(NamedTuple):
+    """Why an agent makes no progress."""
+
+    reason: str
+    detail: str = ""
+    until: float = 0.0
+    """When to try again, in Unix seconds."""
+
+
+class Availability:
+    """A profile *rests* after an outage, since its agents share a login, and after several failures in a row."""
+
+    def __init__(self, profiles: dict[str, str]) -> None:
+        self._profiles = profiles
+        """By agent."""
+        self._rests: dict[str, Obstacle] = {}
+        self._failures = Counter[str]()
+        self._is_idle = dict.fromkeys(profiles, False)
+        self._obstacles: dict[str, Obstacle | None] = dict.fromkeys(profiles)
+
+    def report(self, agent: str, obstacle: Obstacle | None = None, *, is_idle: bool = False) -> None:
+        """Record that an agent works, has no task, or cannot continue its task."""
+        self._obstacles[agent] = obstacle
+        self._is_idle[agent] = is_idle
+
+    def ended(self, profile: str, outcome: Obstacle, *, has_failed: bool) -> None:
+        """Record how an attempt ended."""
+        is_outage = outcome.reason in OUTAGES
+        count = self._failures[profile] + 1 if is_outage or has_failed else 0
+        self._failures[profile] = count
+        if is_outage or (count >= _FAILURES_IN_A_ROW and self._usable() - {profile}):
+            rest_s = min(FIRST_REST_S * 2 ** min(count - 1, 16), MAX_REST_S)
+            self._rests[profile] = outcome._replace(until=max(outcome.until, time.time() + rest_s))
+
+    def is_usable(self, profile: str) -> bool:
+        return profile in self._usable()
+
+    def suits(self, profile: str, failed: Collection[str]) -> bool:
+        """Return whether a profile should take a task, which prefers one that has not `failed` it."""
+        return profile not in failed or self._usable() <= set(failed)
+
+    def has_free_agent(self) -> bool:
+        return any(self._is_idle[agent] and self.is_usable(profile) for agent, profile in self._profiles.items())
+
+    def stall(self) -> Obstacle | None:
+        """Return what is in the way, if no agent is working."""
+        if not all(self._is_idle[agent] or self._obstacles[agent] for agent in self._profiles):
+            return None
+        return next(filter(None, (*self._obstacles.values(), *map(self._rest, self._profiles.values()))), None)
+
+    def _rest(self, profile: str) -> Obstacle | None:
+        rest = self._rests.get(profile)
+        return rest if rest and time.time() < rest.until else None
+
+    def _usable(self) -> set[str]:
+        unhindered = {self._profiles[agent] for agent, obstacle in self._obstacles.items() if not obstacle}
+        out = {self._profiles[agent] for agent, each in self._obstacles.items() if each and each.reason in OUTAGES}
+        return {profile for profile in unhindered - out if not self._rest(profile)}

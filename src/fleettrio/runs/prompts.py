@@ -1,0 +1,47 @@
+"""What a run tells a model."""
+
+from __future__ import annotations
+
+from fleettrio._util.answers import fit_answer
+from fleettrio.runs.records import Task
+from fleettrio.schema.runs import RunOptions
+
+__all__ = ("CONTINUE", "first_prompt", "repair_prompt")
+
+CONTINUE = (
+    "Nobody can approve a request or answer a question. Continue the task without that: decide for yourself, and "
+    "state your assumptions and anything that you could not do."
+)
+_RULES = (
+    "Nobody is watching, so requests for permission are denied: decide for yourself, and state your assumptions. "
+    "Work only in the current repository. You need not commit: whatever it holds when you answer is the result. "
+    "If you cannot do the task, report it as failed, and say why."
+)
+_MERGE = "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work."
+_PROBLEMS = {
+    "check-failed": "The check failed in a separate checkout of your work, which lacks the ignored files that you made",
+    "check-error": "The check did not finish in a separate checkout of your work",
+    "setup-error": "Set-up failed in a separate checkout of your work",
+    "unclean": "Your work cannot be saved as one commit",
+}
+
+
+def first_prompt(task: Task, options: RunOptions) -> str:
+    parts = [task.text]
+    if task.follow_ups:
+        done = "Its work is in your files" if task.start else "None of its work is in your files"
+        answer = fit_answer(task.earlier_answer.encode(), 8_000).decode()
+        parts.append(f"This task was attempted before. {done}. Its answer was:\n{answer or '(none)'}")
+        *earlier, last = task.follow_ups.values()
+        parts += [f"An earlier follow-up:\n{text}" for text in earlier]
+        parts.append(f"Now do this:\n{last}")
+    if task.merge not in ("", task.origin):
+        parts.append(_MERGE)
+    parts.append(_RULES)
+    if options.check:
+        parts.append(f"Your work counts only if this check passes:\n{options.check}")
+    return "\n\n".join(parts)
+
+
+def repair_prompt(outcome: str, output: str) -> str:
+    return f"{_PROBLEMS[outcome]}. Fix the cause without weakening the tests, or say why you cannot.\n\n{output}"

@@ -1,0 +1,142 @@
+"""What a run stores. The field names are keys in its database, so add fields with defaults and rename none."""
+
+from __future__ import annotations
+
+import time
+from typing import Literal
+
+import msgspec
+
+from fleettrio.errors import FAILED, FleetTrioError
+from fleettrio.schema.runs import AttemptView, Changes, Combined, RunAgent, RunOptions
+
+__all__ = ("SUCCEEDED", "UNFINISHED", "Attempt", "Run", "RunError", "Step", "Task", "now_ms")
+
+UNFINISHED = ("queued", "working", "checking")
+SUCCEEDED = ("passed", "unchecked")
+Step = Literal["prepare", "work", "snapshot", "check", "end"]
+
+
+class RunError(FleetTrioError):
+    """A run cannot be started, read or changed."""
+
+    def __init__(self, reason: str, message: str, hint: str = "", exit_code: int = FAILED) -> None:
+        super().__init__(message, hint=hint)
+        self.reason = reason
+        self.exit_code = exit_code
+
+
+def now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+class Attempt(AttemptView, kw_only=True):
+    """An attempt, with all that a new runner needs to continue it."""
+
+    profile: str = ""
+    step: Step = "prepare"
+    boot: str = ""
+    """Identifies the boot in which its agent started. Empty before that."""
+    prompt: str = ""
+    """The message of the current turn, which a repeated send must not change."""
+    worked_s: float = 0.0
+    repairs: int = 0
+    continuations: int = 0
+    was_refused: bool = False
+    """Whether a request was denied, or a question declined, in the current turn."""
+    commit: str = ""
+    """The snapshot of the last answer."""
+
+
+class Task(msgspec.Struct, kw_only=True):
+    """A task. `schema.runs.RunTask` describes the fields that it shares."""
+
+    n: int
+    key: str
+    title: str
+    text: str
+    state: str = "queued"
+    reason: str = ""
+    is_cancelled: bool = False
+    """Asks the runner to end the current attempt."""
+    dropped_by: Literal["", "file", "review"] = ""
+    history: list[Attempt] = []
+    failures: list[str] = []
+    """The profile of each attempt that has failed since the operator last queued the task."""
+    turns: int = 0
+    """Numbers the idempotency keys."""
+    messages: list[str] = []
+    """The ids of the messages that were sent for it."""
+    follow_ups: dict[str, str] = {}
+    """By idempotency key."""
+    earlier_answer: str = ""
+    start: str = ""
+    """The commit that a follow-up continues from."""
+    needs_merge: bool = False
+    merge: str = ""
+    """The merge of other tasks that a follow-up builds on. Its changes are measured from there."""
+    contains: dict[int, str] = {}
+    """The commits of those tasks."""
+    commit: str = ""
+    origin: str = ""
+    """What `commit` is compared with."""
+    changes: Changes = msgspec.field(default_factory=Changes)
+    files: list[str] = []
+    tests_changed: list[str] = []
+    kept: dict[str, str] = {}
+    """The commits of other work, by label."""
+    answer: str | None = None
+    output: str = ""
+    denied: list[str] = []
+    questions: list[str] = []
+    combined: str | None = None
+
+    @property
+    def attempt(self) -> Attempt:
+        return self.history[-1]
+
+
+class Run(msgspec.Struct, kw_only=True):
+    """A run, without its tasks. `schema.runs.RunSummary` describes the fields that it shares."""
+
+    id: str
+    name: str
+    stem: str
+    """The name that was asked for, without the number that made it unique."""
+    project: str
+    project_name: str
+    base: str
+    operator_host: str
+    options: RunOptions
+    agents: list[RunAgent]
+    check_profile: str
+    """The profile in which the base and the combined branch are checked: one with a sandbox, if any has one."""
+    folder: str = ""
+    created_at: int = msgspec.field(default_factory=now_ms)
+    since: int = msgspec.field(default_factory=now_ms)
+    fetched_at: int = 0
+    state: str = "starting"
+    reason: str = ""
+    detail: str = ""
+    is_abandoned: bool = False
+    """Whether it was stopped or replaced before it started. It is hidden, and removed once its agents have ended."""
+    revision: int = 0
+    """Counts the changes to its results."""
+    combined: Combined = msgspec.field(default_factory=Combined)
+    combined_revision: int = -1
+    combined_output: str = ""
+
+    @property
+    def is_over(self) -> bool:
+        return self.state in ("finished", "refused")
+
+    @property
+    def runner_name(self) -> str:
+        return f"run-{self.id[:8]}"
+
+    def enter(self, state: str, reason: str = "", detail: str = "") -> None:
+        if state != self.state:
+            self.since = now_ms()
+        self.state = state
+        self.reason = reason
+        self.detail = detail

@@ -1,0 +1,129 @@
+"""A run's database, which its runner and the daemon both write. Methods block, and raise `RunError`.
+
+It has a rollback journal, so that it can be read on a full disk, and erased text leaves no copy.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import sqlite3
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from fleettrio._util.files import SQLITE_DURABILITY, list_names
+from fleettrio.runs.records import Run, RunError, Task
+
+__all__ = ("DATABASE", "RunStore", "is_disk_full", "run_folders")
+
+DATABASE = "run.db"
+_VERSION = 1
+_SCHEMA = (
+    "CREATE TABLE run (id INTEGER PRIMARY KEY, record BLOB NOT NULL)",
+    "CREATE TABLE tasks (n INTEGER PRIMARY KEY, state TEXT NOT NULL, combined TEXT, record BLOB NOT NULL)",
+    "CREATE INDEX tasks_by_state ON tasks (state, combined)",
+    f"PRAGMA user_version = {_VERSION}",
+)
+# EXTRA also flushes the journal's deletion, which is the commit.
+_PRAGMAS = (*SQLITE_DURABILITY, "PRAGMA synchronous = EXTRA", "PRAGMA secure_delete = ON")
+_MIN_FREE_BYTES = 16 * 2**20
+
+
+def run_folders(runs_dir: Path) -> list[Path]:
+    """List the runs. One that is being created or removed has a hidden name."""
+    return [runs_dir / name for name in list_names(runs_dir) if (runs_dir / name / DATABASE).exists()]
+
+
+def is_disk_full(folder: Path) -> bool:
+    return shutil.disk_usage(folder).free < _MIN_FREE_BYTES
+
+
+class RunStore:
+    """The records of the run in `folder`. Threads may share it, and it holds no connection between transactions."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self._open: dict[int, sqlite3.Connection] = {}
+
+    def create(self, run: Run) -> None:
+        (self.folder / DATABASE).touch(0o600)
+        with self.transaction():
+            for statement in _SCHEMA:
+                self._query(statement)
+            self.put_run(run)
+
+    @contextlib.contextmanager
+    def transaction(self, *, writes: bool = True) -> Iterator[sqlite3.Connection]:
+        """Make the block atomic and durable. Inside another, it becomes a part of that."""
+        thread = threading.get_ident()
+        if thread in self._open:
+            yield self._open[thread]
+            return
+        path = self.folder.absolute() / DATABASE
+        try:
+            database = sqlite3.connect(f"{path.as_uri()}?mode=rw", 60, isolation_level=None, uri=True)
+            with contextlib.closing(database):
+                for pragma in _PRAGMAS * writes:
+                    database.execute(pragma)
+                database.execute("BEGIN IMMEDIATE" if writes else "BEGIN")
+                if database.execute("PRAGMA user_version").fetchone()[0] > _VERSION:
+                    raise RunError("store", f"{path} is from a later release", "update fleettrio on that host")
+                self._open[thread] = database
+                yield database
+                database.execute("COMMIT")
+        except (sqlite3.Error, msgspec.DecodeError) as error:
+            raise RunError("store", f"cannot use {path}: {error}", "check that host's disk and free space") from None
+        finally:
+            self._open.pop(thread, None)
+
+    def run(self) -> Run:
+        with self.transaction(writes=False):
+            return msgspec.json.decode(self._query("SELECT record FROM run")[0][0], type=Run)
+
+    def task(self, n: int) -> Task:
+        with self.transaction(writes=False):
+            if not (rows := self._query("SELECT record FROM tasks WHERE n = ?", n) if 0 < n < 2**31 else []):
+                raise RunError("no-such-task", f"the run has no task {n}", "`fleettrio review` lists its tasks")
+            return msgspec.json.decode(rows[0][0], type=Task)
+
+    def numbers(self, *states: str) -> list[int]:
+        """List the tasks in these states, by default all."""
+        return sorted(n for n, state in self._query("SELECT n, state FROM tasks") if not states or state in states)
+
+    def tasks(self, *states: str) -> Iterator[Task]:
+        """Read the tasks one at a time, since together they may be large."""
+        return map(self.task, self.numbers(*states))
+
+    def tally(self) -> list[tuple[str, str | None, int]]:
+        """Count the tasks for each pair of `state` and `combined`."""
+        return self._query("SELECT state, combined, count(*) FROM tasks GROUP BY state, combined")
+
+    def put_run(self, run: Run) -> None:
+        with self.transaction():
+            self._query("REPLACE INTO run VALUES (1, ?)", msgspec.json.encode(run))
+
+    def put(self, task: Task) -> None:
+        with self.transaction():
+            self._query(
+                "REPLACE INTO tasks VALUES (?, ?, ?, ?)", task.n, task.state, task.combined, msgspec.json.encode(task)
+            )
+
+    @contextlib.contextmanager
+    def editing_run(self) -> Iterator[Run]:
+        with self.transaction():
+            yield (run := self.run())
+            self.put_run(run)
+
+    @contextlib.contextmanager
+    def editing(self, n: int) -> Iterator[Task]:
+        with self.transaction():
+            yield (task := self.task(n))
+            self.put(task)
+
+    def _query(self, statement: str, *values: object) -> list[Any]:
+        with self.transaction(writes=False) as database:
+            return database.execute(statement, values).fetchall()

@@ -1,0 +1,138 @@
+"""Turn a run's records into the results of the socket API, and name its refs."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+
+import msgspec
+
+from fleettrio._util.answers import shorten
+from fleettrio.errors import FAILED, WAITING
+from fleettrio.runs.records import Run, Task
+from fleettrio.runs.store import RunStore, is_disk_full
+from fleettrio.schema.runs import AttemptView, RunSummary, RunTask, RunView, TaskDetail
+
+__all__ = ("bounded", "combined_branch", "detail", "page", "refs", "summary")
+
+_LISTED_ANSWER = 8_000
+_MAX_ITEMS = 100
+_MORE = "… and more"
+_MAX_SLUG_BYTES = 40
+
+
+def bounded(items: list[str]) -> list[str]:
+    """Cut a list and its items for storage, with marks."""
+    return [shorten(item, 300) for item in items[:_MAX_ITEMS]] + [_MORE] * (len(items) > _MAX_ITEMS)
+
+
+def combined_branch(run: Run) -> str:
+    return f"run/{run.name}/all"
+
+
+def _branch(run: Run, task: Task) -> str:
+    words = "-".join(re.findall(r"\w+", task.title.lower())[:6]).encode()[:_MAX_SLUG_BYTES].decode(errors="ignore")
+    return f"run/{run.name}/{task.n}-{words}".rstrip("-")
+
+
+def _kept(run: Run, task: Task) -> dict[str, str]:
+    return {f"refs/fleettrio/runs/{run.name}/{task.n}/{label}": commit for label, commit in task.kept.items()}
+
+
+def refs(store: RunStore) -> dict[str, str]:
+    """Return the commit of each ref that `review` fetches."""
+    with store.transaction(writes=False):
+        run = store.run()
+        found = {f"refs/heads/{run.combined.branch}": run.combined.commit} if run.combined.commit else {}
+        for task in store.tasks():
+            found |= _kept(run, task)
+            if task.commit:
+                found[f"refs/heads/{_branch(run, task)}"] = task.commit
+    return found
+
+
+def summary(store: RunStore, host: str) -> RunSummary:
+    with store.transaction(writes=False):
+        run = store.run()
+        tally = store.tally()
+    counts = Counter[str]()
+    for state, _, count in tally:
+        counts[state] += count
+    is_settled = all(state == "no-change" or combined in ("yes", "dropped") for state, combined, _ in tally)
+    is_success = run.state == "finished" and is_settled and run.combined.check != "failed"
+    if run.state == "running" and is_disk_full(store.folder):  # which the runner may be unable to record
+        run.state = "stalled"
+        run.reason = "disk-full"
+    return RunSummary(
+        id=run.id,
+        name=run.name,
+        host=host,
+        project=run.project,
+        project_name=run.project_name,
+        base=run.base,
+        state=run.state,
+        reason=run.reason,
+        created_at=run.created_at,
+        since=run.since,
+        fetched_at=run.fetched_at,
+        counts=dict(counts),
+        combined=run.combined,
+        exit_code=0 if is_success else FAILED if run.is_over else WAITING,
+    )
+
+
+def page(store: RunStore, host: str, first: int, room: int) -> RunView:
+    """Return the run with the tasks from `first` that fit in `room` bytes, and at least one."""
+    with store.transaction(writes=False):
+        run = store.run()
+        view = RunView(
+            summary=summary(store, host),
+            options=run.options,
+            agents=run.agents,
+            detail=run.detail or run.combined_output,
+            tasks=[],
+            next=0,
+        )
+        room -= len(msgspec.msgpack.encode(view)) + 16
+        for n in (n for n in store.numbers() if 0 < first <= n):
+            row = _row(run, store.task(n))
+            row.answer = row.answer and shorten(row.answer, _LISTED_ANSWER)
+            room -= len(msgspec.msgpack.encode(row))
+            if room < 0 and view.tasks:
+                view.next = n
+                break
+            view.tasks.append(row)
+    return view
+
+
+def detail(store: RunStore, n: int) -> TaskDetail:
+    task = store.task(n)
+    return TaskDetail(
+        task=_row(store.run(), task),
+        text=task.text,
+        follow_ups=[*task.follow_ups.values()],
+        history=msgspec.convert(msgspec.to_builtins(task.history), list[AttemptView]),
+        output=task.output,
+        files=task.files,
+    )
+
+
+def _row(run: Run, task: Task) -> RunTask:
+    waits_for = run.reason if run.state == "stalled" else "agent"
+    return RunTask(
+        n=task.n,
+        title=task.title,
+        state=task.state,
+        reason=waits_for if task.state == "queued" else task.reason,
+        agent=task.attempt.agent if task.history and task.state != "queued" else None,
+        branch=_branch(run, task) if task.commit else None,
+        commit=task.commit or None,
+        answer=task.answer,
+        attempts=sum(each.is_counted for each in task.history),
+        tests_changed=task.tests_changed,
+        denied=task.denied,
+        combined=task.combined,
+        questions=task.questions,
+        changes=task.changes,
+        kept=bounded([*_kept(run, task)]),
+    )
