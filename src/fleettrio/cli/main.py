@@ -59,6 +59,8 @@ COMMANDS = {
     "cli.admin.uninstall": ("uninstall",),
     "cli.agents.relaunch": ("relaunch",),
     "cli.agents.spawn": ("spawn",),
+    "cli.runs.run": ("run",),
+    "cli.runs.review": ("review",),
     "cli.agents.fetch": ("fetch",),
     "cli.agents.stop": ("stop", "prune"),
     "cli.messages.inbox": ("inbox", "show", "cancel"),

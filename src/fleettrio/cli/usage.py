@@ -20,16 +20,16 @@ FIRST_COMMANDS = {
     "peek": "Show an agent's current task, queue, output and open dialog",
     "dashboard": "Watch and control the fleet in a web browser",
     "connect": "Add a machine that you can reach with ssh",
-    "spawn": "Start agents from a profile, on any host",
-    "fetch": "Bring agents' work into this repository, as branches",
+    "run": "Turn a list of tasks into checked branches",
+    "review": "Fetch a run's branches, and show what needs a look",
     "stop": "Stop agents and delete their inboxes",
     "doctor": "Diagnose problems and suggest fixes",
 }
 """The commands that a new user needs, in the order of use, each with the first sentence of its own help."""
 HELP_SECTIONS = {
     "Messaging": "send reply wait broadcast ask answer inbox show files history trace cancel erase",
-    "Agents": f"{' '.join(HARNESSES)} acp spawn fetch relaunch peek interrupt approve deny stop attach detach claim "
-    "release token mcp",
+    "Agents": f"{' '.join(HARNESSES)} acp run review spawn fetch relaunch peek interrupt approve deny stop attach "
+    "detach claim release token mcp",
     "Fleet": "list ping pause resume connect disconnect invite join init host broker regions dlq",
     "Operations": "up down restart service status dashboard doctor logs metrics backup restore config setup notify "
     "prune demo bench uninstall",

@@ -13,11 +13,13 @@ from __future__ import annotations
 import contextlib
 import itertools
 import os
+import tempfile
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from fleettrio.attachments.scratch_repository import ScratchRepository
 
-__all__ = ("SAVED", "Placed", "place", "resolve")
+__all__ = ("SAVED", "Placed", "list_refs", "place", "place_all", "resolve", "update_refs", "withdraw")
 
 SAVED = "refs/fleettrio/saved/"
 _OPERATIONS = ("rebase-merge/head-name", "rebase-merge/update-refs", "rebase-apply/head-name", "BISECT_START")
@@ -39,11 +41,63 @@ def place(repo: ScratchRepository, name: str, commit: str, last_ref: str) -> Pla
     return placed
 
 
+def place_all(repo: ScratchRepository, branches: Mapping[str, str], last: str) -> dict[str, Placed]:
+    """Like `place`, for many branches, each of which ends at exactly its commit. `last` prefixes the tracking refs.
+
+    The notes name only the branches that were left alone. New and unchanged branches cost no git command of their own.
+    """
+    refs = list_refs(repo, "refs/heads/", last)
+    existing = {ref.casefold() for ref in refs}
+    occupied = existing.union(*map(_folders, existing), (f"refs/heads/{name}".casefold() for name in _in_use(repo)))
+    placed = {}
+    updates = []
+    for name, commit in branches.items():
+        ref = f"refs/heads/{name}"
+        if refs.get(ref) == commit:
+            placed[name] = Placed(name, "unchanged", [])
+        elif ref.casefold() in occupied or existing.intersection(_folders(ref.casefold())):
+            placed[name] = _place(repo, name, commit, refs.get(last + name, ""), exact=True)
+        else:
+            placed[name] = Placed(name, "created", [])
+            updates.append(f"create {ref} {commit}")
+        if refs.get(last + name) != commit:
+            updates.append(f"update {last}{name} {commit}")
+    update_refs(repo, updates)
+    return placed
+
+
+def withdraw(repo: ScratchRepository, name: str, last_ref: str) -> bool:
+    """Save and delete a branch that is still where the last fetch left it. Return whether it is gone."""
+    tip = resolve(repo, ref := f"refs/heads/{name}")
+    if tip and tip == resolve(repo, last_ref) and name not in _in_use(repo):
+        update_refs(repo, [f"update {SAVED}{name}/{tip[:12]} {tip}", f"delete {ref} {tip}"])
+        return True
+    return not tip
+
+
+def list_refs(repo: ScratchRepository, *prefixes: str) -> dict[str, str]:
+    listed = repo.query("for-each-ref", "--format=%(refname) %(objectname)", *prefixes)
+    return dict(line.split(" ") for line in listed.split("\n") if line)
+
+
+def update_refs(repo: ScratchRepository, commands: list[str]) -> None:
+    """Apply commands of `git update-ref --stdin` in one transaction."""
+    if commands:
+        with tempfile.TemporaryFile(dir=repo.folder) as file:
+            file.write("".join(f"{command}\n" for command in commands).encode())
+            file.seek(0)
+            repo.write("update-ref", "--no-deref", "-m", "fleettrio fetch", "--stdin", given=file)
+
+
+def _folders(ref: str) -> list[str]:
+    return [ref[:at] for at, character in enumerate(ref) if character == "/"]
+
+
 def resolve(repo: ScratchRepository, ref: str) -> str:
     return repo.query("rev-parse", "-q", "--verify", ref, empty_on=(1,))
 
 
-def _place(repo: ScratchRepository, name: str, commit: str, last: str) -> Placed:
+def _place(repo: ScratchRepository, name: str, commit: str, last: str, *, exact: bool = False) -> Placed:
     # The disk may ignore case.
     existing = repo.query("for-each-ref", "--format=%(refname:lstrip=2)", "refs/heads").casefold().split("\n")
     if any(name.casefold().startswith(f"{other}/") for other in existing):
@@ -57,7 +111,7 @@ def _place(repo: ScratchRepository, name: str, commit: str, last: str) -> Placed
         ref = f"refs/heads/{branch}"
         tip = resolve(repo, ref)
         base = repo.git("merge-base", tip, commit, empty_on=(1,)) if tip else ""
-        if tip == commit or (base == commit and tip != last):
+        if tip == commit or (base == commit and tip != last and not exact):
             return Placed(branch, "unchanged", notes)
         is_free = branch not in in_use and not repo.query("symbolic-ref", "-q", ref, empty_on=(1,))
         if is_free and tip in (base, last):
@@ -65,7 +119,7 @@ def _place(repo: ScratchRepository, name: str, commit: str, last: str) -> Placed
         notes.append(f"{branch} was left alone: it {'has other commits' if is_free else 'is in use in a worktree'}")
     if tip != base:
         repo.write("update-ref", saved := f"{SAVED}{branch}/{tip[:12]}", tip)
-        notes.append(f"its earlier tip is saved as {saved}")
+        notes += [f"its earlier tip is saved as {saved}"] * (not exact)
     repo.write("update-ref", "--create-reflog", "-m", "fleettrio fetch", ref, commit, tip)
     return Placed(branch, "updated" if tip else "created", notes)
 

@@ -15,11 +15,16 @@ import msgspec
 from fleettrio.attachments.base import Call, Progress
 from fleettrio.errors import NO_BROKER, FleetTrioError
 
-__all__ = ("in_pieces", "persist")
+__all__ = ("in_pieces", "is_transient", "persist")
 
 PATIENCE_S = 120.0
 _PAUSE_S, _PIECE_S = 0.5, 1.0
 _FIRST_PIECE = 16 * 1024
+
+
+def is_transient(error: FleetTrioError) -> bool:
+    """Return whether the other host could not be reached, or has not finished."""
+    return error.exit_code == NO_BROKER or getattr(error, "reason", "") == "busy"
 
 
 def persist(call: Call, method: str, params: msgspec.Struct) -> Any:
@@ -29,8 +34,7 @@ def persist(call: Call, method: str, params: msgspec.Struct) -> Any:
         try:
             return call(method, params)
         except FleetTrioError as error:
-            is_transient = error.exit_code == NO_BROKER or getattr(error, "reason", "") == "busy"
-            if not is_transient or time.monotonic() > deadline:
+            if not is_transient(error) or time.monotonic() > deadline:
                 raise
         time.sleep(_PAUSE_S)
 

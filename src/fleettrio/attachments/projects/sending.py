@@ -23,7 +23,7 @@ from fleettrio.config.paths import Paths
 from fleettrio.schema.projects import ImportProject, Offered, OfferProject, UploadProject
 from fleettrio.schema.spawns import Spawn, StartPoint
 
-__all__ = ("SentProject", "send_project")
+__all__ = ("SentProject", "folder_in", "limit_of", "offer_project", "send_project", "upload")
 
 _CLONE = "name a clone on {} with --cwd"
 
@@ -50,24 +50,13 @@ def send_project(
     `note` receives the inclusions and omissions, before any file leaves this host. `confined` is as for
     `attachments.handover.build_handover`.
     """
-    host = spawn.host or "this host"
     with opened(directory, confined=confined) as repo:
         here = Path(directory).resolve()
         scope = project_scope(repo, here, (paths.config_dir, paths.keys_dir, paths.state_dir), own_tokens(paths))
-        if not repo.head:
-            raise FileError(f"{repo.tree} has no commit yet", reason="no-work-tree", hint="make a first commit")
-        if repo.is_shallow and not spawn.cwd:
-            hint = f"run `{UNSHALLOW}`, or {_CLONE.format(host)}"
-            raise FileError(f"{repo.tree} is a shallow clone", reason="shallow-clone", hint=hint)
-        offer = _offer(repo, spawn)
-        offered: Offered = call("project.offer", offer)
-        if spawn.cwd and not offered.shared:
-            text = f"{spawn.cwd} on {host} has no commit in common with {repo.tree}"
-            hint = f"name a clone of this repository, or omit --cwd; in a shallow clone, run `{UNSHALLOW}`"
-            raise FileError(text, reason="other-project", hint=hint)
+        offer, offered = offer_project(call, repo, spawn.host, spawn.profile, spawn.cwd, [repo.head])
         if confined and (found := secret_in_history(repo, next(iter(offered.shared), ""), scope.tokens)):
             raise secret_error(f"commits that change {found[0]}", found[1], "--from-here", "name a clone with cwd")
-        limit = Limit(offered.limit, f"have git ignore large files, {_CLONE.format(host)}")
+        limit = limit_of(offered, spawn.host)
         snapshot = take_snapshot(repo, repo.folder, scope, limit)
         commit = snapshot.commit
         if commit != repo.head and repo.head in offered.shared:  # the host may have the same uncommitted work too
@@ -78,9 +67,32 @@ def send_project(
         for line in _notes(repo, here, snapshot, size):
             note(line)
         if is_new:
-            _upload(call, spawn.host, offered, pack, progress)
+            upload(call, "project.upload", spawn.host, offered.transfer, offered.piece, pack, progress)
             persist(call, "project.import", ImportProject(spawn.host, offered.transfer, commit))
-        return SentProject(StartPoint(offer.project, commit, _folder(repo, commit, here)), size)
+        return SentProject(StartPoint(offer.project, commit, folder_in(repo, commit, here)), size)
+
+
+def offer_project(
+    call: Call, repo: ScratchRepository, host: str, profile: str, cwd: str, tips: list[str]
+) -> tuple[OfferProject, Offered]:
+    """Begin a transfer, and learn what `host` has of the history of `tips`."""
+    where = host or "this host"
+    if not repo.head:
+        raise FileError(f"{repo.tree} has no commit yet", reason="no-work-tree", hint="make a first commit")
+    if repo.is_shallow and not cwd:
+        hint = f"run `{UNSHALLOW}`, or {_CLONE.format(where)}"
+        raise FileError(f"{repo.tree} is a shallow clone", reason="shallow-clone", hint=hint)
+    offer = _offer(repo, host, profile, cwd, tips)
+    offered: Offered = call("project.offer", offer)
+    if cwd and not offered.shared:
+        text = f"{cwd} on {where} has no commit in common with {repo.tree}"
+        hint = f"name a clone of this repository, or omit --cwd; in a shallow clone, run `{UNSHALLOW}`"
+        raise FileError(text, reason="other-project", hint=hint)
+    return offer, offered
+
+
+def limit_of(offered: Offered, host: str) -> Limit:
+    return Limit(offered.limit, f"have git ignore large files, {_CLONE.format(host or 'this host')}")
 
 
 def _notes(repo: ScratchRepository, here: Path, snapshot: Snapshot, size: int) -> Iterator[str]:
@@ -92,30 +104,31 @@ def _notes(repo: ScratchRepository, here: Path, snapshot: Snapshot, size: int) -
     yield from (f"the base {phrase}" for phrase in (*snapshot.included, *describe(omitted)))
 
 
-def _folder(repo: ScratchRepository, commit: str, here: Path) -> str:
+def folder_in(repo: ScratchRepository, commit: str, here: Path) -> str:
     """Return the caller's folder in the worktree, or "" for its top or if the commit lacks that folder."""
     inner = here.relative_to(repo.tree)
     return str(inner) if inner.parts and repo.git("ls-tree", commit, "--", f"{inner}/") else ""
 
 
-def _offer(repo: ScratchRepository, spawn: Spawn) -> OfferProject:
+def _offer(repo: ScratchRepository, host: str, profile: str, cwd: str, tips: list[str]) -> OfferProject:
     return OfferProject(
-        host=spawn.host,
-        profile=spawn.profile,
-        cwd=spawn.cwd,
+        host=host,
+        profile=profile,
+        cwd=cwd,
         project=first_commit(repo),
         name=(repo.common_dir.parent if repo.common_dir.name == ".git" else repo.tree).name[:100],
-        commits=sample_history(repo, [repo.head]),
+        commits=sample_history(repo, tips),
         user=repo.settings.get("user.name", "")[:100],
         email=repo.settings.get("user.email", "")[:100],
     )
 
 
-def _upload(call: Call, host: str, offered: Offered, pack: Path, progress: Progress) -> None:
-    with pack.open("rb") as file:
+def upload(call: Call, method: str, host: str, transfer: str, piece: int, path: Path, progress: Progress) -> None:
+    """Send a file in pieces of at most `piece` bytes."""
+    with path.open("rb") as file:
 
         def move(offset: int, length: int) -> int:
-            persist(call, "project.upload", UploadProject(host, offered.transfer, offset, data := file.read(length)))
+            persist(call, method, UploadProject(host, transfer, offset, data := file.read(length)))
             return len(data)
 
-        in_pieces(pack.stat().st_size, offered.piece, move, progress)
+        in_pieces(path.stat().st_size, piece, move, progress)

@@ -34,7 +34,7 @@ from fleettrio.schema.steering import Decide, Peek, Peeked
 from fleettrio.schema.teams import TeamReport, TeamResult
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("spawn",)
+__all__ = ("resolve_cwd", "spawn")
 
 _ANNOUNCE_S = 3.0
 _SINGLE_FAILURES = ("", "stopped", "crashed-mid-spawn", "spawn: name", "spawn: died", "spawn: limit")
@@ -98,7 +98,7 @@ def spawn(
         profile=profile_name,
         host=host,
         name=name,
-        cwd=_resolve_cwd(cwd, is_local=not host),
+        cwd=resolve_cwd(cwd, is_local=not host),
         worktree=worktree,
         groups=list(groups),
         brief=None if prompt is None else read_body(prompt, None),
@@ -118,7 +118,7 @@ def spawn(
     return code
 
 
-def _resolve_cwd(cwd: str, *, is_local: bool) -> str:
+def resolve_cwd(cwd: str, *, is_local: bool) -> str:
     """Return the working directory. Relative paths are allowed only for this host."""
     if cwd and is_local:
         return os.path.abspath(os.path.expanduser(cwd))

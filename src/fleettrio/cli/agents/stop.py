@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import shlex
 import time
 
@@ -61,10 +62,20 @@ def stop(
     files other than well-known caches. Such work can still be fetched. --discard-ignored applies only to the agents of
     the project that you are in.
 
+    run:NAME cancels the unfinished tasks of a run, and keeps its results for `fleettrio review`.
+
     To end only the agent's current turn, use `fleettrio interrupt`.
     """
     if keep and discard_ignored:
         raise click.UsageError("--keep cannot be combined with --discard-ignored")
+    if any(target.startswith("run:") for target in targets):
+        if keep or discard_ignored or not all(re.match(r"run:[^@]", target) for target in targets):
+            raise click.UsageError(
+                "run:NAME needs a name, and cannot be combined with agents, --keep or --discard-ignored"
+            )
+        from fleettrio.cli.runs.stop import stop_runs  # not at start-up: only runs need it
+
+        return stop_runs(targets, timeout, wait=wait, as_json=as_json)
     request = Stop(targets[0], reason, discard_ignored=discard_ignored or msgspec.UNSET)
     with connect() as client:
         queued: list[StrandedTasks] = []

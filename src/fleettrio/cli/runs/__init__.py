@@ -1,0 +1,1 @@
+"""The commands that start, review and stop runs."""

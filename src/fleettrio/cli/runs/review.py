@@ -1,0 +1,108 @@
+"""`fleettrio review`: fetch a run's branches, and show or change its tasks."""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import sys
+
+import click
+
+from fleettrio.attachments.projects.packs import opened
+from fleettrio.attachments.projects.pieces import persist
+from fleettrio.cli.common.options import json_option, not_blank
+from fleettrio.cli.common.output import note, print_json, warn
+from fleettrio.cli.common.paths import working_directory
+from fleettrio.cli.common.transfer import progress_bar
+from fleettrio.cli.runs.session import Session
+from fleettrio.cli.runs.view import as_document, print_run, print_task, status_of
+from fleettrio.runs.fetching import fetch_run
+from fleettrio.schema.runs import ChangeTask, OneTask, RunSummary, TaskDetail
+
+__all__ = ("review", "show_review")
+
+
+@click.command(
+    epilog="\b\nExamples:\n"
+    "  fleettrio review\n"
+    "  fleettrio review 3\n"
+    "  fleettrio review 3 --again 'Keep the old name as an alias.' --wait\n"
+    "  fleettrio review 5 --drop --name tasks-2",
+)
+@click.argument("task", type=click.IntRange(1, 1_000_000), required=False)
+@click.option(
+    "--name", metavar="RUN", callback=not_blank, help="NAME or NAME@HOST (default: the project's newest run)."
+)
+@click.option("--again", metavar="TEXT", callback=not_blank, help="Continue TASK on its branch, with this instruction.")
+@click.option("--drop", is_flag=True, help="Leave TASK out of the combined branch, and cancel it if unfinished.")
+@click.option("--wait", is_flag=True, help="Show progress until the run has finished.")
+@json_option
+def review(task: int | None, name: str, again: str, drop: bool, wait: bool, as_json: bool) -> int:
+    """Fetch a run's branches, and show what needs a look.
+
+    Each task's work becomes the branch run/NAME/N-TITLE, and run/NAME/all combines those that succeeded. Your files
+    and other branches do not change. With a task's number, it prints that task's text, answer, attempts, check output
+    and changed files.
+
+    Exits with 6 if the run is unfinished, with 0 if every task is combined, dropped or changed nothing, and otherwise
+    with 3.
+    """
+    if again and drop:
+        raise click.UsageError("--again cannot be combined with --drop")
+    if (again or drop) and not task:
+        raise click.UsageError("--again and --drop need a task's number, as in `fleettrio review 3 --drop`")
+    with contextlib.ExitStack() as stack:
+        with opened(working_directory()) as repo:
+            session = stack.enter_context(contextlib.closing(Session()))
+            run = session.find(repo, name)
+        if task and (again or drop):
+            change = ChangeTask(run.host, run.id, task, "drop" if drop else "again", again, secrets.token_hex(16))
+            persist(session.call, "run.change", change)
+            note(f"task {task} {'is dropped' if drop else 'continues'}")
+            task = None
+        return show_review(session, run, task, name, wait=wait, as_json=as_json)
+
+
+def show_review(
+    session: Session, run: RunSummary, task: int | None = None, name: str = "", *, wait: bool, as_json: bool
+) -> int:
+    """Fetch and print a run or one of its tasks, and return the exit code. `name` is what selected the run."""
+    if wait:
+        _wait(session, run)
+    with opened(working_directory()) as repo, progress_bar("fetching the branches") as progress:
+        view, warnings = fetch_run(session.call, repo, run, progress)
+        combined = view.summary.combined
+        commit = combined.commit if combined.branch and repo.head else None
+        is_merged = bool(commit and repo.git("merge-base", commit, repo.head, empty_on=(1,)) == commit)
+    detail: TaskDetail | None = persist(session.call, "run.task", OneTask(run.host, run.id, task)) if task else None
+    if detail:
+        fetched = (each.branch for each in view.tasks if (each.n, each.commit) == (task, detail.task.commit))
+        detail.task.branch = next(fetched, None)
+    session.line.clear()
+    for warning in warnings:
+        warn(warning)
+    if as_json:
+        print_json(as_document(view, detail))
+    elif detail:
+        print_task(detail, view.summary.base)
+    else:
+        print_run(view, name, is_merged=is_merged)
+    return view.summary.exit_code
+
+
+def _wait(session: Session, run: RunSummary) -> None:
+    sys.stdout.flush()
+    explained = ""
+    try:
+        for view in session.watch(run.host, run.id):
+            if view.summary.state in ("finished", "refused"):
+                break
+            if view.summary.state == "stalled" and view.detail not in ("", explained):
+                session.line.clear()
+                warn(explained := view.detail)
+            session.show(status_of(view.summary))
+    except KeyboardInterrupt:
+        session.line.clear()
+        note(f"the run continues; `fleettrio stop run:{run.name}` ends it")
+        raise
+    session.line.clear()

@@ -1,0 +1,291 @@
+"""`fleettrio run`: give a list of tasks to agents on one host."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+
+from fleettrio._util.sizes import format_size
+from fleettrio.attachments.projects.packs import opened
+from fleettrio.attachments.projects.pieces import persist
+from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.cli.agents.peek_view import quote
+from fleettrio.cli.agents.spawn import resolve_cwd
+from fleettrio.cli.common.interrupts import deferred_interrupt
+from fleettrio.cli.common.options import DURATION, json_option, not_blank
+from fleettrio.cli.common.output import advise, echo, note, print_json, warn
+from fleettrio.cli.common.paths import working_directory
+from fleettrio.cli.common.transfer import progress_bar
+from fleettrio.cli.runs.questions import Questions
+from fleettrio.cli.runs.review import show_review
+from fleettrio.cli.runs.session import Session
+from fleettrio.cli.runs.view import as_document, counted, print_quoted, status_of
+from fleettrio.errors import FleetTrioError
+from fleettrio.runs.fetching import read_run
+from fleettrio.runs.finding import forget
+from fleettrio.runs.sending import RunPlan, run_name, send_run, start_run
+from fleettrio.runs.task_file import TaskFile, TaskFileError, read_tasks
+from fleettrio.schema.runs import MAX_REQUEST_BYTES, OneRun, PreparedRun, RunOptions, RunView, StartedRun
+
+__all__ = ("run",)
+
+_MAX_AGENTS = 64
+_REFUSAL_HINTS = {
+    "setup": "correct --setup; it runs in a new checkout, with only the ignored files that .worktreeinclude names",
+    "check": "install dependencies with --setup, and name ignored files such as .env in .worktreeinclude; "
+    "if the tasks are meant to repair the check, add --no-base-check",
+}
+
+
+def _profiles(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> list[str]:
+    profiles: list[str] = []
+    for part in (part.strip() for value in values for part in value.split(",")):
+        if not (found := re.fullmatch(r"([^\s:@]+)(?::([1-9][0-9]{0,3}))?", part)):
+            raise click.BadParameter(
+                f"{part!r} is not PROFILE or PROFILE:N" + "; name the host with --on" * ("@" in part)
+            )
+        profiles += [found[1]] * int(found[2] or 1)
+    if len(profiles) > _MAX_AGENTS:
+        raise click.BadParameter(f"a run has at most {_MAX_AGENTS} agents")
+    return profiles
+
+
+def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> float:
+    if value <= 0:
+        raise click.BadParameter("must be more than 0")
+    return value
+
+
+@click.command(
+    epilog="\b\nExamples:\n"
+    "  fleettrio run tasks.md --on box --setup 'uv sync' --check 'uv run pytest'\n"
+    "  fleettrio run tasks.md --with claude:2,codex --check 'make test' --wait\n"
+    "  gh issue list --json title,body | fleettrio run - --dry-run",
+)
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
+@click.option("--on", "host", metavar="HOST", callback=not_blank, help="A host that you manage (default: this one).")
+@click.option(
+    "--with",
+    "profiles",
+    metavar="PROFILE[:N],...",
+    multiple=True,
+    callback=_profiles,
+    help="The agents (default: one each of the installed Claude Code, Codex and opencode, or two of the only one).",
+)
+@click.option("--setup", metavar="CMD", callback=not_blank, help="Prepare a checkout, before each task and check.")
+@click.option("--check", metavar="CMD", callback=not_blank, help="A command that must exit with 0 for a task to pass.")
+@click.option("--no-base-check", is_flag=True, help="Start even if the check fails on HEAD.")
+@click.option("--skip-permissions", is_flag=True, help="Start built-in profiles in the mode that never asks.")
+@click.option(
+    "--idle-timeout",
+    type=DURATION,
+    default="30m",
+    show_default=True,
+    callback=_positive,
+    help="Time limit for an attempt without activity, and for set-up and the check.",
+)
+@click.option(
+    "--task-timeout", type=DURATION, default="4h", show_default=True, callback=_positive, help="Time limit per attempt."
+)
+@click.option(
+    "--attempts", type=click.IntRange(1, 10), default=2, show_default=True, metavar="N", help="Attempts per task."
+)
+@click.option(
+    "--name", metavar="NAME", callback=not_blank, help="The run's name (default: the file's, without its suffix)."
+)
+@click.option("--new", is_flag=True, help="Start a new run, even if one has this name.")
+@click.option("--rerun-failed", is_flag=True, help="Repeat the failed tasks of the run with this name.")
+@click.option("--cwd", default="", metavar="DIR", help="A clone on the host that supplies the history.")
+@click.option("--dry-run", is_flag=True, help="Print the tasks, and send nothing.")
+@click.option("--wait", is_flag=True, help="Wait until the run has finished, and review it.")
+@json_option
+def run(
+    file: str,
+    host: str,
+    profiles: list[str],
+    setup: str,
+    check: str,
+    no_base_check: bool,
+    skip_permissions: bool,
+    idle_timeout: float,
+    task_timeout: float,
+    attempts: int,
+    name: str,
+    new: bool,
+    rerun_failed: bool,
+    cwd: str,
+    dry_run: bool,
+    wait: bool,
+    as_json: bool,
+) -> int:
+    """Turn a list of tasks into checked branches.
+
+    FILE is a Markdown list, one task on each line, or JSON; - is standard input. Each task starts from your HEAD, in a
+    clean checkout and a new conversation. The command returns once the host can continue alone. `fleettrio review`
+    fetches the results, and `fleettrio stop run:NAME` cancels the rest.
+
+    Run it again after editing FILE to add and drop tasks. Nothing is repeated.
+
+    Set-up and checks run code that agents wrote, with the account's full rights unless the profile has a sandbox.
+    """
+    if name and name != run_name(name):
+        raise click.UsageError(f"--name must be fit for a branch name, such as {run_name(name)}")
+    tasks = _read(file)
+    if dry_run:
+        _print_tasks(tasks, as_json=as_json)
+        return 0
+    options = RunOptions(
+        setup=setup,
+        check=check,
+        base_check=not no_base_check,
+        skip_permissions=skip_permissions,
+        idle_timeout_s=idle_timeout,
+        task_timeout_s=task_timeout,
+        attempts=attempts,
+    )
+    plan = RunPlan(
+        name=name or run_name(Path(file).stem if Path(file).is_file() else ""),
+        tasks=tasks,
+        options=options,
+        directory=Path(working_directory()).resolve(),
+        file=Path(file).resolve(),
+        host=host,
+        profiles=profiles,
+        cwd=resolve_cwd(cwd, is_local=not host),
+        new=new,
+        rerun_failed=rerun_failed,
+    )
+    with contextlib.ExitStack() as stack:
+        repo = stack.enter_context(opened(plan.directory))
+        session = stack.enter_context(contextlib.closing(Session()))
+        with progress_bar("sending the project") as progress:
+            prepared = send_run(session.call, repo, plan, note, progress)
+        started, view = _start(session, repo, prepared, may_ask=not as_json)
+    for agent in view.agents:
+        if agent.state == "left-out":
+            warn(f"{agent.name} ({agent.profile}) is left out: {agent.detail}")
+    for line in _describe(started, view, prepared, is_local=prepared.host == session.host):
+        advise(line, indent="  ", file=sys.stderr if as_json else None)
+    if wait:
+        with contextlib.closing(Session()) as session:
+            return show_review(session, view.summary, wait=True, as_json=as_json)
+    if as_json:
+        print_json(
+            as_document(view) | {"added": started.added, "dropped": started.dropped, "repeated": started.repeated}
+        )
+    else:
+        echo("to see the results: fleettrio review")
+    return 0
+
+
+def _read(file: str) -> TaskFile:
+    label = "standard input" if file == "-" else file
+    if file == "-" and sys.stdin.isatty():
+        note("reading tasks from the terminal; end with Ctrl-D")
+    with click.open_file(file, "rb") as stream:
+        data = stream.read(MAX_REQUEST_BYTES + 1)
+    if len(data) > MAX_REQUEST_BYTES:
+        raise TaskFileError(
+            0, f"{label} is larger than {format_size(MAX_REQUEST_BYTES)}", "split it into several files"
+        )
+    try:
+        found = read_tasks(data)
+    except TaskFileError as error:
+        raise TaskFileError(0, f"{label}: {error}", error.hint) from None
+    if not found.tasks:
+        raise TaskFileError(0, f"{label} has no {'unticked ' * bool(found.ticked)}task")
+    if found.unused:
+        warn(f"{label}: the text at line {found.unused[0]} is not sent, because no task follows it in its section")
+    return found
+
+
+def _print_tasks(found: TaskFile, *, as_json: bool) -> None:
+    if as_json:
+        print_json({"tasks": [{"title": task.title, "text": task.text} for task in found.tasks]})
+        return
+    for number, task in enumerate(found.tasks, 1):
+        print_quoted(f"task {number}", task.text)
+    echo(
+        counted(len(found.tasks), "task")
+        + f", and {len(found.ticked)} ticked" * bool(found.ticked)
+        + "; nothing was sent"
+    )
+
+
+def _start(
+    session: Session, repo: ScratchRepository, prepared: PreparedRun, *, may_ask: bool
+) -> tuple[StartedRun, RunView]:
+    """Start the run, and wait until it needs nobody. Remove one that is refused, or interrupted before then."""
+    host = prepared.host
+    questions = Questions(session, host, may_ask=may_ask)
+    started = None
+    try:
+        with deferred_interrupt():
+            started = start_run(session.call, repo, prepared)
+        for view in session.watch(host, started.id):
+            if view.summary.state != "starting":
+                break
+            blocked = [agent.name for agent in view.agents if agent.state == "blocked"]
+            for name in blocked:
+                questions.pass_on(name)
+            session.show(f"waiting at a question: {', '.join(blocked)}" if blocked else status_of(view.summary))
+    except (KeyboardInterrupt, click.Abort):
+        if started and started.is_new:
+            session.reconnect()
+            _remove(session, repo, host, started)
+        raise
+    session.line.clear()
+    if view.summary.state == "refused":
+        print(*quote(view.detail), sep="\n", file=sys.stderr)
+        _remove(session, repo, host, started)
+        hint = _REFUSAL_HINTS.get(view.summary.reason.partition("-")[0], "correct that, and run the command again")
+        raise FleetTrioError(f"the run could not start on {host}", hint=hint)
+    return started, read_run(session.call, host, started.id)
+
+
+def _remove(session: Session, repo: ScratchRepository, host: str, started: StartedRun) -> None:
+    try:
+        persist(session.call, "run.stop", OneRun(host, started.id))
+    except FleetTrioError as error:
+        warn(f"the run is still on {host}: {error}; end it with `fleettrio stop run:{started.name}`")
+    else:
+        forget(repo, started.id)
+
+
+def _describe(started: StartedRun, view: RunView, prepared: PreparedRun, *, is_local: bool) -> Iterator[str]:
+    """Say what has started, what it may do, and which machine it needs."""
+    host = prepared.host
+    agents = Counter(agent.profile for agent in view.agents if agent.state != "left-out")
+    if started.is_new:
+        team = ", ".join(name + f":{count}" * (count > 1) for name, count in agents.items())
+        yield f"run {started.name} has started on {host}: {counted(len(view.tasks), 'task')} for {team}"
+    else:
+        changes = {"added": started.added, "dropped": started.dropped, "repeated": started.repeated}
+        parts = [f"{counted(len(numbers), 'task')} {verb}" for verb, numbers in changes.items() if numbers]
+        yield f"run {started.name} on {host}: {', '.join(parts) or 'it has these tasks already'}"
+        if view.summary.state == "finished":
+            return
+    builtin = {profile.name for profile in prepared.profiles if profile.is_builtin} & agents.keys()
+    if builtin and view.options.skip_permissions:
+        yield f"agents may do anything that your account on {host} can, without asking"
+    elif builtin:
+        yield "agents may edit their checkouts, and run what their clients allow; other requests are denied"
+    if configured := sorted(agents.keys() - builtin):
+        yield f"agents of {', '.join(configured)} may do what their profile allows; requests are denied"
+    if view.options.setup or view.options.check:
+        is_confined = agents.keys() <= {profile.name for profile in prepared.profiles if profile.has_sandbox}
+        rights = "in the profile's sandbox" if is_confined else f"with your full rights on {host}"
+        yield f"set-up and checks run code that agents wrote, {rights}"
+    if not view.options.check:
+        yield "without --check, nothing verifies the agents' work"
+    yield "this machine must stay awake" if is_local else f"{host} must stay awake; this machine may sleep"
+    if prepared.survives_reboot:
+        yield f"the run continues after a reboot of {host}"
+    else:
+        yield f"after a reboot of {host}, the run waits until its daemon is started"

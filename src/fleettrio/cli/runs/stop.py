@@ -1,0 +1,52 @@
+"""`fleettrio stop run:NAME`: cancel a run's unfinished tasks."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+
+from fleettrio._util.git import find_worktree_root
+from fleettrio.attachments.projects.packs import opened
+from fleettrio.attachments.projects.pieces import persist
+from fleettrio.cli.agents.control import exit_code, print_result
+from fleettrio.cli.common.output import print_json
+from fleettrio.cli.common.paths import working_directory
+from fleettrio.cli.runs.session import Session
+from fleettrio.cli.runs.view import status_of
+from fleettrio.client.errors import CallFailed
+from fleettrio.schema.runs import OneRun, RunSummary
+from fleettrio.schema.teams import TeamReport, TeamResult
+
+__all__ = ("stop_runs",)
+
+
+def stop_runs(targets: tuple[str, ...], timeout: float, *, wait: bool, as_json: bool) -> int:
+    """Stop this project's runs or, outside a repository, those of any project. Return the exit code."""
+    here = working_directory()
+    with contextlib.closing(Session()) as session:
+        with opened(here) if find_worktree_root(here) else contextlib.nullcontext() as repo:
+            runs = [session.find(repo, target) for target in targets]
+        for run in runs:
+            persist(session.call, "run.stop", OneRun(run.host, run.id))
+        deadline = time.monotonic() + timeout * wait
+        results = [_outcome(session, run, deadline) for run in runs]
+    if as_json:
+        print_json(TeamReport(results))
+    for result in results if not as_json else ():
+        print_result(result)
+    return exit_code(results, wait=wait)
+
+
+def _outcome(session: Session, run: RunSummary, deadline: float) -> TeamResult:
+    address = f"run:{run.name}@{run.host}"
+    try:
+        for view in session.watch(run.host, run.id, deadline):
+            if view.summary.state == "finished":
+                detail = f"`fleettrio review --name {run.name}` shows its results"
+                return TeamResult(agent=address, outcome="stopped", detail=detail)
+            session.line.show(status_of(view.summary))
+    except CallFailed as error:
+        if error.reason != "no-such-run":
+            raise
+        return TeamResult(agent=address, outcome="stopped", detail="it had not started, and was removed")
+    return TeamResult(agent=address, outcome="pending", detail="it is ending its agents and combining the results")

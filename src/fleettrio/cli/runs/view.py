@@ -1,0 +1,141 @@
+"""Print a run and its tasks. Titles, answers and output are untrusted, so all of them pass the sanitiser."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from fleettrio.attachments.omissions import name_list
+from fleettrio.cli.agents.peek_view import command_line, quote
+from fleettrio.cli.common.display import one_line
+from fleettrio.cli.common.output import echo, format_time, print_table
+from fleettrio.schema.runs import RunSummary, RunTask, RunView, TaskDetail
+
+__all__ = ("as_document", "counted", "print_quoted", "print_run", "print_task", "status_of")
+
+_PHASES = {
+    "setup": "running set-up on the base",
+    "check": "running the check on the base",
+    "agents": "starting the agents",
+    "combining": "combining the results",
+}
+_COMBINED = {
+    "yes": "it is in the combined branch",
+    "conflict": "it is left out, because it conflicts with another task",
+    "breaks-check": "it is left out, because the check fails once it is combined with the others",
+    "dropped": "it was dropped",
+}
+
+
+def counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'s' * (count != 1)}"
+
+
+def status_of(run: RunSummary) -> str:
+    """Say in one line what a run is doing."""
+    counts = ", ".join(f"{count} {state}" for state, count in run.counts.items() if count)
+    if run.state == "starting":
+        return _PHASES.get(run.reason, "starting")
+    if run.state == "running":
+        return f"{_PHASES.get(run.reason, 'running')}: {counts}"
+    return run.state + f" ({run.reason})" * bool(run.reason) + f": {counts}"
+
+
+def as_document(view: RunView, detail: TaskDetail | None = None) -> dict[str, Any]:
+    """Return the output of `--json`."""
+    run = view.summary
+    document = {
+        "run": run.name,
+        "host": run.host,
+        "base": run.base,
+        "finished": run.state == "finished",
+        "state": run.state,
+        "reason": run.reason,
+        "detail": view.detail,
+        "agents": view.agents,
+        "combined": run.combined,
+        "tasks": view.tasks,
+    }
+    return dict(msgspec.to_builtins(document | (msgspec.structs.asdict(detail) if detail else {})))
+
+
+def print_quoted(heading: str, text: str) -> None:
+    if lines := quote(text):
+        print(f"{heading}:", *lines, sep="\n")
+
+
+def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
+    """Print a line for each task, and the commands that come next. Those repeat the `name` that the caller gave."""
+    run = view.summary
+    echo(f"run {run.name} on {run.host}, {status_of(run)}", indent="  ")
+    rows = [(str(task.n), task.state, task.title, _size(task), ", ".join(_remarks(task))) for task in view.tasks]
+    print_table(("N", "STATE", "TASK", "DIFF", "NOTE"), rows, keep_whole=("N", "STATE", "DIFF"))
+    print()
+    for agent in view.agents:
+        if agent.state in ("left-out", "blocked"):
+            echo(f"{agent.name} is {agent.state.replace('-', ' ')}: {one_line(agent.detail, 400)}", indent="  ")
+    print_quoted(f"{one_line(run.host, 64)} reports", view.detail)
+    option = ("--name", name) if name else ()
+    if run.state == "refused":
+        print(f"to remove it: {command_line('stop', f'run:{run.name}')}")
+        return
+    if run.state != "finished":
+        print(f"to wait for the rest: {command_line('review', *option, '--wait')}")
+    elif odd := [
+        task for task in view.tasks if task.combined != "dropped" and (any(_remarks(task)) or not task.combined)
+    ]:
+        print(f"to look at a task: {command_line('review', str(odd[0].n), *option)}")
+    if branch := run.combined.branch:
+        count = sum(task.combined == "yes" for task in view.tasks)
+        verdict = {"passed": "passes the check", None: "is unchecked"}.get(run.combined.check, "FAILS the check")
+        echo(f"{branch} has {count} of {counted(len(view.tasks), 'task')}, and {verdict}", indent="  ")
+        print("you have merged it" if is_merged else f"to merge it: git merge {branch}")
+    elif run.state == "finished":
+        print("there is no combined branch to merge")
+
+
+def print_task(detail: TaskDetail, base: str) -> None:
+    task = detail.task
+    outcome = task.state + f" ({task.reason})" * bool(task.reason)
+    echo("; ".join(filter(None, (f"task {task.n}: {outcome}", _COMBINED.get(task.combined or "")))), indent="  ")
+    print_quoted("text", detail.text)
+    for text in detail.follow_ups:
+        print_quoted("follow-up", text)
+    print_quoted("answer", task.answer or "")
+    for attempt in detail.history:
+        result = ": ".join(filter(None, (attempt.outcome or "unfinished", one_line(attempt.detail, 600))))
+        suffix = " (not counted)" * (not attempt.is_counted)
+        echo(f"attempt at {format_time(attempt.started_at)} by {attempt.agent}{suffix}: {result}", indent="  ")
+    print_quoted("check output", detail.output)
+    for text in task.denied:
+        print_quoted("denied request", text)
+    for text in task.questions:
+        print_quoted("question that it had to decide itself", text)
+    print_quoted(f"changed files ({_size(task)})", "\n".join(detail.files))
+    if task.tests_changed:
+        echo(f"it changed existing tests or the check: {name_list(task.tests_changed)}", indent="  ")
+    for ref in task.kept:
+        print(f"other work is kept as {one_line(ref, 400)}")
+    if task.branch:
+        print(f"to see the diff: git diff {one_line(base[:12], 12)} {task.branch}")
+
+
+def _size(task: RunTask) -> str:
+    return f"+{task.changes.insertions} -{task.changes.deletions}" if task.changes.files else "-"
+
+
+def _remarks(task: RunTask) -> Iterator[str]:
+    if task.combined and task.combined != "yes":
+        yield task.combined
+    if task.reason not in ("", "agent", task.combined):
+        yield task.reason
+    if task.tests_changed:
+        yield "tests changed"
+    if task.denied:
+        yield f"{len(task.denied)} denied"
+    if task.questions:
+        yield counted(len(task.questions), "question")
+    if task.kept:
+        yield "work kept"

@@ -1,0 +1,141 @@
+"""Bring a run's results into the caller's repository.
+
+Invariants:
+1. Each branch in a `Review` exists here, at exactly the commit beside it.
+2. The host can write only the run's own branches and refs, and learns of the fetch only once they all exist.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import secrets
+from typing import NamedTuple
+
+import msgspec
+
+from fleettrio.attachments.base import Call, FileError, Progress, no_progress
+from fleettrio.attachments.projects.branches import SAVED, list_refs, place_all, update_refs, withdraw
+from fleettrio.attachments.projects.packs import import_pack, present, sample_history
+from fleettrio.attachments.projects.pieces import in_pieces, persist
+from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.errors import FAILED, FleetTrioError
+from fleettrio.schema.base import Commit
+from fleettrio.schema.runs import (
+    Combined,
+    DownloadRun,
+    PackedRun,
+    PackRun,
+    RunSummary,
+    RunTask,
+    RunTransfer,
+    RunView,
+    ShowRun,
+)
+
+__all__ = ("Review", "fetch_run", "read_run")
+
+_HEADS = "refs/heads/"
+_KEPT = "refs/fleettrio/runs/"
+_PART = r"[\w+-]+(?:\.[\w+-]+)*(?<!\.lock)"
+_MAX_TIPS = 1_800
+_READINGS = 5
+
+
+class Review(NamedTuple):
+    """A run with all its tasks and their local branches, and warnings about the fetch."""
+
+    view: RunView
+    warnings: list[str]
+
+
+def read_run(call: Call, host: str, run_id: str) -> RunView:
+    """Return a run with all its tasks."""
+    view: RunView = persist(call, "run.show", ShowRun(host, run_id))
+    view.summary.host = host
+    while view.next:
+        page: RunView = persist(call, "run.show", ShowRun(host, run_id, view.next))
+        if 0 != page.next <= view.next:
+            raise _malformed(host, "the same tasks twice")
+        view.tasks += page.tasks
+        view.next = page.next
+    return view
+
+
+def fetch_run(call: Call, repo: ScratchRepository, run: RunSummary, progress: Progress = no_progress) -> Review:
+    """Fetch the run's branches, and return the state that they belong to."""
+    last = f"refs/fleettrio/fetched/run-{hashlib.sha256(run.id.encode()).hexdigest()[:16]}/"
+    for _ in range(_READINGS):  # the run may advance between the two calls
+        view = read_run(call, run.host, run.id)
+        if view.summary.state in ("starting", "refused"):
+            return Review(view, [])
+        transfer = RunTransfer(run.host, secrets.token_hex(16))
+        index, warnings = _download(call, repo, run, transfer, last, progress)
+        results: list[RunTask | Combined] = [*view.tasks, view.summary.combined]
+        missing = [each for each in results if each.branch and index.get(_HEADS + each.branch) != each.commit]
+        if warnings or not missing:
+            break
+    for each in missing:
+        warnings.append(f"{each.branch} was not fetched")
+        each.branch = None
+        view.summary.exit_code = view.summary.exit_code or FAILED
+    branches = {ref.removeprefix(_HEADS): commit for ref, commit in index.items() if ref.startswith(_HEADS)}
+    placed = place_all(repo, branches, last)
+    _keep(repo, {ref: commit for ref, commit in index.items() if ref.startswith(_KEPT)})
+    for each in results:
+        each.branch = placed[each.branch].branch if each.branch else None
+    warnings += (f"{one.notes[0]}; use {one.branch}" for one in placed.values() if one.notes)
+    if (combined := f"run/{run.name}/all") not in branches and not withdraw(repo, combined, last + combined):
+        warnings.append(f"{combined} is out of date; do not merge it")
+    try:
+        persist(call, "run.fetched", transfer)
+    except FleetTrioError as error:
+        warnings.append(f"{run.host} was not told of this fetch, so it keeps the run: {error}")
+    return Review(view, warnings)
+
+
+def _download(
+    call: Call, repo: ScratchRepository, run: RunSummary, transfer: RunTransfer, last: str, progress: Progress
+) -> tuple[dict[str, str], list[str]]:
+    """Add the run's commits to the repository. Return its refs, and notes on what stays on the host."""
+    if not re.fullmatch(r"\w[\w-]*", run.name) or not re.fullmatch(r"[0-9a-f]+", run.base):
+        raise _malformed(run.host, "an invalid name or base")
+    tips = [*dict.fromkeys(list_refs(repo, last, _KEPT).values())]
+    history = present(repo, [run.base]) or sample_history(repo, [repo.head] if repo.head else [])
+    request = PackRun(run.host, run.id, transfer.transfer, history + tips[:_MAX_TIPS], repo.is_partial)
+    packed: PackedRun = persist(call, "run.pack", request)
+    head = bytearray()
+    with (pack := repo.folder / "pack").open("wb") as file:
+
+        def move(offset: int, length: int) -> int:
+            data: bytes = persist(call, "run.download", DownloadRun(run.host, transfer.transfer, offset, length)).data
+            if not data:
+                raise _malformed(run.host, "less than it announced")
+            split = max(0, packed.index_size - offset)
+            head.extend(data[:split])
+            file.write(data[split:])
+            return len(data)
+
+        in_pieces(packed.size, packed.piece, move, progress)
+    try:
+        index = msgspec.json.decode(head, type=dict[str, Commit])
+    except ValueError:
+        raise _malformed(run.host, "an invalid list of refs") from None
+    own = re.compile(rf"{_HEADS}run/{run.name}/{_PART}|{_KEPT}{_PART}(?:/{_PART})*")
+    if foreign := [ref for ref in index if not own.fullmatch(ref)]:
+        raise _malformed(run.host, f"a ref that is not the run's: {foreign[0][:200]!r}")
+    if new := set(index.values()).difference(tips):
+        import_pack(repo, pack, *new)
+    return index, packed.omitted
+
+
+def _keep(repo: ScratchRepository, refs: dict[str, str]) -> None:
+    """Write the refs of unfinished work, and save any commit that one of them had before."""
+    existing = list_refs(repo, _KEPT)
+    changed = {ref: commit for ref, commit in refs.items() if existing.get(ref) != commit}
+    saved = {f"{SAVED}runs/{existing[ref][:12]}": existing[ref] for ref in changed if ref in existing}
+    update_refs(repo, [f"update {ref} {commit}" for ref, commit in (saved | changed).items()])
+
+
+def _malformed(host: str, what: str) -> FileError:
+    return FileError(f"{host} sent {what}", reason="malformed", hint=f"update fleettrio on {host}", exit_code=FAILED)

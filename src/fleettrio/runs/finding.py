@@ -1,0 +1,118 @@
+"""Find a project's run and its host.
+
+A repository records the runs that were started from it, so that an offline host cannot make an older one seem newest.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from fleettrio._util.files import locked, write_atomic
+from fleettrio.attachments.base import Call, FileError
+from fleettrio.attachments.omissions import name_list
+from fleettrio.attachments.projects.packs import first_commit
+from fleettrio.attachments.projects.pieces import is_transient, persist
+from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.client.errors import CallFailed
+from fleettrio.errors import FAILED
+from fleettrio.schema.runs import ListRuns, RunSummary, RunView, ShowRun
+
+__all__ = ("KnownRun", "find_run", "forget", "known_runs", "remember")
+
+_FILE = "fleettrio-runs.json"
+_MAX_KNOWN = 200
+
+
+class KnownRun(msgspec.Struct):
+    """A run that was started from this repository."""
+
+    id: str
+    name: str
+    host: str
+    base: str
+
+
+def known_runs(repo: ScratchRepository) -> list[KnownRun]:
+    """Return the recorded runs, beginning with the one that was last started or updated."""
+    try:
+        return msgspec.json.decode((repo.common_dir / _FILE).read_bytes(), type=list[KnownRun])
+    except (OSError, ValueError):
+        return []
+
+
+def remember(repo: ScratchRepository, run: KnownRun) -> None:
+    _replace(repo, run.id, [run])
+
+
+def forget(repo: ScratchRepository, run_id: str) -> None:
+    _replace(repo, run_id, [])
+
+
+def _replace(repo: ScratchRepository, run_id: str, new: list[KnownRun]) -> None:
+    path = repo.common_dir / _FILE
+    with contextlib.suppress(OSError), locked(repo.common_dir):  # without a record, the hosts are asked
+        runs = [*new, *(run for run in known_runs(repo) if run.id != run_id)][:_MAX_KNOWN]
+        write_atomic(path, msgspec.json.encode(runs), path.with_suffix(f".{secrets.token_hex(4)}"), replace=True)
+
+
+def find_run(
+    call: Call, repo: ScratchRepository | None, address: str, hosts: Iterable[str], warn: Callable[[str], object]
+) -> RunSummary:
+    """Return the newest run on `hosts` that matches `[NAME][@HOST]`. Without `repo`, it may be of any one project."""
+    name, _, host = address.partition("@")
+    known = known_runs(repo) if repo else []
+    matching = [run for run in known if name in ("", run.name) and host in ("", run.host)]
+    recorded = _first_existing(call, repo, matching, warn) if repo else None
+    if recorded and name:
+        return recorded
+    project = first_commit(repo) if repo and repo.head else ""
+    runs: list[RunSummary] = []
+    unreached: dict[str, CallFailed] = {}
+    for each in [host] if host else hosts:
+        try:
+            runs += _list(call, each, project)
+        except CallFailed as error:
+            if error.reason in ("not-a-person", "no-such-method") or (host and not is_transient(error)):
+                raise
+            if error.reason != "unknown-kind":  # an earlier release has no runs
+                unreached[each] = error
+    for each, problem in unreached.items():
+        if is_transient(problem) and not recorded and not any(name in ("", run.name) for run in runs):
+            runs += _list(lambda method, params: persist(call, method, params), each, project)
+        else:
+            warn(f"{each} may have a newer run, but cannot be asked: {problem}")
+    older = {run.id for run in known} if recorded else set()
+    found = [*filter(None, [recorded]), *(run for run in runs if name in ("", run.name) and run.id not in older)]
+    if not found:
+        text = f"{'this project has' if repo else 'there is'} no run" + f" named {name}" * bool(name)
+        hint = f"the runs are: {name_list({run.name for run in runs})}" if runs else "start one: fleettrio run FILE"
+        raise FileError(text, reason="no-such-run", hint=hint, exit_code=FAILED)
+    if name and len(found) > 1:
+        places = name_list([f"{run.project_name} on {run.host}" for run in found])
+        hint = f"run this command in the project's repository, and name the run as {name}@HOST"
+        raise FileError(f"several runs are named {name}: {places}", reason="ambiguous", hint=hint)
+    return max(found, key=lambda run: run.created_at)
+
+
+def _list(call: Call, host: str, project: str) -> list[RunSummary]:
+    return [msgspec.structs.replace(run, host=host) for run in call("run.list", ListRuns(host, project)).runs]
+
+
+def _first_existing(
+    call: Call, repo: ScratchRepository, runs: list[KnownRun], warn: Callable[[str], object]
+) -> RunSummary | None:
+    for run in runs:
+        try:
+            view: RunView = persist(call, "run.show", ShowRun(run.host, run.id, 0))
+        except CallFailed as error:
+            if error.reason not in ("no-such-run", "no-such-host"):
+                raise
+            warn(f"the run {run.name} is no longer on {run.host}")
+            forget(repo, run.id)
+        else:
+            return msgspec.structs.replace(view.summary, host=run.host)
+    return None

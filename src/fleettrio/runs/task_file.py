@@ -1,0 +1,304 @@
+"""Read a file of tasks: a Markdown list, plain lines or JSON. A file whose tasks are unclear is refused."""
+
+from __future__ import annotations
+
+import csv
+import hashlib
+import itertools
+import json
+import re
+import textwrap
+import unicodedata
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from fleettrio._util.usertext import UnreadableText, decode_text, strip_invisible
+from fleettrio.errors import USAGE, FleetTrioError
+from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
+
+__all__ = ("TaskFile", "TaskFileError", "read_tasks")
+
+_LIST_FORM = 'start each task with "- ", as in "- Fix the parser.", and indent its other lines'
+_JSON_FORM = 'give each task as {"text": "..."}, or as {"title": "...", "body": "..."}'
+_MAX_TITLE = 200
+_BOX = r"(?:\[ ?[xX✓✔-]? ?\](?![(\[])|[☐☑☒✅]\ufe0f?)"
+_ITEM = re.compile(rf" *(?:(?:[-*+•◦▪–—]|\(?\d{{1,9}}[.)])(?:\s+|$|(?={_BOX}))|(?={_BOX}))({_BOX})?\s*")
+_HEADING = re.compile(r"(#+)(?:\s+|$)")
+_LABEL = re.compile(r"(?:\S+ ){0,2}\S+:\**|\*\*(?:\S+ ){0,2}\w+\*\*")
+"""A few words that act as a heading of the lowest level."""
+_RULE = re.compile(r"([-*_=])(?: *\1){2,}")
+_FENCE = re.compile(r"`{3,}(?=[^`]*$)|~{3,}")
+_FRONT_MATTER = re.compile(r"\A---\n[a-z_-]+:.*\n(?:(?:[\w-]+:| ).*\n)*---\n")
+_SENTENCE_END = re.compile(r"[.!?。！？][\"'”’)`*]*$")
+_OPEN_END = re.compile(r"(?:[,\\，、]| (?:an|and|but|not|never|don['’]t|of|or|the|to|with|without|unless|except))$")
+_NOT_PLAIN = {
+    r"\s": "is indented, but belongs to no list item",
+    r"#+[^\d#]": "may be a heading, a comment or a task",
+    r">|//|<[!?]|[\w-]+ = \S+$": "does not look like a task",
+    r".*:$": "introduces the lines below it",
+    r"\||.*\t|[-:|,; ]+$|(?i:tasks?|titles?|todo|text|description)$": "looks like part of a table",
+}
+
+
+class TaskFileError(FleetTrioError):
+    """The file cannot be used. The message names the `line`, unless that is 0, but not the file."""
+
+    exit_code = USAGE
+
+    def __init__(self, line: int, problem: str, hint: str = _LIST_FORM) -> None:
+        super().__init__(f"line {line} {problem}" if line else problem, hint=hint)
+        self.line = line
+
+
+class TaskFile(NamedTuple):
+    """The open tasks, the keys of the ticked ones, and the numbers of the lines of prose that no task follows."""
+
+    tasks: list[NewTask]
+    ticked: list[str]
+    unused: list[int]
+
+
+class _Line(NamedTuple):
+    number: int
+    text: str
+    is_code: bool
+
+    @property
+    def indent(self) -> int:
+        return len(self.text) - len(self.text.lstrip())
+
+    @property
+    def marker(self) -> re.Match[str] | None:
+        return None if self.is_code or _RULE.fullmatch(self.text.strip()) else _ITEM.match(self.text)
+
+
+class _Item(NamedTuple):
+    line: int
+    text: str
+    context: str = ""
+    is_ticked: bool = False
+
+
+@dataclass
+class _Section:
+    level: int
+    lines: list[str]
+    has_items: bool = False
+
+
+def read_tasks(data: bytes, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_TEXT) -> TaskFile:
+    """Return the tasks of a file. Raises `TaskFileError`.
+
+    A key depends only on the words of its item, and on how many equal items precede it.
+    """
+    found = TaskFile([], [], [])
+    seen = Counter[str]()
+    for item in _items(_decode(data), found.unused):
+        words = " ".join(_without_marker(line.strip()) for line in item.text.split("\n")).split()
+        digest = hashlib.sha256(unicodedata.normalize("NFC", " ".join(words)).encode()).hexdigest()[:24]
+        seen[digest] += 1
+        key = f"{digest}-{seen[digest]}"
+        if item.is_ticked:
+            found.ticked.append(key)
+            continue
+        text = item.text + f"\n\nContext from the list of tasks:\n{item.context}" * bool(item.context)
+        if len(text) > max_text:
+            problem = f"starts a task of more than {max_text:,} characters, with its context"
+            raise TaskFileError(item.line, problem, "commit the details as a file, and name that in the task")
+        if len(found.tasks) == max_tasks:
+            raise TaskFileError(0, f"it has more than {max_tasks:,} tasks", "split it into several files")
+        found.tasks.append(NewTask(" ".join(item.text.partition("\n")[0].split())[:_MAX_TITLE], text, key))
+    return found
+
+
+def _decode(data: bytes) -> str:
+    try:
+        text = decode_text(data)
+    except UnreadableText as error:
+        raise TaskFileError(0, str(error), "") from None
+    if "\0" in text or text.startswith("{\\rtf"):
+        raise TaskFileError(0, "it is not plain text", "save the file as UTF-8 text")
+    return re.sub(r"(?m)^[\ufeff\u200b]+", "", re.sub(r"\r*\n|\r", "\n", text)).removesuffix("\x1a")
+
+
+def _items(text: str, unused: list[int]) -> Iterator[_Item]:
+    if re.match(r'\s*(?:\{\s*["\'“}]|\[\s*(?:[{"]|\]\s*\Z))', text):
+        return _json_items(text)
+    lines = list(_lines(text))
+    return _list_items(lines, unused) if any(line.marker for line in lines) else _plain_items(lines)
+
+
+def _without_marker(text: str) -> str:
+    return text[marker.end() :] if (marker := _ITEM.match(text)) else text
+
+
+def _lines(text: str) -> Iterator[_Line]:
+    """Yield the lines outside front matter and HTML comments. Outside code, indentation becomes spaces."""
+    text = _FRONT_MATTER.sub(lambda found: "\n" * found[0].count("\n"), textwrap.dedent(text))
+    closer = ""
+    opened_at = 0
+    for number, raw in enumerate(text.split("\n"), 1):
+        content = raw.strip() if strip_invisible(raw) else ""
+        opened_at = opened_at if closer else number
+        if closer == "-->" or (not closer and content.startswith("<!--")):
+            _, end, content = (part.strip() for part in content.partition("-->"))
+            closer = "" if end else "-->"
+            if not content:
+                continue
+        if closer:
+            closer = "" if content.startswith(closer) and not content.strip(closer) else closer
+            yield _Line(number, raw.rstrip(), is_code=True)
+        elif fence := _FENCE.match(_without_marker(content)):
+            closer = fence[0]
+            yield _Line(number, raw.rstrip(), is_code=content.startswith(closer))
+        else:
+            indent = len(raw[: len(raw) - len(raw.lstrip())].expandtabs(4))
+            yield _Line(number, (" " * indent + content).rstrip(), is_code=False)
+    if closer:
+        raise TaskFileError(opened_at, "opens a block that never ends", f"close it with {closer}")
+
+
+def _list_items(lines: list[_Line], unused: list[int]) -> Iterator[_Item]:
+    sections = [_Section(0, [])]
+    pending: list[int] = []
+    for first, *rest in _blocks(lines):
+        if marker := first.marker:
+            body = textwrap.dedent("\n".join(line.text for line in rest))
+            title = first.text[marker.end() :]
+            struck = re.fullmatch(r"~~(.+)~~", title)
+            is_ticked = bool(struck or (marker[1] or "").strip("[ ]☐\ufe0f"))
+            for section in sections:
+                section.has_items = True
+            if text := f"{struck[1] if struck else title}\n{body}".strip():
+                pending.clear()
+                context = "\n".join(line for section in sections for line in section.lines)
+                yield _Item(first.number, text, re.sub(r"\n{3,}", "\n\n", context).strip(), is_ticked)
+        elif level := _level(first):
+            if sections[-1].level >= level and sections[-1].has_items:
+                unused += pending
+                pending.clear()
+            _open_section(sections, _Section(level, [first.text]))
+        elif first.is_code or not _RULE.fullmatch(first.text):
+            sections[-1].lines.append(first.text)
+            pending += [first.number] * bool(first.text)
+    unused += pending
+
+
+def _level(line: _Line) -> int:
+    """Return the level of a heading, or 0 for any other line."""
+    if line.is_code:
+        return 0
+    return len(heading[1]) if (heading := _HEADING.match(line.text)) else 7 * bool(_LABEL.fullmatch(line.text))
+
+
+def _open_section(sections: list[_Section], new: _Section) -> None:
+    """End the sections that `new` follows. One that has only prose, such as a set of rules, stays as context."""
+    while sections[-1].level >= new.level:
+        ended = sections.pop()
+        if not ended.has_items and any(ended.lines[1:]):
+            sections[-1].lines += ended.lines
+    sections.append(new)
+
+
+def _blocks(lines: list[_Line]) -> Iterator[list[_Line]]:
+    """Yield the lines of each top-level item together, and every other line alone. Skip items behind a `#`."""
+    block: list[_Line] = []
+    is_item = False
+    for above, line in itertools.pairwise([_Line(0, "", is_code=False), *lines]):
+        if is_item and _continues(block[0], above, line):
+            block.append(line)
+            continue
+        if not line.is_code and not line.marker and re.match(r"(?:[-+•]|\d+[.)])[^\W\d]", line.text):
+            raise TaskFileError(line.number, "has no space after its list marker")
+        is_under_prose = not is_item and above.text and not (_level(above) or above.text.endswith((":", "--", "==")))
+        if line.marker and is_under_prose and line.indent > above.indent + 1:
+            raise TaskFileError(above.number, "has items below it, and may be a task or a heading")
+        if block and not _is_disabled(block[0]):
+            yield block
+        block = [line]
+        is_item = bool(line.marker) or _is_disabled(line)
+    if not _is_disabled(block[0]):
+        yield block
+
+
+def _is_disabled(line: _Line) -> bool:
+    return not line.is_code and bool(re.match(r"# *(?:[-*+] |\d+[.)] .*\.$)", line.text))
+
+
+def _continues(first: _Line, above: _Line, line: _Line) -> bool:
+    """Return whether `line` belongs to the item that starts at `first`."""
+    if line.is_code or not line.text or line.indent > first.indent + bool(line.marker):
+        return True
+    if line.marker or not above.text or _level(line) or _is_disabled(line) or _RULE.fullmatch(line.text):
+        return False
+    if _is_wrapped(above.text, line.text):
+        return True
+    raise TaskFileError(line.number, "may be a task, or part of the item above it")
+
+
+def _is_wrapped(above: str, text: str) -> bool:
+    """Return whether `text` seems to continue a sentence of the line above it."""
+    if _SENTENCE_END.search(above):
+        return False
+    signs = (
+        text[0].islower() and not _without_marker(above)[:1].islower(),
+        bool(_SENTENCE_END.search(text)),
+        len(above) >= 55,
+    )
+    return sum(signs) >= 2 or bool(_OPEN_END.search(above))
+
+
+def _plain_items(lines: list[_Line]) -> Iterator[_Item]:
+    lines = [line for line in lines if line.text and not re.match(r"\s*(?:#\s|#+$)", line.text)]
+    lines = [line for line in lines if not _RULE.fullmatch(line.text)]
+    if _is_table([line.text[:1_000] for line in lines[:20]]):
+        raise TaskFileError(lines[0].number, "looks like part of a table")
+    for line in lines:
+        if line.is_code or line.text.startswith(('{"', '[{"')):
+            raise TaskFileError(line.number, "starts code or JSON that belongs to no list item")
+        for pattern, problem in _NOT_PLAIN.items():
+            if re.match(pattern, line.text):
+                raise TaskFileError(line.number, problem)
+    for above, line in itertools.pairwise(lines):
+        if line.number == above.number + 1 and _is_wrapped(above.text, line.text):
+            raise TaskFileError(line.number, "seems to continue the line above it")
+    return (_Item(line.number, line.text) for line in lines)
+
+
+def _is_table(lines: list[str]) -> bool:
+    """Return whether the lines have equally many cells, and the first is not punctuated like a sentence."""
+    for delimiter in ",;|" * (len(lines) > 1):
+        header, *rows = csv.reader(lines, delimiter=delimiter)
+        is_prose = f"{delimiter} " in lines[0] and any(len(cell.split()) > 1 for cell in header)
+        if len(header) > 1 and not is_prose and 2 * sum(len(row) >= len(header) for row in rows) > len(rows):
+            return True
+    return False
+
+
+def _json_items(text: str) -> Iterator[_Item]:
+    position = 0
+    line = 1
+    while start := re.compile(r"\S").search(text, position):
+        line += text.count("\n", position, start.start())
+        try:
+            value, position = json.JSONDecoder().raw_decode(text, start.start())
+        except (ValueError, RecursionError) as error:
+            raise TaskFileError(getattr(error, "lineno", line), "is not valid JSON", _JSON_FORM) from None
+        for number, entry in enumerate(value if isinstance(value, list) else [value], 1):
+            if not (task := _json_text(entry)):
+                subject = f"starts an array whose item {number} " * isinstance(value, list)
+                raise TaskFileError(line, f"{subject}has no valid text or title", _JSON_FORM)
+            yield _Item(line, task)
+        line += text.count("\n", start.start(), position)
+
+
+def _json_text(entry: object) -> str:
+    parts = [entry.get(key) or "" for key in ("title", "body", "text")] if isinstance(entry, dict) else [entry]
+    texts = [part.replace("\r\n", "\n").strip() for part in parts if isinstance(part, str)]
+    if len(texts) < len(parts) or re.search(r"[\0\ud800-\udfff]", "".join(texts)):
+        return ""
+    if texts[-1].startswith(texts[0]) and not any(texts[1:-1]):  # the text has its title, as after `--dry-run`
+        return texts[-1]
+    return "\n\n".join(filter(None, texts))

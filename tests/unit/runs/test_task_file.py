@@ -1,0 +1,128 @@
+"""A task file gives exactly the intended tasks, or an error that names the line."""
+
+import json
+
+import pytest
+
+from fleettrio.runs.task_file import TaskFileError, read_tasks
+from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT
+
+SPRINT = """# Sprint 14
+## Rules
+Keep the API.
+## Parser
+It is in src.
+
+- [x] Drop the old table.
+  - [ ] And its index.
+- [ ] Fix the café.
+  It fails on:
+
+  ```
+- not a task
+  ```
+  1. Add a test.
+
+---
+## Printer
+<!--
+- Not tonight.
+-->
+# - Nor this,
+  with its second line.
+1. Fix the printer.
+"""
+
+
+def read(text):
+    return read_tasks(text.encode())
+
+
+def keys(text):
+    return [task.key for task in read(text).tasks]
+
+
+def test_an_item_has_its_own_lines_and_the_context_above_it():
+    (parser, printer), ticked, unused = read(SPRINT)
+    assert (parser.title, printer.title, len(ticked), unused) == ("Fix the café.", "Fix the printer.", 1, [])
+    phrases = ("Sprint", "Keep the API", "in src", "not a task", "Add a test", "Printer", "index", "tonight", "second")
+    assert [each for each in phrases if each in parser.text] == list(phrases[:5])
+    assert [each for each in phrases if each in printer.text] == ["Sprint", "Keep the API", "Printer"]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("end", ["\r\n", "\r", "  \n"])
+def test_an_editor_does_not_change_the_tasks(encoding, end):
+    assert read_tasks(SPRINT.replace("\n", end).encode(encoding)) == read(SPRINT)
+
+
+@pytest.mark.parametrize(
+    ("text", "titles"),
+    [
+        ("# for tonight\nFix it.\n# Delete the folder.\n#412 crashes.\n", ["Fix it.", "#412 crashes."]),
+        ("fix a\nfix b\n\nFix c, then d\npytest fails", ["fix a", "fix b", "Fix c, then d", "pytest fails"]),
+        ("Fix a, b\nFix c, d", ["Fix a, b", "Fix c, d"]),
+        ("[api] Fix it\n--help is wrong\n1.2 is out", ["[api] Fix it", "--help is wrong", "1.2 is out"]),
+        (" 9. A\n10. B\n11) C", ["A", "B", "C"]),
+        ("Tasks:\n  • A\n  •\u00a0B\n\t- b", ["A", "B"]),
+        ("Front:\n- A\nBack:\n- B\n- \n- [ ]", ["A", "B"]),
+        ("[ ] A\n[X] B\n-[x] C\n- ~~D~~\n- ✅ E\n- [x](url) F", ["A", "[x](url) F"]),
+        ("- Clean up, but do not\ndelete the scripts.\n```\n- x\n```\n- B", ["Clean up, but do not", "B"]),
+        ("---\ntags:\n  - night\n---\n- A", ["A"]),
+        ('[{"number": 1, "title": "A", "body": null},\n {"title": "B", "body": "- b"}]', ["A", "B"]),
+        ('{"text": "A\\nmore"}\n\n{\n"text": "B"\n}', ["A", "B"]),
+        ("[]", []),
+        ("", []),
+    ],
+)
+def test_only_the_intended_tasks_are_read(text, titles):
+    assert [task.title for task in read(text).tasks] == titles
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("Clean up, but do not\ndelete the migration scripts.\n\nFix the\nprinter.", 2),
+        ("Move all of the old storage code out of the server and into\nPostgres.", 2),
+        ('id,task\n1,"Fix it,\nand test"\n,\n,\n2,B', 1),
+        ("id;task\n1;A", 1),
+        ("12\tOPEN\tFix it", 1),
+        ("# Night\n| task |\n|---|\n| A |", 2),
+        ("## Fix the parser\nIt crashes.", 1),
+        ("A\n#Delete the folder.", 2),
+        ("Fix it.\n  Test it.", 2),
+        ("Fix a\n  - detail\nFix b", 1),
+        ("- [x] A.\nFix b.", 2),
+        ("- A\n\n-B\n- C", 3),
+        ("- A\n  ```\n- B", 2),
+        ("- A\n<!--\n- B", 2),
+        ('{"text": "A"}\n{"text": }', 2),
+        ('{"text": "A"}\n{"task": "B"}', 2),
+        ('[{"text": "\\ud800"}]', 1),
+        pytest.param("- A\n- " + "b" * (MAX_TEXT + 1), 2, id="long"),
+        pytest.param("- A\n" * (MAX_TASKS + 1), 0, id="many"),
+        ("A\0", 0),
+    ],
+)
+def test_an_unclear_file_is_refused(text, line):
+    with pytest.raises(TaskFileError) as caught:
+        read(text)
+    assert caught.value.line == line
+
+
+def test_prose_that_no_task_gets_is_reported():
+    assert read("# A\n- a\n\nLost.\n# B\nUsed.\n- b\n\nLost too.").unused == [4, 9]
+
+
+def test_a_key_depends_only_on_the_words_of_its_item():
+    first, second = keys("1. Fix a and b.\n2. Fix c.\n   - [ ] d")
+    later = read("# New\n1. New.\n2. [x] Fix c.\n   - [x] d\n3. Fix a\n   and b.\n4. Fix a and B.")
+    assert [task.key == first for task in later.tasks] == [False, True, False]
+    assert later.ticked == [second]
+    assert keys("Fix a and b.") == keys(json.dumps({"text": "Fix a and b."})) == [first]
+
+
+def test_equal_items_are_separate_tasks():
+    both = keys("- A\n- A")
+    assert len(set(both)) == 2
+    assert keys("- [x] A\n- A") == both[1:]
