@@ -18,6 +18,7 @@ from pathlib import Path
 from fleettrio._util.environment import without_secrets
 
 __all__ = (
+    "CACHES",
     "GIT_OPTIONS",
     "OTHER_OWNER",
     "find_worktree_root",
@@ -26,6 +27,11 @@ __all__ = (
     "without_programs",
 )
 
+CACHES = (
+    *("__pycache__", "*.pyc", ".pytest_cache", ".mypy_cache", ".ruff_cache", ".tox", ".nox", "*.egg-info"),
+    *("node_modules", ".eslintcache", ".parcel-cache", ".turbo", ".gradle", ".DS_Store"),
+)
+"""Patterns for the names of what tools leave in a worktree, and can create again."""
 _HOOK_EVENTS = ("post-checkout", "post-index-change", "pre-auto-gc", "reference-transaction")
 GIT_OPTIONS = (
     *("--no-optional-locks", "--no-pager"),

@@ -23,7 +23,7 @@ __all__ = ("MOUNTS", "PROFILES", "Profile", "read_profiles")
 PROFILES = "profile"
 """The name of the array of tables in `fleettrio.toml`."""
 MOUNTS = "{mounts}"
-"""The placeholder in `sandbox` that stands for bubblewrap's mount options (`launch.sandbox`)."""
+"""The placeholder in `sandbox` that stands for bubblewrap's mount options (`config.sandbox`)."""
 _LONG_RUNNING_CHECKS = ("quiet", "pattern", "port")
 _ACP_KEYS = ("mode", "auth", "approver", "approval_s")
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import trio
 
+from fleettrio._util.git import CACHES
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.projects.packs import opened
 from fleettrio.attachments.projects.side_work import side_work
@@ -23,10 +24,6 @@ from fleettrio.daemon.launch.worktree_records import base_of
 __all__ = ("UNFETCHED", "without_disposable")
 
 UNFETCHED = "work that `fleettrio fetch` has not taken"
-_CACHES = (
-    *("__pycache__", "*.pyc", ".pytest_cache", ".mypy_cache", ".ruff_cache", ".tox", ".nox", "*.egg-info"),
-    *("node_modules", ".eslintcache", ".parcel-cache", ".turbo", ".gradle", ".DS_Store"),
-)
 _MARKERS = ("CACHEDIR.TAG", "pyvenv.cfg")
 """Files that mark a folder as a cache, as Cargo does, or as a Python environment."""
 
@@ -70,7 +67,7 @@ def _unfetched(tree: Path, fetched: list[str], changed: list[str]) -> list[str] 
 def _is_cache(tree: Path, name: str) -> bool:
     """Return whether an ignored path is part of a cache, or a folder of nothing else, and holds no repository."""
     path, parts = tree / name, Path(name).parts
-    is_named = any(fnmatch.fnmatchcase(part, pattern) for part in parts for pattern in _CACHES)
+    is_named = any(fnmatch.fnmatchcase(part, pattern) for part in parts for pattern in CACHES)
     folders = (tree.joinpath(*parts[: depth + 1]) for depth in range(len(parts)))
     if is_named or any((folder / marker).is_file() for folder in folders for marker in _MARKERS):
         return path.is_symlink() or not any(".git" in (*dirs, *files) for _, dirs, files in os.walk(path))

@@ -1,86 +1,32 @@
-"""Fill in the placeholders of a profile's `sandbox`.
-
-`{cwd}` and `{socket_dir}` are paths, for any wrapper. `{mounts}` is a list of bubblewrap options, for use after
-`--ro-bind / /`:
-
-| Access | Paths |
-|---|---|
-| hidden | home folders, `/tmp`, `/run`, tmux's sockets, and fleettrio's configuration and state |
-| read-only | the socket's folder, fleettrio's own code, and the repository's git directory |
-| writable | the working directory, or else the worktree and the parts of the git directory that a commit needs |
-
-No file through which git finds its hooks or configuration is writable.
-"""
+"""Choose the folder that a sandboxed agent may write to, and the parts of its repository that it sees."""
 
 from __future__ import annotations
 
 import os
-import re
-import shutil
-import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from fleettrio.config.paths import Paths
-from fleettrio.config.profiles import MOUNTS, Profile
+from fleettrio.config.profiles import Profile
+from fleettrio.config.sandbox import Mount, bind, checkout_mounts, existing, sandboxed
 from fleettrio.daemon.launch.worktree import Worktree
 
 __all__ = ("agent_command",)
-
-_TMP = "/tmp"  # noqa: S108
-_Mount = tuple[str, ...]
-"""A bubblewrap option and its arguments, of which the last is the path in the sandbox."""
 
 
 def agent_command(
     profile: Profile, cwd: Path, worktree: Worktree | None, paths: Paths, env: Mapping[str, str]
 ) -> tuple[str, ...]:
     """Return the command line that runs the profile's program in `cwd`. Blocks briefly, and may raise `OSError`."""
-    values = {"{cwd}": str(cwd), "{socket_dir}": str(paths.run_dir)}
-    argv: list[str] = []
-    for word in profile.sandbox:
-        if word == MOUNTS:
-            argv += (part for mount in _mounts(cwd, worktree, paths, env) for part in mount)
-        else:
-            argv.append(re.sub(r"\{\w+\}", lambda found: values.get(found[0], found[0]), word))
-    programs = [os.path.basename(word) for word in (*argv, profile.command[0])]
-    argv += profile.command
-    if "bwrap" in programs and "--chdir" not in argv:
-        # Otherwise bubblewrap starts the program in another folder if the working directory is hidden.
-        after = programs.index("bwrap") + 1
-        argv[after:after] = "--chdir", str(cwd)
-    return tuple(argv)
+    if worktree:
+        return sandboxed(profile, cwd, worktree.path, _git_mounts(worktree), paths, env)
+    for folder in (cwd, *cwd.parents):
+        if folder.parent.name == "checkouts" and folder.parent.parent.parent == paths.runs_dir.resolve():
+            return sandboxed(profile, cwd, folder, checkout_mounts(folder), paths, env)
+    return sandboxed(profile, cwd, cwd, [bind("--ro-bind", path) for path in existing([cwd / ".git"])], paths, env)
 
 
-def _mounts(cwd: Path, worktree: Worktree | None, paths: Paths, env: Mapping[str, str]) -> list[_Mount]:
-    tmux = _existing([env.get("TMUX_TMPDIR", ""), _TMP])[0] / f"tmux-{os.getuid()}"
-    hook_spool = paths.run_dir / "hooks"  # names the sessions of other agents
-    for folder in (tmux, hook_spool):  # a folder must exist to be hidden
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    homes = ("/home", os.path.expanduser("~"), env.get("HOME", ""))
-    hidden = _existing([*homes, _TMP, "/run", env.get("TMPDIR", ""), env.get("XDG_RUNTIME_DIR", "")])
-    private = _existing([tmux, paths.config_dir, paths.state_dir, paths.keys_dir, paths.ssh_dir, hook_spool])
-    workspace = worktree.path if worktree else cwd
-
-    def is_hidden(path: Path) -> bool:
-        return any(path.is_relative_to(folder) for folder in (*hidden, *private))
-
-    mounts: list[_Mount] = [("--tmpfs", str(folder)) for folder in hidden]
-    mounts.append(_bind("--bind", workspace))
-    mounts += _git_mounts(worktree) if worktree else (_bind("--ro-bind", path) for path in _existing([cwd / ".git"]))
-    for path in (paths.run_dir, *_installation(env)):
-        real = Path(os.path.realpath(path))
-        if real not in hidden and real.exists():
-            if is_hidden(real) or real.is_relative_to(workspace):
-                mounts.append(_bind("--ro-bind", real))
-            if path != real and is_hidden(path):
-                mounts.append(("--ro-bind", str(real), str(path)))
-    mounts += (("--tmpfs", str(folder)) for folder in private)
-    # A mount covers the earlier ones at and below its path.
-    return sorted(dict.fromkeys(mounts), key=lambda mount: len(Path(mount[-1]).parts))
-
-
-def _git_mounts(worktree: Worktree) -> Iterator[_Mount]:
+def _git_mounts(worktree: Worktree) -> Iterator[Mount]:
     own, shared = worktree.git_dir, worktree.git_dir.parent.parent
     branches = worktree.ref_anchor.parent
     reflogs = shared / "logs" / branches.relative_to(shared)
@@ -92,26 +38,8 @@ def _git_mounts(worktree: Worktree) -> Iterator[_Mount]:
     alternates = objects / "info" / "alternates"
     borrowed = os.fsdecode(alternates.read_bytes()).splitlines() if alternates.exists() else []
     links = (worktree.path / ".git", own / "commondir", own / "gitdir", own / "config.worktree")
-    for path in (shared, objects / "info", objects / "pack", *links, *_existing(objects / line for line in borrowed)):
+    for path in (shared, objects / "info", objects / "pack", *links, *existing(objects / line for line in borrowed)):
         if path != objects:
-            yield _bind("--ro-bind", path)
-    for path in (own, objects, branches, reflogs, *_existing([shared / "lfs"])):
-        yield _bind("--bind", path)
-
-
-def _installation(env: Mapping[str, str]) -> list[Path]:
-    """Return the paths that the `fleettrio` command and the hook program need."""
-    programs = (shutil.which(name, path=env.get("PATH")) for name in ("fleettrio", "fleettrio-hook"))
-    folders = [Path(sys.prefix), Path(sys.base_prefix), Path(__file__).parents[3]]
-    found = [Path(program) for program in programs if program and os.path.isabs(program)]
-    return [*folders, *(path for path in found if not any(map(path.is_relative_to, folders)))]
-
-
-def _existing(paths: Iterable[str | Path]) -> list[Path]:
-    """Resolve the absolute paths that exist, except for the root."""
-    real = (Path(os.path.realpath(path)) for path in paths if os.path.isabs(path) and os.path.exists(path))
-    return [path for path in real if path != path.parent]
-
-
-def _bind(option: str, path: Path) -> _Mount:
-    return option, str(path), str(path)
+            yield bind("--ro-bind", path)
+    for path in (own, objects, branches, reflogs, *existing([shared / "lfs"])):
+        yield bind("--bind", path)

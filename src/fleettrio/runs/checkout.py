@@ -1,0 +1,187 @@
+"""A folder in which one agent, or the checks, work on a run's project.
+
+Its `.git` borrows the run's objects and is built anew at each reset, so no branch, stash, hook or setting reaches the
+next attempt. The runner has its own index for the folder, in `indexes/NAME`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import fcntl
+import json
+import os
+import re
+import shutil
+import stat
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import msgspec
+
+from fleettrio._util.files import locked, make_folder, sync_files
+from fleettrio.runs.git import Git, GitError, lines
+from fleettrio.runs.history import linked_worktrees
+from fleettrio.runs.objects import Objects, write_durably
+from fleettrio.runs.snapshots import Snapshot, Snapshotter, Start, folders_of
+from fleettrio.runs.worktree_files import Listing, delete, digest, files_below, mode_of, permit, stage
+
+__all__ = ("Checkout", "Snapshot", "begin_merge")
+
+_MISSING = "The working directory has been deleted or replaced, so none of your work can be found."
+_NEVER_KEPT = (".gitignore", "__pycache__", "*.pyc")
+"""An untracked `.gitignore` would protect a task's files. Python uses stale bytecode if the size and second match."""
+
+
+def begin_merge(git: Git, commit: str) -> set[str]:
+    """Merge without committing, in a git directory that no agent has used. Return the paths that conflict."""
+    code = git.run("merge", "-q", "--no-commit", "--no-ff", commit, codes=(0, 1)).returncode
+    conflicts = {entry.partition("\t")[2] for entry in git.fields("ls-files", "--unmerged")}
+    if code and not (git.cwd / ".git/MERGE_HEAD").exists():
+        raise GitError(f"git cannot merge {commit} in {git.cwd}")
+    return conflicts or ({"."} if code else set())  # a conflict of renamed folders has no path
+
+
+class Checkout:
+    """One checkout of the run in `folder`. Each method can be repeated after a failure or a kill."""
+
+    def __init__(self, folder: Path, name: str, objects: Objects) -> None:
+        self.path = folder / "checkouts" / name
+        self._objects = objects
+        self._include = folder / "include"
+        self._private = folder / "indexes" / name
+        self._index = self._private / "index"
+        self._record = self._private / "start.json"
+        self._unresolved = objects.path / "unresolved"
+        """Lists the conflicts of each unclean snapshot, for an attempt that continues from it."""
+
+    def reset(self, commit: str, merge: str = "") -> None:
+        """Create the checkout, or discard all but its ignored files. With `merge`, leave that merge in progress."""
+        with self._locked() as git:
+            start = Start(commit, merge if merge and not self._objects.git.contains(commit, merge) else "")
+            start.included = self._load().included
+            self._save(start)
+            try:
+                self._fill(git, start)
+            except (GitError, PermissionError):
+                self._discard()
+                self._fill(git, start)
+            sync_files([self._index])
+            self._save(start)
+
+    def prepared(self) -> None:
+        """Record that the changes so far are those of set-up, and not the task's work."""
+        with self._locked() as git:
+            start = self._load()
+            if self._is_usable(start):
+                listing = Listing(git, folders_of(git, start.tree)[1], linked_worktrees(self.path))
+                names = listing.changed.union(listing.nested, listing.unreadable).difference(start.conflicts)
+                start.prepared = {name: digest(self.path, name) for name in names}
+                self._exclude({*listing.changed, *listing.nested.values()})
+                sync_files([self._index])
+                self._save(start)
+
+    def snapshot(self, message: str) -> Snapshot:
+        """Store the agent's work durably. This changes nothing in the checkout, except to make files readable."""
+        with self._locked() as git:
+            start = self._load()
+            if not self._is_usable(start):
+                return Snapshot(start.commit, _MISSING)
+            snapshotter = Snapshotter(self._objects, git, start)
+            snapshot = snapshotter.take(message)
+            if snapshotter.conflicts:
+                write_durably(self._unresolved / snapshot.commit, json.dumps(snapshotter.conflicts).encode())
+            return snapshot
+
+    def remove(self) -> None:
+        if mode_of(self.path) or mode_of(self._private):
+            with self._locked():
+                self._discard()
+                delete(self._private)
+
+    @contextlib.contextmanager
+    def _locked(self) -> Iterator[Git]:
+        """Wait for the git commands of a killed runner, after which any lock file is stale."""
+        make_folder(self._private)
+        handle = os.open(self._private, os.O_RDONLY)
+        try:
+            fcntl.flock(handle, fcntl.LOCK_EX)
+            for stale in self._private.glob("*.lock"):
+                stale.unlink()
+            git = self._objects.git.using(GIT_WORK_TREE=self.path, GIT_INDEX_FILE=self._index)
+            yield dataclasses.replace(git, locks=(handle,))
+        finally:
+            os.close(handle)
+
+    def _save(self, start: Start) -> None:
+        write_durably(self._record, json.dumps(msgspec.structs.asdict(start)).encode())  # paths need not be UTF-8
+
+    def _load(self) -> Start:
+        if self._record.exists():
+            return Start(**json.loads(self._record.read_bytes()))
+        return Start(self._objects.git("rev-parse", "refs/kept/base"))
+
+    def _is_usable(self, start: Start) -> bool:
+        return bool(start.tree) and self._index.exists() and stat.S_ISDIR(mode_of(self.path)) and permit(self.path)
+
+    def _discard(self) -> None:
+        delete(self._index)
+        try:
+            delete(self.path)
+        except PermissionError:  # files of another user, such as a container's
+            self.path.rename(self.path.with_name(f".left-{os.urandom(4).hex()}"))
+
+    def _fill(self, git: Git, start: Start) -> None:
+        for name in (*start.included, *linked_worktrees(self.path)):  # although git ignores them
+            if name != "." and mode_of(self.path, name):
+                delete(self.path / name)
+        self._check_out(git, start.commit)
+        self._objects.lend(self.path, start.commit)
+        index = shutil.copy2(self._index, self.path / ".git/index")  # git compares its time with those of the files
+        if (unresolved := self._unresolved / start.commit).exists():
+            start.conflicts = dict.fromkeys(json.loads(unresolved.read_bytes()), 0)
+        if start.merge:
+            conflicts = begin_merge(git.using(GIT_DIR=self.path / ".git", GIT_INDEX_FILE=index), start.merge)
+            shutil.copy2(index, self._index)
+            stage(git, conflicts)
+            present = (name for name in conflicts if mode_of(self.path, name))
+            start.conflicts |= {name: (self.path / name).lstat().st_mtime_ns for name in present}
+        start.tree = git("write-tree")
+        with locked(self._include):
+            names = files_below(self._include)
+            for name in names:
+                self._copy_included(name)
+        files = [name for name in names if (self.path / name).stat().st_size]
+        paths = lines(f"./{name}" for name in files)
+        blobs = git("hash-object", "--no-filters", "--stdin-paths", data=paths).split() if files else []
+        start.included = dict.fromkeys(names, "") | dict(zip(files, blobs, strict=True))
+        self._exclude(names)
+
+    def _check_out(self, git: Git, commit: str) -> None:
+        if not stat.S_ISDIR(mode_of(self.path)) or not self._index.exists():
+            self._discard()
+            make_folder(self.path)
+        folders, submodules = folders_of(self._objects.git, commit)
+        for name in ("", *folders):
+            if stat.S_ISDIR(mode_of(self.path, name)):  # `git clean` would leave these
+                permit(self.path / name)
+                delete(self.path / name if name in submodules else self.path / name / ".git")
+                delete(self.path / name / ".gitattributes")  # it would apply to the files that are restored
+        git("read-tree", "--reset", "-u", commit)
+        while ".gitignore" in git("clean", "-ffd", *(f"--exclude=!{pattern}" for pattern in _NEVER_KEPT)):
+            pass
+
+    def _copy_included(self, name: str) -> None:
+        for parent in reversed(Path(name).parents):
+            if not stat.S_ISDIR(mode_of(self.path / parent)):
+                delete(self.path / parent)
+                (self.path / parent).mkdir()
+        delete(self.path / name)
+        shutil.copy(self._include / name, self.path / name)
+
+    def _exclude(self, names: Iterable[str]) -> None:
+        """Keep these paths out of the agent's `git add --all`."""
+        patterns = (re.sub(r"[\\*?\[ ]", r"\\\g<0>", name).replace("\n", "?") for name in names)
+        if stat.S_ISREG(mode_of(self.path, ".git/info/exclude")):
+            with contextlib.suppress(PermissionError), (self.path / ".git/info/exclude").open("ab") as file:
+                file.writelines(os.fsencode(f"/{pattern}\n") for pattern in patterns)

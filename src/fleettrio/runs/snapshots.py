@@ -1,0 +1,204 @@
+"""Turn a checkout into one commit, and decide whether that commit is the whole of the agent's work.
+
+The commit always descends from the attempt's start. Its history has no included file, no file that needs a filter and
+no nested repository, even if the work is unclean: those go to side work.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import stat
+from collections.abc import Collection
+
+import msgspec
+
+from fleettrio.attachments.omissions import name_list
+from fleettrio.attachments.scratch_repository import SUBMODULE
+from fleettrio.runs.git import Change, Git, lines, terminated
+from fleettrio.runs.history import History, linked_worktrees
+from fleettrio.runs.objects import Objects
+from fleettrio.runs.worktree_files import Listing, digest, mode_of, stage
+
+__all__ = ("Snapshot", "Snapshotter", "Start", "folders_of")
+
+_NEEDED_FILTER = re.compile(r"lfs|(git-?)?age\w*|.*(crypt|gpg|secret|sops|vault).*")
+_UNREADABLE = "git cannot read or store these paths: {}. Correct their permissions, names or encoding, or delete them."
+_NESTED = (
+    "Files in a nested repository or a submodule cannot be committed: {}. Delete a nested repository's `.git` to keep "
+    "its files, or delete the folder. Leave a submodule's folder as you found it."
+)
+_INCLUDED = "These are private files from .worktreeinclude, or copies of them: {}. Keep them out of every commit."
+_FILTERED = (
+    "These files need a git filter, such as Git LFS or git-crypt, which does not run here: {}. Undo your changes to "
+    "them, also in your commits, or report that the task cannot be done."
+)
+_CONFLICTS = (
+    "These files have unresolved conflicts: {}. Remove the conflict markers. If a file has none, edit or delete it, or "
+    "`touch` it to keep it as it is."
+)
+_ELSEWHERE = "Your work is only in another branch, stash or worktree: {}. Bring it into this one, or delete it."
+_REWRITTEN = "HEAD no longer descends from {}, where the task started. Put your changes on top of that commit."
+_REBASING = "A rebase or cherry-pick is in progress. Finish or abort it."
+
+
+class Start(msgspec.Struct):
+    """What a checkout held before the agent worked in it."""
+
+    commit: str
+    merge: str = ""
+    tree: str = ""
+    """The files, with any conflict markers. Empty until the reset is complete."""
+    conflicts: dict[str, int] = {}
+    """The modification time of each file that has a conflict."""
+    included: dict[str, str] = {}
+    """The blob id of each included file, or "" for an empty one."""
+    prepared: dict[str, str] = {}
+    """The digest of each path that set-up changed."""
+
+
+class Snapshot(msgspec.Struct):
+    """An agent's work."""
+
+    commit: str
+    unclean: str = ""
+    """Tells the model why the commit cannot be its result."""
+    side: dict[str, str] = {}
+    """Other commits, by labels that are fit for a ref name."""
+
+
+def folders_of(git: Git, tree: str) -> tuple[list[str], list[str]]:
+    """Return the folders of a tree, parents first, and those of them that are submodules."""
+    entries = [entry.split("\t", 1) for entry in git.fields("ls-tree", "-r", "-d", tree)]
+    return [name for _, name in entries], [name for kind, name in entries if kind.startswith(SUBMODULE)]
+
+
+class Snapshotter:
+    """Takes one snapshot of the worktree of `git`, whose index holds `start.tree` and stays unchanged."""
+
+    def __init__(self, objects: Objects, git: Git, start: Start) -> None:
+        index = git.env["GIT_INDEX_FILE"]
+        self._objects = objects
+        self._original = git
+        self._git = git.using(GIT_INDEX_FILE=shutil.copy2(index, f"{index}.snapshot"))
+        self._start = start
+        self._given = [commit for commit in (start.commit, start.merge) if commit]
+        self._history = History(objects, git, self._given)
+        self._problems = [_REBASING] * self._history.is_rebasing
+        self.conflicts: list[str] = []
+
+    def take(self, message: str) -> Snapshot:
+        git = self._git
+        start = self._start
+        history = self._history
+        parents = [*dict.fromkeys([history.head, *history.merging])] if history.head else self._given
+        nested = self._stage(start.tree if parents == self._given else parents[0])
+        tree = git("write-tree")
+        commit = self._commit(tree, parents, message)
+        changes = git.changes("diff-tree", start.tree, tree, "--")
+        withheld = self._private(commit) | self._links(changes, set(nested.values()))
+        is_rewritten = parents != self._given and not git.contains(commit, start.commit)
+        self._report(_REWRITTEN, [start.commit] * is_rewritten)
+        side = {}
+        if nested:
+            stage(git, {*nested, *(folder.rstrip("/") for folder in nested.values())})
+            side[self._commit(git("write-tree"), [commit], message)] = "nested-repository"
+        if withheld or is_rewritten:
+            side[commit] = "unclean"
+            git("read-tree", tree)
+            undo = (f"{one.old_mode} {one.old}\t{one.path}" for one in changes if one.path in withheld)
+            git("update-index", "-z", "--index-info", data=terminated(undo))
+            is_merged = start.merge and git.contains(commit, start.merge)
+            commit = self._commit(git("write-tree"), self._given if is_merged else [start.commit], message)
+        elsewhere = history.side_work([commit, *side])
+        if not changes:
+            self._report(_ELSEWHERE, {*elsewhere.values(), *linked_worktrees(git.cwd)} - {""})
+        if not changes and not start.merge and commit != start.commit:  # its commits cancel out
+            side[commit] = ""
+            commit = start.commit
+        side |= elsewhere
+        for tip in {history.head, *side} - {"", start.commit}:
+            self._objects.keep(tip)
+        return Snapshot(commit, " ".join(self._problems), {_label(name, tip): tip for tip, name in side.items()})
+
+    def _report(self, problem: str, names: Collection[str]) -> None:
+        if names:
+            self._problems.append(problem.format(name_list(names)))
+
+    def _commit(self, tree: str, parents: list[str], message: str) -> str:
+        if len(parents) == 1 and self._git("rev-parse", f"{parents[0]}^{{tree}}") == tree:
+            return parents[0]
+        return self._objects.commit(tree, parents, message)
+
+    def _stage(self, origin: str) -> dict[str, str]:
+        """Fill the index with `origin` and the agent's changes. Return its part of `Listing.nested`."""
+        git = self._git
+        prepared = dict(self._start.prepared)
+        if origin != self._start.tree:
+            git("read-tree", "--reset", "-i", origin)
+            for change in git.changes("diff-tree", self._start.tree, origin, "--"):
+                prepared.pop(change.path, None)
+        staged, resolved = self._history.staged(origin)
+        # Only the agent's index shows `git rm --cached`, `git add --force` and a submodule's new commit.
+        if copied := [one for one in staged if one.status == "D" or one.mode == SUBMODULE]:
+            entries = (f"{one.mode} {one.new}\t{one.path}" for one in copied)
+            git("update-index", "-z", "--index-info", data=terminated(entries))
+            origin = git("write-tree")
+            for change in copied:
+                prepared.pop(change.path, None)
+        added = {one.path for one in staged if one.status == "A" and one.mode != SUBMODULE}
+        listing = Listing(git, folders_of(git, origin)[1], linked_worktrees(git.cwd))
+
+        def is_work(name: str) -> bool:
+            return name not in self._start.included and (
+                name not in prepared or prepared[name] != digest(git.cwd, name)
+            )
+
+        unstored = stage(git, {*added, *filter(is_work, listing.changed - self._history.sparse())})
+        self._report(_UNREADABLE, unstored.union(filter(is_work, listing.unreadable)))
+        unmerged = {one.path for one in staged if one.status == "U"}
+        suspects = {*self._start.conflicts, *unmerged, *resolved} - unstored
+        self.conflicts = [name for name in suspects if self._has_conflict(name, is_unmerged=name in unmerged)]
+        self._report(_CONFLICTS, self.conflicts)
+        return {name: folder for name, folder in listing.nested.items() if is_work(name)}
+
+    def _has_conflict(self, name: str, *, is_unmerged: bool) -> bool:
+        """Judge by the file, because an agent may be unable to write the index."""
+        path = self._git.cwd / name
+        mode = mode_of(self._git.cwd, name)
+        if mode and is_unmerged and path.lstat().st_mtime_ns == self._start.conflicts.get(name):
+            return True
+        search = ("grep", "--cached", "-a", "-l", "-E", "^(<{7,}|>{7,}) ", "--", name)
+        return stat.S_ISREG(mode) and bool(self._git(*search, codes=(0, 1)))
+
+    def _links(self, changes: list[Change], nested: set[str]) -> set[str]:
+        """Return the nested repositories that were added as if they were submodules."""
+        links = {one.path for one in changes if one.mode == SUBMODULE != one.old_mode}
+        if links:
+            declared = self._git("config", "-z", "--blob=:.gitmodules", "--list", codes=(0, 1, 128))
+            links = {name for name in links if f".path\n{name}\0" not in declared}
+        self._report(_NESTED, nested | {f"{name}/" for name in links})
+        return links
+
+    def _private(self, commit: str) -> set[str]:
+        """Return the paths at which any new commit has an included file, or contents that a filter should replace."""
+        git = self._git
+        commits = git("rev-list", commit, *(f"^{given}" for given in self._given), "--").split()
+        changes = git.changes("diff-tree", "--stdin", "-c", "--root", "--no-commit-id", data=lines(commits))
+        files = [one for one in changes if stat.S_ISREG(int(one.mode, 8))]
+        names = {one.path for one in files}
+        filtered = set()
+        for version in (self._original, git) if names else ():
+            found = version.fields("check-attr", "--cached", "--stdin", "filter", data=terminated(names))
+            filtered |= {found[at] for at in range(0, len(found), 3) if _NEEDED_FILTER.fullmatch(found[at + 2])}
+        secrets = set(self._start.included.values())
+        suspects = [one for one in files if one.path in filtered or one.new in secrets]
+        committed = git("ls-tree", "-r", self._start.tree) if suspects else ""
+        private = {one.path for one in suspects if one.new not in committed} | names.intersection(self._start.included)
+        self._report(_FILTERED, private & filtered)
+        self._report(_INCLUDED, private - filtered)
+        return private
+
+
+def _label(name: str, commit: str) -> str:
+    return "-".join([*re.findall(r"[a-z0-9]+", name[:40].lower() or "abandoned"), commit[:10]])

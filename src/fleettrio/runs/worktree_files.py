@@ -1,0 +1,124 @@
+"""List, stage and delete the files of a checkout, in whatever state an agent has left them."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import hashlib
+import os
+import stat
+from collections.abc import Collection, Iterable, Iterator
+from pathlib import Path
+
+from fleettrio._util.files import remove_tree
+from fleettrio.runs.git import Git, GitError, terminated
+
+__all__ = ("Listing", "delete", "digest", "files_below", "mode_of", "permit", "stage")
+
+
+def mode_of(top: Path, name: str = "") -> int:
+    """Return the mode of a path below `top`, or 0 if it is missing or lies beyond a symlink or `..`."""
+    path = str(top)
+    try:
+        for part in name.split("/") if name else ():
+            if part == ".." or not stat.S_ISDIR(os.lstat(path).st_mode):
+                return 0
+            path += f"/{part}"
+        return os.lstat(path).st_mode
+    except OSError:
+        return 0
+
+
+def permit(path: Path) -> bool:
+    """Give the owner the right to read a file or to use a folder, and return whether it can be read."""
+    mode = mode_of(path)
+    needed = stat.S_IRWXU if stat.S_ISDIR(mode) else stat.S_IRUSR
+    if stat.S_ISLNK(mode):
+        return True
+    if mode & needed != needed:
+        with contextlib.suppress(OSError):
+            path.chmod(mode | needed)
+    return os.access(path, os.R_OK)
+
+
+def delete(path: Path) -> None:
+    if stat.S_ISDIR(mode := mode_of(path)):
+        remove_tree(path)
+    elif mode:
+        path.unlink()
+
+
+def files_below(folder: Path) -> list[str]:
+    """Return the relative paths of the files in a folder, which may be missing."""
+    paths = (os.path.join(parent, name) for parent, _, names in os.walk(folder) for name in names)
+    return sorted(os.path.relpath(path, folder) for path in paths)
+
+
+def digest(top: Path, name: str) -> str:
+    """Return a value that changes with what git would store for a path."""
+    mode = mode_of(top, name)
+    if stat.S_ISLNK(mode):
+        return f"link {os.readlink(top / name)}"
+    if not stat.S_ISREG(mode) or not permit(top / name):
+        return str(stat.S_IFMT(mode))
+    with (top / name).open("rb") as file:
+        return f"{mode & stat.S_IXUSR} {hashlib.file_digest(file, 'sha256').hexdigest()[:32]}"
+
+
+class Listing:
+    """The paths in which the worktree of `git` differs from its index, apart from ignored ones."""
+
+    def __init__(self, git: Git, submodules: Collection[str], linked: Iterable[str]) -> None:
+        self.unreadable: set[str] = set()
+        others = self._untracked(git, "")
+        git("update-index", "-q", "--ignore-submodules", "--refresh")
+        self.changed = {name for name in others if not name.endswith("/")}
+        self.changed.update(git.fields("diff-files", "--name-only", "--ignore-submodules=all"))
+        present = [name for name in (*submodules, *linked) if stat.S_ISDIR(mode_of(git.cwd, name))]
+        self.changed.update(set(submodules).difference(present))
+        folders = [*(name for name in others if name.endswith("/")), *(f"{name}/" for name in present)]
+        self.nested = {name: folder for folder in folders for name in self._inside(git, folder)}
+        """Maps each file in a nested repository or a submodule to that folder."""
+
+    def _inside(self, git: Git, folder: str) -> Iterator[str]:
+        if not permit(git.cwd / folder):
+            self.unreadable.add(folder)
+            return
+        inner = git.using(GIT_WORK_TREE=git.cwd / folder, GIT_INDEX_FILE=f"{git.env['GIT_INDEX_FILE']}.none")
+        for name in self._untracked(inner, folder):
+            yield from self._inside(git, folder + name) if name.endswith("/") else [folder + name]
+
+    def _untracked(self, git: Git, prefix: str) -> list[str]:
+        command = ("ls-files", "-z", "--others", "--exclude-standard")
+        result = git.run(*command)
+        if os.strerror(errno.EACCES).encode() in result.stderr:  # git only warns, and omits the folder
+            paths = (Path(parent, name) for parent, folders, files in os.walk(git.cwd) for name in folders + files)
+            closed = [str(path.relative_to(git.cwd)) for path in paths if not permit(path)]
+            result = git.run(*command)
+            self.unreadable.update(prefix + name for name in closed if os.fsencode(f"'{name}/'") in result.stderr)
+        return os.fsdecode(result.stdout).split("\0")[:-1]
+
+
+def stage(git: Git, paths: Iterable[str]) -> set[str]:
+    """Update the index from the worktree for these paths, and return those that cannot be stored."""
+    paths = set(paths)
+    files = {name for name in paths if stat.S_IFMT(mode_of(git.cwd, name)) in (stat.S_IFREG, stat.S_IFLNK)}
+    if paths - files:
+        git("update-index", "--force-remove", "-z", "--stdin", data=terminated(paths - files))
+    readable = sorted(name for name in files if permit(git.cwd / name))
+    return files.difference(readable) | _add(git, readable)
+
+
+def _add(git: Git, files: list[str]) -> set[str]:
+    if not files:
+        return set()
+    try:
+        errors = git.run("update-index", "--add", "--replace", "-z", "--stdin", data=terminated(files)).stderr
+    except GitError:  # for example, a file lacks the encoding that its attributes declare
+        if half := len(files) // 2:
+            return _add(git, files[:half]) | _add(git, files[half:])
+        if stat.S_ISREG(mode := mode_of(git.cwd, files[0])):
+            blob = git("hash-object", "-w", "--no-filters", "--", files[0])
+            git("update-index", "-z", "--index-info", data=f"{mode:o} {blob}\t{files[0]}\0")
+        return set(files)
+    return {name for name in files if os.fsencode(f"Ignoring path {name}\n") in errors}

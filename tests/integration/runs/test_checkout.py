@@ -1,0 +1,267 @@
+"""Whatever an agent leaves in a checkout is saved, is judged truly, and reaches no other attempt."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.run_repository import RunRepository, make_source, sh
+
+COMMIT = "git add -A; git commit -qm own"
+WORK = f"echo WORK > a; {COMMIT}"
+AUTHOR = "-c user.name=A -c user.email=a@b.test"
+NESTED = f"git init -q lib; echo WORK > lib/f; git -C lib add f; git -C lib {AUTHOR} commit -qm f"
+CONFLICT = f"git checkout -qb x; {WORK}; git checkout -q -; echo two > a; {COMMIT}; ! git merge x"
+STATE = r"""
+find . -path ./.git -prune -o -type f -exec cksum {} + -o -print | sort
+git status --porcelain; git for-each-ref; git stash list; git ls-files -v; cat .git/config .git/HEAD; ls .git .git/hooks
+"""
+CLEAN = {
+    "nothing": ("touch a", []),
+    "edits": ("echo two > a; rm src/b; echo x > new; chmod +x log", ["a", "log", "new", "src/b"]),
+    "commit and more": (f"{WORK}; echo x > new", ["a", "new"]),
+    "another branch": (f"git checkout -qb x; {WORK}; git tag -am t t; git gc -q", ["a"]),
+    "detached": (f"git checkout -q --detach; {WORK}", ["a"]),
+    "hidden bits": (
+        "git update-index --assume-unchanged a; git update-index --skip-worktree log; echo two | tee a log",
+        ["a", "log"],
+    ),
+    "sparse": ("git sparse-checkout set src; echo two > a", ["a"]),
+    "split index": ("git update-index --split-index; echo two > a; git add a", ["a"]),
+    "own exclusion": ("echo new >> .git/info/exclude; echo x > new", ["new"]),
+    "deleted .git": (f"{WORK}; rm -rf .git", ["a"]),
+    ".git as a file": ("rm -rf .git; echo two | tee a .git", ["a"]),
+    "damaged .git": (f"{WORK}; echo [ | tee .git/config .git/index .git/index.lock .git/refs/heads/x", ["a"]),
+    "damaged objects": (f"{WORK}; for f in .git/objects/??/*; do rm -f $f; echo x > $f; done", ["a"]),
+    "caches": (f"mkdir src/__pycache__; echo x > src/__pycache__/b.pyc; {WORK}", ["a"]),
+    "new ignore rule": ("echo out >> .gitignore; echo x > out", [".gitignore"]),
+    "ignored .gitignore": ("mkdir -p src/o/p; echo '*' | tee src/.gitignore src/o/.gitignore src/o/p/f", []),
+    "no ignore rules": (f"rm .gitignore; {COMMIT}", [".gitignore"]),
+    "forced": ("mkdir __pycache__; echo x > __pycache__/f; git add -f __pycache__", ["__pycache__/f"]),
+    "untracked on purpose": ("git rm -q --cached a; echo a >> .gitignore", [".gitignore", "a"]),
+    "other types": (
+        "rm -r a src log; mkdir a; echo x > a/f; ln -s tests src; mkfifo log",
+        ["a", "a/f", "log", "src", "src/b"],
+    ),
+    "odd names": (r"""touch -- -n ':(x)*' "$(printf 'q\n"\377')" """, ["-n", ":(x)*", os.fsdecode(b'q\n"\xff')]),
+    "repository in a tracked folder": ("git init -q src; echo two > src/b", ["src/b"]),
+    "attributes": ("echo '* eol=crlf' > src/.gitattributes; echo two > src/b", ["src/.gitattributes", "src/b"]),
+    "resolved by editing": (f"{CONFLICT}; echo both > a", ["a"]),
+}
+UNCLEAN = {
+    "side branch": f"git checkout -qb 'x/ü'; {WORK}; git checkout -q -",
+    "older stash": "echo WORK > a; git stash -q; echo two > a; git stash -q",
+    "stash of new files": "echo WORK > new; git stash -qu",
+    "linked worktree": f"git worktree add -q ../../linked; cd ../../linked; {WORK}",
+    "uncommitted in a linked worktree": "git worktree add -q deps; echo WORK > deps/a",
+    "conflict": CONFLICT,
+    "committed conflict": f"{CONFLICT}; {COMMIT}",
+    "rebase": f"{WORK}; ! git rebase -x false HEAD~",
+    "nested": NESTED,
+    "nested, committed": f"{NESTED}; {COMMIT}",
+    "nested twice, without commits": "git init -q lib; git init -q lib/in; echo WORK > lib/in/f",
+    "included, staged": "git add -f .env; echo WORK > a",
+    "included in an earlier commit": f"git add -f .env; {WORK}; git rm -q --cached .env; {COMMIT}",
+    "included, copied": "cp .env example; echo WORK > a",
+    "git-crypt": "echo SECRET WORK > new.key",
+    "git-crypt without its attribute": f"rm .gitattributes; echo SECRET WORK > new.key; {COMMIT}",
+    "lfs": f"echo SECRET WORK > new.psd; {COMMIT}",
+    "amended base": "echo WORK > a; git commit -qa --amend -m x",
+    "older branch": "git checkout -q main; echo WORK > new",
+    "new repository": f"rm -rf .git; git init -q; echo WORK > a; git add -A; git {AUTHOR} commit -qm x",
+    "refused name": "echo WORK | tee a git~1",
+    "wrong encoding": "echo 'new working-tree-encoding=UTF-16' >> .gitattributes; echo WORK > new",
+    "wrong encoding of a tracked file": "echo 'a working-tree-encoding=UTF-16' >> .gitattributes; echo WORK > a",
+}
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory):
+    return make_source(tmp_path_factory.mktemp("runs") / "source")
+
+
+@pytest.fixture
+def run(tmp_path, source):
+    return RunRepository(tmp_path / "a run: ü", source)
+
+
+def attempt_without_trace(run, script):
+    run.checkout.reset(run.base)
+    fresh = sh(run.path, STATE)
+    sh(run.path, script)
+    contents = "find . -type f -exec cksum {} +"
+    before = sh(run.path, contents)
+    snapshot = run.checkout.snapshot("The task")
+    assert run.checkout.snapshot("The task") == snapshot
+    assert sh(run.path, contents) == before
+    run.checkout.reset(run.base)
+    assert sh(run.path, STATE) == fresh
+    run.git(f"prune; git fsck --strict {snapshot.commit} {' '.join(snapshot.side.values())}")
+    run.git(f"merge-base --is-ancestor {run.base} {snapshot.commit}")
+    assert not run.has("SECRET", snapshot.commit)
+    return snapshot
+
+
+@pytest.mark.parametrize("case", CLEAN)
+def test_clean_work_is_one_commit(run, case):
+    script, changed = CLEAN[case]
+    snapshot = attempt_without_trace(run, script)
+    assert (snapshot.unclean, snapshot.side, run.changed(snapshot.commit)) == ("", {}, changed)
+    assert (snapshot.commit == run.base) == (not changed)
+
+
+@pytest.mark.parametrize("case", UNCLEAN)
+def test_unclean_work_is_reported_and_kept(run, case):
+    snapshot = attempt_without_trace(run, UNCLEAN[case])
+    assert snapshot.unclean
+    assert run.has("WORK", snapshot.commit, *snapshot.side.values())
+    assert "160000 " not in run.git(f"ls-tree -r {snapshot.commit}")
+    for label in snapshot.side:
+        run.git(f"check-ref-format refs/x/{label}")
+
+
+@pytest.mark.parametrize(
+    ("case", "repair"),
+    [
+        ("side branch", "git show 'x/ü:a' > a"),
+        ("nested", "rm -rf lib/.git"),
+        ("included in an earlier commit", "git reset -q HEAD~2"),
+        ("committed conflict", "echo WORK > a"),
+    ],
+)
+def test_the_model_can_repair_unclean_work(run, case, repair):
+    run.attempt(UNCLEAN[case])
+    snapshot = run.go_on(repair)
+    assert not snapshot.unclean
+    assert run.has("WORK", snapshot.commit)
+
+
+@pytest.mark.parametrize("undo", ["git reset -q --hard HEAD~", "git revert --no-edit HEAD"])
+def test_commits_that_were_undone_are_kept(run, undo):
+    snapshot = attempt_without_trace(run, f"{WORK}; {undo}")
+    assert (snapshot.commit, snapshot.unclean) == (run.base, "")
+    assert run.has("WORK", *snapshot.side.values())
+
+
+def test_the_agent_has_the_projects_names_and_keeps_its_commits(run):
+    snapshot = run.attempt(f"git diff main; git describe | grep ^v1-1-; {WORK}; echo x > new")
+    assert run.git(f"log --format=%an:%s {run.base}..{snapshot.commit}").split("\n") == ["Ann:The task", "Ann:own"]
+
+
+@pytest.mark.parametrize(("title", "subject"), [("--amend $(x) é", None), ("# 1", None), ("a\0\x1b", r"a\x00\x1b")])
+def test_a_title_stays_text(run, title, subject):
+    run.attempt("echo two > a")
+    assert run.git(f"log -1 --format=%s {run.checkout.snapshot(title).commit}") == (subject or title)
+
+
+def test_no_program_that_an_agent_configured_runs(run, tmp_path):
+    script = f"""
+    {WORK}; echo two > log; echo '* filter=x diff=x' > .gitattributes
+    printf '#!/bin/sh\ntouch {tmp_path}/ran' > {tmp_path}/program; chmod +x {tmp_path}/program
+    for key in filter.x.clean filter.x.smudge core.fsmonitor; do git config $key {tmp_path}/program; done
+    for hook in pre-commit post-index-change reference-transaction; do cp {tmp_path}/program .git/hooks/$hook; done
+    """
+    assert not attempt_without_trace(run, script).unclean
+    assert not (tmp_path / "ran").exists()
+
+
+def test_set_up_is_not_the_tasks_work_unless_the_agent_changes_it(run):
+    setup = f"echo two | tee a lock 'gen [1]'; rm log; {NESTED}; mkdir -p deps; echo x >> deps/count"
+    snapshot = run.attempt("echo two > lock", setup=setup)
+    assert (snapshot.commit, snapshot.unclean) == (run.base, "")
+    assert run.changed(run.go_on("echo three | tee a lock").commit) == ["a", "lock"]
+    snapshot = run.attempt(f"git checkout log; {WORK}", setup=setup)
+    assert (run.changed(snapshot.commit), snapshot.unclean) == (["a"], "")
+    assert (run.path / "deps/count").read_text() == "x\nx\n"
+
+
+def test_included_files_are_restored_without_following_symlinks(run, tmp_path):
+    (outside := tmp_path / "outside").mkdir()
+    commit = run.attempt(f"rm -r .env private; ln -s {outside}/env .env; ln -s {outside} private").commit
+    run.checkout.reset(commit)
+    assert list(outside.iterdir()) == []
+    assert sh(run.path, "test -x private/tool; cat .env") == "SECRET=1"
+
+
+def test_a_file_that_is_no_longer_included_stays_private_and_then_goes(run):
+    run.checkout.reset(run.base)
+    run.repository.include({"private": (0o600, b"new")})
+    assert not run.has("SECRET", run.go_on("rm .gitignore").commit)
+    run.checkout.reset(run.base)
+    assert sh(run.path, "test ! -e .env; cat private") == "new"
+
+
+@pytest.mark.parametrize("script", ["rm -rf one", "mv one moved; ln -s moved one", "rm -rf one ../indexes"])
+def test_a_missing_checkout_is_unclean_and_is_created_again(run, script):
+    snapshot = run.attempt(f"cd ..; {script}")
+    assert snapshot.unclean
+    assert snapshot.commit == run.base
+    assert run.changed(run.attempt(WORK).commit) == ["a"]
+
+
+def test_the_locks_of_a_killed_git_do_no_harm(run):
+    assert attempt_without_trace(run, f"{WORK}; cd ../../indexes/one; touch index.lock index.snapshot.lock").commit
+
+
+def test_unreadable_and_read_only_files_are_saved_and_removed(run):
+    run.checkout.reset(run.base)
+    sh(run.path, "mkdir -p new/in deps/in; echo WORK | tee a src/b new/in/f deps/in/f tests/f")
+    sh(run.path, "chmod 0 a src new/in/f new/in; chmod 500 new deps/in tests .git .")
+    program = f"""if True:
+        import os, pathlib
+        from fleettrio.runs.repository import Repository
+        checkout = Repository(pathlib.Path({str(run.folder)!r})).checkout("one")
+        assert not os.access(checkout.path / "a", os.R_OK)
+        snapshot = checkout.snapshot("x")
+        print(snapshot.commit, snapshot.unclean)
+        (checkout.path / "new").chmod(0o500)
+        checkout.reset({run.base!r})
+        assert not (checkout.path / "new").exists()
+        (checkout.path / "src").chmod(0o500)
+        checkout.remove()
+        checkout.remove()
+    """
+    unprivileged = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] * (os.getuid() == 0)
+    [commit] = subprocess.check_output([*unprivileged, sys.executable, "-c", program], text=True).split()
+    assert run.changed(commit) == ["a", "new/in/f", "src/b", "tests/f"]
+    assert not run.path.exists()
+
+
+@pytest.mark.parametrize("finish", [":", COMMIT])
+def test_a_merge_is_unclean_until_the_model_has_settled_each_conflict(run, finish):
+    ours = run.attempt(r"echo ours | tee a src/b; printf '\0ours' > image").commit
+    theirs = run.attempt(r"echo theirs | tee a new; printf '\0theirs' > image; rm src/b").commit
+    assert run.attempt("grep '^<<<<<<<' a", ours, theirs).unclean
+    assert run.go_on("echo both > a; rm src/b").unclean
+    snapshot = run.go_on(f"touch image; {finish}")
+    assert (snapshot.unclean, run.changed(snapshot.commit)) == ("", ["a", "image", "new", "src/b"])
+    assert run.git(f"rev-parse {snapshot.commit}^@").split() == [ours, theirs]
+
+
+def test_an_aborted_merge_does_not_claim_the_other_side(run):
+    ours = run.attempt("echo ours > a").commit
+    theirs = run.attempt("echo theirs | tee a new").commit
+    assert run.attempt("git merge --abort", ours, theirs).commit == ours
+
+
+def test_conflicts_stay_unclean_in_a_follow_up(run):
+    assert run.attempt("echo x > new", run.attempt(CONFLICT).commit).unclean
+    assert not run.go_on("echo both > a").unclean
+
+
+def test_submodules_filtered_files_and_tracked_caches_survive(tmp_path, source):
+    add = f"git -c protocol.file.allow=always submodule add -q {source} src/sub"
+    extra = f"{add}; mkdir node_modules; echo stored | tee old.key node_modules/f; git add -A"
+    run = RunRepository(tmp_path / "run", make_source(tmp_path / "source", extra))
+    snapshot = attempt_without_trace(run, "mv old.key new.key; echo x > node_modules/g")
+    assert (snapshot.unclean, run.changed(snapshot.commit)) == ("", ["new.key", "node_modules/g", "old.key"])
+    setup = "git -c protocol.file.allow=always submodule update -q --init; echo SECRET > old.key"
+    for _ in range(2):
+        snapshot = run.attempt("echo two > a", setup=setup)
+        assert (snapshot.unclean, run.changed(snapshot.commit)) == ("", ["a"])
+    snapshot = attempt_without_trace(run, "echo WORK > src/sub/a")
+    assert snapshot.unclean
+    assert run.has("WORK", *snapshot.side.values())
