@@ -38,7 +38,7 @@ _CONFLICTS = (
     "`touch` it to keep it as it is."
 )
 _ELSEWHERE = "Your work is only in another branch, stash or worktree: {}. Bring it into this one, or delete it."
-_REWRITTEN = "HEAD no longer descends from {}, where the task started. Put your changes on top of that commit."
+_REWRITTEN = "HEAD no longer descends from {}, with which the task started. Merge it, or put your changes on it."
 _REBASING = "A rebase or cherry-pick is in progress. Finish or abort it."
 
 
@@ -97,19 +97,18 @@ class Snapshotter:
         commit = self._commit(tree, parents, message)
         changes = git.changes("diff-tree", start.tree, tree, "--")
         withheld = self._private(commit) | self._links(changes, set(nested.values()))
-        is_rewritten = parents != self._given and not git.contains(commit, start.commit)
-        self._report(_REWRITTEN, [start.commit] * is_rewritten)
+        lost = [given for given in self._given if given not in parents and not git.contains(commit, given)]
+        self._report(_REWRITTEN, lost)
         side = {}
         if nested:
             stage(git, {*nested, *(folder.rstrip("/") for folder in nested.values())})
             side[self._commit(git("write-tree"), [commit], message)] = "nested-repository"
-        if withheld or is_rewritten:
+        if withheld or start.commit in lost:
             side[commit] = "unclean"
             git("read-tree", tree)
             undo = (f"{one.old_mode} {one.old}\t{one.path}" for one in changes if one.path in withheld)
             git("update-index", "-z", "--index-info", data=terminated(undo))
-            is_merged = start.merge and git.contains(commit, start.merge)
-            commit = self._commit(git("write-tree"), self._given if is_merged else [start.commit], message)
+            commit = self._commit(git("write-tree"), [start.commit] if start.merge in lost else self._given, message)
         elsewhere = history.side_work([commit, *side])
         if not changes:
             self._report(_ELSEWHERE, {*elsewhere.values(), *linked_worktrees(git.cwd)} - {""})

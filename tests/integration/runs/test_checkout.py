@@ -244,7 +244,9 @@ def test_a_merge_is_unclean_until_the_model_has_settled_each_conflict(run, finis
 def test_an_aborted_merge_does_not_claim_the_other_side(run):
     ours = run.attempt("echo ours > a").commit
     theirs = run.attempt("echo theirs | tee a new").commit
-    assert run.attempt("git merge --abort", ours, theirs).commit == ours
+    snapshot = run.attempt("git merge --abort", ours, theirs)
+    assert snapshot.unclean
+    assert snapshot.commit == ours
 
 
 def test_conflicts_stay_unclean_in_a_follow_up(run):

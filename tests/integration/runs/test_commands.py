@@ -1,0 +1,101 @@
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from fleettrio._util.processes import status_of
+from fleettrio.config.paths import resolve_paths
+from fleettrio.config.settings import load_config
+from fleettrio.daemon.launch.sandbox import agent_command
+from fleettrio.errors import ConfigError
+from fleettrio.runs.commands import Result, Wrapper, end_commands, run_command, wrapper_for
+from fleettrio.testing.waiting import wait_until
+from tests.support.run_repository import RunRepository, make_source
+
+SERVERS = "(setsid sleep 600 & echo $! > new); (env -i sleep 600 & echo $! >> new); mv new pids"
+PROFILE = """
+[[profile]]
+name = "boxed"
+command = ["sh", "-c"]
+cwd = "/"
+env = { GREETING = "hello" }
+sandbox = ["bwrap", "--unshare-all", "--cap-drop", "ALL", "--ro-bind", "/", "/", "--dev", "/dev", "{mounts}"]
+"""
+
+
+def run(line, cwd, wrapper=None, limit_s=600, is_cancelled=bool):
+    return run_command(line, cwd, wrapper or Wrapper(), limit_s, is_cancelled)
+
+
+def survivors(folder):
+    pids = map(int, (folder / "pids").read_text().split())
+    return [pid for pid in pids if (status := status_of(pid)) and not status.is_zombie]
+
+
+def test_a_command_has_no_token_terminal_or_input(tmp_path, monkeypatch):
+    for name in ("FLEETTRIO_TOKEN", "FLEETTRIO_BROKER_PASSWORD", "GIT_DIR"):
+        monkeypatch.setenv(name, "withheld")
+    line = "env | grep withheld; cat; (: < /dev/tty) 2> /dev/null || echo out; echo error >&2; exit 7"
+    assert run(line, tmp_path) == Result(7, "out\nerror\n")
+
+
+def test_only_the_end_of_the_output_is_kept(tmp_path):
+    result = run(r"head -c 5000000 /dev/zero | tr '\0' '\377'; echo end", tmp_path)
+    assert result.output.endswith("end\n")
+    assert 16_000 < len(result.output.encode()) <= 16_384
+
+
+@pytest.mark.parametrize("line", ["yes", "sleep 600", "exec sleep 600 >&- 2>&-"])
+def test_a_command_is_stopped_at_its_limit(tmp_path, line):
+    assert run(line, tmp_path, limit_s=0.2).code is None
+
+
+def test_a_missing_folder_or_wrapper_is_a_result(tmp_path):
+    assert run("true", tmp_path / "missing").code is None
+    assert run("true", tmp_path, Wrapper((str(tmp_path / "missing"),))).code is None
+
+
+def test_servers_end_after_a_success(tmp_path):
+    assert run(SERVERS, tmp_path).code == 0
+    wait_until("they have ended", lambda: not survivors(tmp_path))
+
+
+def test_servers_end_after_a_cancellation(tmp_path):
+    assert run(f"{SERVERS}; sleep 600", tmp_path, is_cancelled=(tmp_path / "pids").exists).code is None
+    assert not survivors(tmp_path)
+
+
+def test_the_next_runner_ends_what_a_killed_one_left(tmp_path):
+    program = "import sys; from fleettrio.runs.commands import *; run_command(*sys.argv[1:], Wrapper(), 600, bool)"
+    subprocess.run([sys.executable, "-c", program, f"{SERVERS}; kill -9 $PPID; sleep 600", tmp_path])
+    end_commands(tmp_path / "another")
+    assert len(survivors(tmp_path)) == 2
+    end_commands(tmp_path)
+    assert not survivors(tmp_path)
+
+
+def test_a_sandbox_shows_commands_and_agents_only_their_checkout(tmp_path):
+    paths = resolve_paths({"FLEETTRIO_HOME": str(tmp_path / "home")})
+    paths.config_dir.mkdir(parents=True)
+    paths.config_file.write_text(PROFILE)
+    work = RunRepository(paths.runs_dir / "id", make_source(tmp_path / "source"))
+    work.checkout.reset(work.base)
+    work.repository.checkout("two").reset(work.base)
+    cwd = work.path / "src"
+    wrapper = wrapper_for(paths, "boxed", work.path, cwd)
+    assert agent_command(load_config({}, paths).profiles[0], cwd, None, paths, os.environ)[:-2] == wrapper.argv[:-2]
+    line = """
+    cd ..; echo $GREETING > a; git diff --name-only; git describe --abbrev=0
+    for path in .git/x ../../repo.git/objects/x; do touch $path 2> /dev/null && echo written; done
+    cd ../..; echo */*
+    """
+    assert run(line, cwd, wrapper) == Result(0, "a\nv1\ncheckouts/one repo.git/objects\n")
+    assert work.has("hello", work.checkout.snapshot("x").commit)
+
+    paths.config_file.write_text("")
+    assert wrapper_for(paths, "claude", work.path, cwd) == Wrapper()
+    with pytest.raises(ConfigError):
+        wrapper_for(paths, "boxed", work.path, cwd)
