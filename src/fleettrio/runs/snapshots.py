@@ -118,7 +118,7 @@ class Snapshotter:
         side |= elsewhere
         for tip in {history.head, *side} - {"", start.commit}:
             self._objects.keep(tip)
-        return Snapshot(commit, " ".join(self._problems), {_label(name, tip): tip for tip, name in side.items()})
+        return Snapshot(commit, " ".join(self._problems), _labelled(side))
 
     def _report(self, problem: str, names: Collection[str]) -> None:
         if names:
@@ -199,5 +199,9 @@ class Snapshotter:
         return private
 
 
-def _label(name: str, commit: str) -> str:
-    return "-".join([*re.findall(r"[a-z0-9]+", name[:40].lower() or "abandoned"), commit[:10]])
+def _labelled(names: dict[str, str]) -> dict[str, str]:
+    commits: dict[str, str] = {}
+    for commit, name in sorted(names.items()):
+        label = "-".join(["side", *re.findall(r"[a-z0-9]+", name[:40].lower() or "abandoned")])
+        commits[f"{label}_{len(commits)}" if label in commits else label] = commit
+    return commits

@@ -61,7 +61,12 @@ def test_results_return_from_any_kind_of_source_after_it_has_gone(tmp_path, hash
     with (tmp_path / "pack").open("wb") as file:
         moved.pack([merged], [run.base, "1" * len(ours)], file, 2**20, thin=True)
     sh(tmp_path / "laptop", f"git index-pack --stdin --fix-thin --strict < ../pack; git merge -q {merged}")
-    assert sh(tmp_path / "laptop", f"cat log; git log -1 --format=%s {ours}").split() == ["one", "ours", "theirs", "own"]
+    assert sh(tmp_path / "laptop", f"cat log; git log -1 --format=%s {ours}").split() == [
+        "one",
+        "ours",
+        "theirs",
+        "own",
+    ]
 
 
 def test_a_source_without_the_bases_files_is_refused(tmp_path, source):
