@@ -10,6 +10,7 @@ __all__ = (
     "HARNESS_MARKS",
     "LOGIN_PROBLEM",
     "OPERATOR_PANE",
+    "TREE_PREFIX",
     "agent_path",
     "decode_environment",
     "encode_environment",
@@ -35,6 +36,8 @@ LOGIN_PROBLEM = "FLEETTRIO_LOGIN_PROBLEM"
 """Tells a background process why it may lack variables of the user's login shell."""
 OPERATOR_PANE = "FLEETTRIO_OPERATOR_PANE"
 """Set in a pane of the private tmux server that a key press or a `fleettrio` command has opened."""
+TREE_PREFIX = "FLEETTRIO_TREE_"
+"""Starts the variables that mark a process tree. A daemon that one of its members starts is no part of it."""
 _AGENT_PATH_ENTRY = "/nonexistent/fleettrio-agent"
 """Marks an agent's PATH, the only variable that a `tmux` command passes to the pane that it opens."""
 _HARNESS_PATH_ENDINGS = ("/codex-path",)
@@ -62,7 +65,9 @@ _SESSION = frozenset(
 
 def inheritable(env: Mapping[str, str]) -> dict[str, str]:
     """Return `env` without the variables that describe its process's identity, terminal or directory."""
-    return {name: value for name, value in env.items() if name not in _NOT_INHERITED}
+    return {
+        name: value for name, value in env.items() if name not in _NOT_INHERITED and not name.startswith(TREE_PREFIX)
+    }
 
 
 def agent_path(env: Mapping[str, str]) -> dict[str, str]:

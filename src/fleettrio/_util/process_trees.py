@@ -13,6 +13,7 @@ import os
 import signal
 import time
 
+from fleettrio._util.environment import TREE_PREFIX
 from fleettrio._util.processes import environment_of, running_pids, status_of
 
 __all__ = ("end_tree", "tree_mark")
@@ -23,7 +24,7 @@ _POLL_S = 0.02
 
 def tree_mark(name: str) -> dict[str, str]:
     """Return the variable that marks the processes of a tree. `name` must be unique on this machine."""
-    return {f"FLEETTRIO_TREE_{hashlib.blake2b(os.fsencode(name), digest_size=8).hexdigest()}": "1"}
+    return {f"{TREE_PREFIX}{hashlib.blake2b(os.fsencode(name), digest_size=8).hexdigest()}": "1"}
 
 
 def end_tree(name: str, grace_s: float = 2.0) -> bool:

@@ -117,11 +117,15 @@ class Approvals:
     def open(self, request: Request, task: str) -> None:
         """Report `request`, which arose from the message `task`, to the daemon and to the approver."""
         emit("blocked", request=request.id, text=request.text, approvable=request.option(allow=True) is not None)
+        if not self._approver:
+            return
         record(f"[asking {self._approver} for permission]")
         self._nursery.start_soon(self._correspond, request, self._message(request, task))
 
     async def close_earlier(self) -> None:
         """Withdraw the messages of requests that ended with an earlier process, and catch the replies to them."""
+        if not self._approver:
+            return
         with contextlib.suppress(ClientError):
             async with connect_async() as client:
                 for sent in await client.history(self._approver, search=ANNOUNCEMENT, limit=MAX_LATE):

@@ -61,6 +61,7 @@ class Gateway:
         self.turns = components.turns
         self.tasks = components.tasks
         self.spawns = components.spawns
+        self.delegations = components.delegations
         self.scheduler = components.scheduler
         self.pools = components.pools
         self.files = components.files

@@ -66,6 +66,7 @@ from fleettrio.core.model.actions import (
     RecordSpawn,
 )
 from fleettrio.core.model.calls import CallRegistry
+from fleettrio.core.model.delegates import Delegations
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.kinds import SUPPORTED_KINDS
@@ -141,7 +142,7 @@ class Components:
         self._build_inbound(settings, restored)
         self._build_fleet(settings)
         self._build_control(settings, restored)
-        self._build_agents(settings, restored)
+        self._build_agents(settings)
         self._build_files(settings)
         self._build_outbound(settings, restored)
         self._build_asks(settings)
@@ -196,6 +197,8 @@ class Components:
             settings.fleet.hosts,
             settings.bridged,
         )
+        self._spawn_rows = {row.spawn_id: row for row in restored.spawns}
+        self.delegations = Delegations(me, settings.delegates, self._spawn_rows)
         self.leads = LeadDirectory(settings, self.roster)
         self.link = BrokerLink(self.timers, standalone=settings.standalone, is_behind_link=settings.is_behind_link)
         self.ssh = SshRoutes(settings, self.roster, self.link)
@@ -238,7 +241,7 @@ class Components:
         )
 
     def _build_inbound(self, settings: Settings, restored: RestoredState) -> None:
-        self.depths = Depths(settings.me, self._count_injection)
+        self.depths = Depths(settings.me, self._count_injection, self.delegations.by_gid)
         self.loop_guard = LoopGuard(settings, self.depths, self.ledger, self.roster, self.outbox.get)
         self.inbox = Inbox(
             self.ledger,
@@ -321,7 +324,7 @@ class Components:
         self.presence.schedule_heartbeat(now)
         return [action for host in sorted(self.roster.bridged) for action in self.directories.resend(host, now)]
 
-    def _build_agents(self, settings: Settings, restored: RestoredState) -> None:
+    def _build_agents(self, settings: Settings) -> None:
         me = settings.me
         self.connections = Connections(me.human, self.roster, self.presence, self.ledger, self.timers)
         self.agents = AgentRegistry(
@@ -346,7 +349,8 @@ class Components:
             set_depth=self.depths.spawned,
             seen=self.agents.on_agent_seen,
             profiles=settings.profiles,
-            rows=restored.spawns,
+            rows=self._spawn_rows,
+            delegations=self.delegations,
         )
         self.call_rights = CallRights(me, self.trust, self.spawns)
         self.stops = Stops(
@@ -376,6 +380,7 @@ class Components:
             self.timers,
             self.trust,
             self.call_rights,
+            self.delegations,
             on_interrupted=self._task_interrupted,
         )
 
@@ -645,9 +650,19 @@ class Components:
         outages = OutageAlerts(self.roster, self.outbox, self.tasks)
         limit = NotificationLimit(settings.me.host, settings.notify_on, settings.notify_interval_s)
         self.alerts = OperatorAlerts(
-            settings.me, self.roster, self.link, self.ssh, self.file_receiver, self.timers, outages, limit
+            settings.me,
+            self.roster,
+            self.link,
+            self.ssh,
+            self.file_receiver,
+            self.timers,
+            outages,
+            limit,
+            self.delegations,
         )
-        self.stalls = Stalls(self.roster, self.pools, self.outbox, self.timers, notify=self.alerts.on_stall)
+        self.stalls = Stalls(
+            self.roster, self.pools, self.outbox, self.timers, self.delegations, notify=self.alerts.on_stall
+        )
         self.activity = Activity(
             settings,
             self.roster,
@@ -656,6 +671,7 @@ class Components:
             self.outbox,
             self.tasks,
             self.pauses,
+            self.delegations,
             notify=self.alerts.on_inactive,
         )
         self.failures = Failures(settings.me.gid, self.outbox, restored.unreported)
@@ -723,6 +739,7 @@ class Components:
                 self.coordination.start,
                 self.follower.all_changed,
                 self.pending_asks.on_store_recovered,
+                self.delegations.recovered,
                 self.spawns.recovered,
                 self.stops.recovered,
                 self.bridge.start,

@@ -36,6 +36,7 @@ from fleettrio.core.fleet import encryption, epochs, inactive
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.inbound import budgets
 from fleettrio.core.model import actions as do
+from fleettrio.core.model import delegates
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, LoopLimits
@@ -410,6 +411,7 @@ def build_gateway(
             pool_standings=contents.settings.get(resting.SETTING, ""),
             activity=contents.settings.get(activity.SETTING, ""),
             inactive_agents=contents.settings.get(inactive.SETTING, ""),
+            delegates=contents.settings.get(delegates.SETTING, ""),
             budgets=contents.settings.get(budgets.SETTING, ""),
             opens=contents.settings.get(encryption.setting_name(me.fleet_id), ""),
             requires_encryption=config.host.encryption == "required",

@@ -10,7 +10,18 @@ from msgspec import Meta
 from fleettrio.schema.base import Commit, Line, Methods, Path
 from fleettrio.schema.messages import MessageView
 
-__all__ = ("BRANCH_PREFIX", "ControlResult", "Ordered", "Orphan", "Prune", "Pruned", "Spawn", "StartPoint", "Stop")
+__all__ = (
+    "BRANCH_PREFIX",
+    "ControlResult",
+    "Ordered",
+    "Orphan",
+    "Permit",
+    "Prune",
+    "Pruned",
+    "Spawn",
+    "StartPoint",
+    "Stop",
+)
 
 BRANCH_PREFIX = "fleettrio/"
 """With the agent's name and the start of its global id, the branch of its worktree."""
@@ -24,6 +35,14 @@ class StartPoint(msgspec.Struct, forbid_unknown_fields=True):
     commit: Commit
     folder: Annotated[str, Meta(max_length=1000)] = ""
     """The agent's working directory, relative to the top of the worktree."""
+
+
+class Permit(msgspec.Struct, forbid_unknown_fields=True):
+    """What a client may do without asking, besides editing its worktree."""
+
+    commands: Annotated[list[Path], Meta(max_length=16)] = []
+    """Exact shell commands."""
+    everything: bool = False
 
 
 class Spawn(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -46,6 +65,8 @@ class Spawn(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The initial prompt, sent once the agent is ready."""
     start: StartPoint | msgspec.UnsetType = msgspec.UNSET
     """Give the agent a worktree at this commit, of the clone at `cwd` or else of the host's own repository."""
+    permit: Permit | msgspec.UnsetType = msgspec.UNSET
+    """Only for a run's runner. A configured profile ignores it, and keeps its own options."""
 
 
 class Stop(msgspec.Struct, forbid_unknown_fields=True):

@@ -201,6 +201,7 @@ class Host:
             paused=self.settings.get("paused", ""),
             refused_copies=stored_copies(self.settings),
             pool_standings=self.settings.get("pool-standings", ""),
+            delegates=self.settings.get("delegates", ""),
             activity=self.settings.get("activity", ""),
             inactive_agents=self.settings.get("inactive-agents", ""),
             budgets=self.settings.get("budgets", ""),

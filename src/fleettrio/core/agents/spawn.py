@@ -26,6 +26,7 @@ from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import Action, DropEntity, Launch, OpenInbox, RecordEntity, RecordSpawn, WatchEntity
+from fleettrio.core.model.delegates import ROLE, Delegations
 from fleettrio.core.model.depth import MAX_DEPTH
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.events import Adopted, AgentSeen, Launched, ProfilesChanged, SpawnFailed, SpawnReady
@@ -50,7 +51,7 @@ class Admission:
 
     Rules:
     1. A request names a profile, never a command. A remote requester needs a grant for that specific profile, unless it
-       is an operator who manages this host. Nobody else may use a built-in profile.
+       is an operator who manages this host. Nobody else may use a built-in profile, except a delegate.
     2. Each profile limits its number of agents. An agent whose program has exited does not count.
     3. Agents can spawn agents only below a hop depth of `MAX_DEPTH`. From there on an operator has to do it.
     4. Only a host that manages this one may choose the files of the worktree, since a client runs what they configure.
@@ -63,7 +64,9 @@ class Admission:
         profiles: Mapping[str, Spawnable],
         rows: Mapping[Gid, SpawnRow],
         trust: Trust,
+        delegations: Delegations,
     ) -> None:
+        self._delegations = delegations
         self._me = me
         self._roster = roster
         self._profiles = profiles
@@ -72,6 +75,10 @@ class Admission:
 
     def authorise(self, name: str, host: HostId, by: str, *, has_project: bool) -> None:
         """Raise `Refused` unless the entity `by` of `host` may spawn agents of this profile."""
+        if delegation := self._delegations.by_gid.get(Gid(by)):
+            if host != self._me.host or has_project or name not in delegation.profiles:
+                raise Refused("not-authorised", f"profile {name} was not delegated")
+            return
         profile, is_manager = self._profiles.get(name), self._trust.is_managed_by(host)
         if is_manager and by == human_of(self._me.fleet_id, host):
             return
@@ -157,9 +164,11 @@ class Spawns:
         set_depth: Callable[[Gid, int], None],
         seen: Callable[[AgentSeen, Now], list[Action]],
         profiles: Iterable[Spawnable],
-        rows: Iterable[SpawnRow],
+        rows: dict[Gid, SpawnRow],
+        delegations: Delegations,
     ) -> None:
-        self.rows: dict[Gid, SpawnRow] = {row.spawn_id: row for row in rows}
+        self.rows = rows
+        self.delegations = delegations
         self.profiles = {profile.name: profile for profile in profiles}
         self._me = me
         self._roster = roster
@@ -167,7 +176,7 @@ class Spawns:
         self._presence = presence
         self._control_server = control_server
         self._standalone = standalone
-        self.admission = Admission(me, roster, self.profiles, self.rows, trust)
+        self.admission = Admission(me, roster, self.profiles, self.rows, trust, delegations)
         self._on_profiles = on_profiles
         self._set_depth = set_depth
         self._seen = seen
@@ -282,6 +291,9 @@ class Spawns:
             fresh=profile.fresh,
             conversation=profile.conversation,
         )
+        if spawn.spawner in self.delegations.by_gid:
+            spawn = msgspec.structs.replace(spawn, groups=())
+            entity = msgspec.structs.replace(entity, role=ROLE, groups=(), fresh=False, reply=AUTO)
         self.rows[spawn_id] = spawn
         self._roster.put_starting(entity)
         return [RecordSpawn(spawn), RecordEntity(entity), Launch(spawn, entity, start=body.start)]

@@ -16,6 +16,7 @@ from fleettrio.core.control.client import ControlClient, ControlRequest
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.actions import Action, DropJob, Fail, RecordJob, RecordSent
 from fleettrio.core.model.calls import not_attached
+from fleettrio.core.model.delegates import WORKER_ROLES
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of, message, renewed, sent_row
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import SpawnRequested, StopRequested
@@ -35,7 +36,6 @@ from fleettrio.wire.plain import dump_plain
 __all__ = ("PROMPT", "SpawnClient", "requester")
 
 PROMPT = "prompt"
-WORKER = "worker"
 
 
 class SpawnClient:
@@ -238,7 +238,7 @@ def requester(call: int, roster: Roster, gid: Gid, kind: Kind) -> Entity | Fail:
     sender = roster.entities.get(gid)
     if sender is None:
         return not_attached(call)
-    if sender.role == WORKER:
+    if sender.role in WORKER_ROLES:
         text = f"{sender.name} is a worker, and workers cannot {'start' if kind == Kind.SPAWN else 'stop'} agents"
         return Fail(call, FAILED, "not-allowed", text, "ask the lead or the operator")
     return sender

@@ -18,6 +18,7 @@ Rules:
    task ends with the outage's reason, which is stored first (`core.outbound.attempts`). It also ends a task
    that a disconnected pull client has fetched and not acknowledged.
 9. A host call (`core.agents.call_rights`) is authorised and passed on. The core does not look into it.
+10. A delegate (`core.model.delegates`) counts as the operator of its own agents, but cannot approve.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import Action, AppendJournal, Fail, Resolve, Steer
 from fleettrio.core.model.calls import NO_CALL
+from fleettrio.core.model.delegates import Delegations
 from fleettrio.core.model.envelopes import GatewayIdentity, control, human_of
 from fleettrio.core.model.events import Steered
 from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
@@ -52,7 +54,7 @@ from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.turns import Turn, Turns
 from fleettrio.errors import NO_BROKER
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
-from fleettrio.wire.bodies import CALL, INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
+from fleettrio.wire.bodies import APPROVE, CALL, INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
 from fleettrio.wire.kinds import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -101,6 +103,7 @@ class Steering:
         timers: Timers,
         trust: Trust,
         call_rights: CallRights,
+        delegations: Delegations,
         *,
         on_interrupted: Callable[[Task, Now], list[Action]],
     ) -> None:
@@ -116,6 +119,7 @@ class Steering:
         self._timers = timers
         self._trust = trust
         self._call_rights = call_rights
+        self._delegations = delegations
         self._sent: dict[MsgId, _Request] = {}
         self._served = Recent[HostId](1_024)
         self._asked_at = Recent[WallMs](1_024)
@@ -256,6 +260,9 @@ class Steering:
             return None
         grant, is_operator = STEER_GRANTS[body.op], body.by == human_of(self._me.fleet_id, host)
         is_granted = is_operator and not body.withdraw and self._trust.may_steer(host, grant)
+        if host == self._me.host and body.op != APPROVE and self._delegations.over(body.agent, body.by):
+            is_operator = True
+            is_granted = not body.withdraw
         if grant == "interrupt":
             waiting = self._waiting_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)
             return waiting or self._turn_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)

@@ -119,7 +119,7 @@ class LoopGuard:
         """
         sender, recipient = gids or (envelope.sender, Gid(envelope.to))
         trace_id = envelope.trace_id
-        if sender == self._me.human:
+        if sender == self._me.human or sender in self._depths.delegates:
             self._exchanges.reset(recipient, trace_id)
             return envelope
         if self._depths.is_operator(recipient, host):
@@ -158,7 +158,7 @@ class LoopGuard:
             actions += self.budgets.learn(
                 row.trace_id, envelope.budget, min(envelope.budget_at or row.ts, row.expires_at)
             )
-        if self._depths.is_operator(row.sender, row.from_host):
+        if self._is_for_operator(row):
             self._exchanges.reset(row.gid, row.trace_id)
             return row, actions
         if row.gid == self._me.human:
@@ -336,7 +336,12 @@ class LoopGuard:
         self._after_call[caller, recipient] = is_completed
 
     def _is_between_agents(self, row: InboxRow) -> bool:
-        return row.gid != self._me.human and not self._depths.is_operator(row.sender, row.from_host)
+        return row.gid != self._me.human and not self._is_for_operator(row)
+
+    def _is_for_operator(self, row: InboxRow) -> bool:
+        """Return whether a message was sent by an operator, or by a delegate on behalf of one."""
+        is_delegate = row.sender in self._depths.delegates and row.from_host == self._me.host
+        return is_delegate or self._depths.is_operator(row.sender, row.from_host)
 
     def _may_wake_model(self, gid: Gid) -> bool:
         entity = self._roster.entities.get(gid)

@@ -16,7 +16,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 
 import msgspec
 
@@ -59,7 +59,8 @@ class _Turns(msgspec.Struct):
 class Depths:
     """Tracks the messages that each local agent receives, to compute the depth of those that it sends."""
 
-    def __init__(self, me: GatewayIdentity, on_sending: Callable[[Gid], None]) -> None:
+    def __init__(self, me: GatewayIdentity, on_sending: Callable[[Gid], None], delegates: Container[Gid]) -> None:
+        self.delegates = delegates
         self._me = me
         self._on_sending = on_sending
         """Records a delivery that the agent may already be acting on, although its transport has not reported it."""
@@ -76,7 +77,7 @@ class Depths:
 
     def next_hop(self, sender: Gid) -> HopContext:
         """Return the depth and trace of a message that the local entity `sender` sends now."""
-        if sender == self._me.human:
+        if sender == self._me.human or sender in self.delegates:
             return ORIGIN
         self._on_sending(sender)
         deepest = self.current(sender)

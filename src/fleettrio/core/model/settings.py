@@ -82,6 +82,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     activity: str = ""
     inactive_agents: str = ""
     """The last two are what `core.notify.activity` and `core.fleet.inactive` have stored."""
+    delegates: str = ""
+    """What `core.model.delegates` has stored."""
     budgets: str = ""
     """The budgets of single traces when the previous process ended (`core.inbound.budgets`)."""
     opens: str = ""

@@ -21,6 +21,7 @@ from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, RecordSetting, StoreMessage
+from fleettrio.core.model.delegates import Delegations
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.notices import WAKE_UP
@@ -75,6 +76,7 @@ class Activity:
         outbox: Outbox,
         tasks: OpenTasks,
         pauses: Pauses,
+        delegations: Delegations,
         *,
         notify: Callable[[Gid, Now], Iterable[Action]],
     ) -> None:
@@ -84,6 +86,7 @@ class Activity:
         self._outbox = outbox
         self._tasks = tasks
         self._pauses = pauses
+        self._delegations = delegations
         self._notify = notify
         self._stored = settings.activity or "{}"
         self._records: dict[Gid, _Record] = {}
@@ -115,7 +118,7 @@ class Activity:
     def _concerns_us(self, gid: Gid, now: Now) -> bool:
         agent = self._roster.remote_entities.get(gid)
         if agent is None:
-            return bool(self._inactive_since(gid, now))
+            return bool(self._inactive_since(gid, now)) and not self._delegations.over(gid)
         if self._roster.is_offline(agent.host, now.wall):
             return False
         has_open_task = any(row.gid == gid and row.wants_reply for row in self._outbox.open_rows())

@@ -26,6 +26,7 @@ from fleettrio.core.model.actions import (
     StoreMessage,
 )
 from fleettrio.core.model.calls import NO_CALL, Accepted, Offered, WaitResult
+from fleettrio.core.model.delegates import Delegations
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event, SshLink
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
@@ -95,6 +96,7 @@ class OperatorAlerts:
     5. A message is announced only once its files are complete.
     6. An unavailable agent counts as blocked (`core.notify.outages`). The interval does not apply if it needs a person.
     7. `core.fleet.ssh` limits the notifications about ssh links and the hosts behind them.
+    8. The agents and tasks of a delegate are left to it.
     """
 
     def __init__(
@@ -107,7 +109,9 @@ class OperatorAlerts:
         timers: Timers,
         outages: OutageAlerts,
         limit: NotificationLimit,
+        delegations: Delegations,
     ) -> None:
+        self._delegations = delegations
         self._outages = outages
         self._me = me
         self._roster = roster
@@ -166,6 +170,8 @@ class OperatorAlerts:
             case AppendJournal(what="loop", reason="held") as note:
                 trace = note.trace_id or ""
                 yield from self._notify(LOOP, trace, trace, f"{note.detail}; held until you resume delivery", now)
+            case RecordSent(row=row) if self._is_delegated(row):
+                pass
             case RecordSent(row=row) if row.key not in reported and row.reason != CLAIMED_BY:
                 cause = row.msg_id if row.wants_reply and row.kind == Kind.SEND else ""
                 yield from self._notify("failed", row.gid, cause, self._failure_text(row), now)
@@ -183,7 +189,7 @@ class OperatorAlerts:
             yield from self._outage_changed(entity, now)
         if entity.status != AgentStatus.BLOCKED:
             self._blocked.discard(entity.gid)
-        elif entity.gid not in self._blocked:
+        elif entity.gid not in self._blocked and not self._delegations.over(entity.gid):
             self._blocked.add(entity.gid)
             address = f"{entity.name}@{self._me.host}"
             text = f"{entity.name} is blocked at a dialog: fleettrio peek {address}"
@@ -192,7 +198,7 @@ class OperatorAlerts:
     def _outage_changed(self, agent: Entity | PeerEntity, now: Now) -> Iterator[Action]:
         yield from self._outages.journal(agent)
         is_listed = isinstance(agent, PeerEntity) and agent.host in self._listed_hosts
-        if (news := self._outages.news(agent, now)) and not is_listed:
+        if (news := self._outages.news(agent, now)) and not is_listed and not self._delegations.over(agent.gid):
             (text, needs_person), subject = news, f"outage {agent.gid}"
             if needs_person:
                 self.limit.lift("blocked", subject)
@@ -222,10 +228,15 @@ class OperatorAlerts:
 
     def on_no_answer(self, row: SentRow, notice: Key | None, now: Now) -> Iterator[Action]:
         """Report a request that may have been delivered, but gets no answer."""
+        if self._is_delegated(row):
+            return iter(())
         sender, to = self._roster.address(row.sender, self._me.host), self._roster.address(row.gid, row.to_host)
         short, cause = short_id(row.msg_id), row.reason or row.detail.partition(":")[0]  # the rest may quote the agent
         text = f"{short} from {sender} to {to} got no answer{f' ({cause})' if cause else ''}: fleettrio show {short}"
         return self._notify("failed", row.gid, row.msg_id, text, now, about=notice)
+
+    def _is_delegated(self, row: SentRow) -> bool:
+        return row.sender in self._delegations.by_gid or self._delegations.over(row.sender, row.gid) is not None
 
     def _failure_text(self, row: SentRow) -> str:
         sender, to = self._roster.address(row.sender, self._me.host), self._roster.address(row.gid, row.to_host)

@@ -13,6 +13,7 @@ import msgspec
 
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.actions import Action
+from fleettrio.core.model.delegates import Delegations
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import AgentStatus, SentRow
@@ -52,6 +53,7 @@ class Stalls:
         pools: Pools,
         outbox: Outbox,
         timers: Timers,
+        delegations: Delegations,
         *,
         notify: Callable[[str, str, Now], Iterable[Action]],
     ) -> None:
@@ -60,6 +62,7 @@ class Stalls:
         self._members = pools.members
         self._outbox = outbox
         self._timers = timers
+        self._delegations = delegations
         self._notify = notify
         self._since: dict[str, Now] = {}
         self._told: set[str] = set()
@@ -77,7 +80,7 @@ class Stalls:
     def away_recipients(self, now: Now) -> list[Gid]:
         """Return the agents that have exited and have a task from this host in their inbox."""
         rows = {row.gid: row for row in self._outbox.open_rows() if row.wants_reply and not row.recalling}
-        return [gid for gid, row in rows.items() if self._has_exited(row, now)]
+        return [gid for gid, row in rows.items() if self._has_exited(row, now) and not self._delegations.over(gid)]
 
     def _check(self, now: Now) -> list[Action]:
         stalls = self._by_subject(now)

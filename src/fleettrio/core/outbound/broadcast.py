@@ -28,6 +28,7 @@ from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordSent, with_body
 from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry, SendCall, not_attached
+from fleettrio.core.model.delegates import WORKER_ROLES
 from fleettrio.core.model.envelopes import GatewayIdentity, body_preview, message
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.requests import BroadcastRequested, BroadcastRetryRequested
@@ -52,7 +53,6 @@ from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("Broadcasts",)
 
-_WORKER = "worker"
 _RETRYABLE_STATES = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
 
@@ -159,7 +159,7 @@ class Broadcasts:
             text = f"invalid group name {event.group!r}: use at most 32 characters from a-z, 0-9 and -"
             hint = "run `fleettrio list` to see the groups"
             return Fail(event.call, USAGE, "bad-group", text, hint, tool_hint="call fleet_list to see the groups")
-        if sender.role == _WORKER:
+        if sender.role in WORKER_ROLES:
             text = f"{sender.name} is a worker, and workers may not broadcast"
             return Fail(event.call, FAILED, "not-authorised", text, "send the message to each agent by name")
         max_ms = longest_lifetime_ms(Kind.BROADCAST)

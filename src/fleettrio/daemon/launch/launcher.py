@@ -26,6 +26,7 @@ from fleettrio._util.environment import agent_path, inheritable, without_secrets
 from fleettrio._util.observe import get_logger
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
+from fleettrio.core.model.delegates import Permit
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.herdr import HerdrRuntime
@@ -39,6 +40,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.integrations.acp.command import ACP, AcpCommand
 from fleettrio.integrations.harnesses import find_integration
+from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.panes.tmux import TmuxError
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
@@ -89,6 +91,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     worktree: bool = False
     start: StartPoint | None = None
     groups: tuple[str, ...] = ()
+    permit: Permit | None = None
     token: str = ""
     env: Mapping[str, str] | None = None
     """The variables that the agent inherits, if not the daemon's."""
@@ -209,6 +212,11 @@ class Launcher:
             for problem in integration.requirements.check(program, arguments, env, None if profile.sandbox else cwd):
                 log.warning("starting an agent without hooks", agent=spec.name, problem=problem)
             launch = integration.launch(program, arguments, env)
+            if spec.permit and integration.permit:
+                top = _worktree_top(cwd, profile.roots)
+                launch = integration.permit(
+                    launch, Unattended(spec.permit.commands, spec.permit.everything, top, cwd, env)
+                )
         except ConfigError as error:
             if integration.plan:  # the profile's own options conflict with ours, so it relies on `setup`
                 return spec
@@ -368,6 +376,12 @@ class Launcher:
     def _worktree_of(self, spawn_id: Gid) -> Path | None:
         """Find the worktree of a spawn whose record does not contain the path yet."""
         return next(iter(self.worktree_folder.glob(f"*-{spawn_id[:8]}")), None)
+
+
+def _worktree_top(cwd: Path, roots: Sequence[str]) -> Path:
+    """Return the top of the git worktree that contains `cwd` if that is under a root, and otherwise `cwd`."""
+    top = next((folder for folder in (cwd, *cwd.parents) if (folder / ".git").exists()), cwd)
+    return top if any(top.is_relative_to(os.path.realpath(root)) for root in roots) else cwd
 
 
 def _first_argument(profile: Profile) -> int:

@@ -20,6 +20,7 @@ import time
 
 import trio
 
+from fleettrio.core.model.delegates import Permit
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.schema.steering import DialogView
@@ -27,8 +28,10 @@ from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.steering import SteeringError, check_complete
 
-__all__ = ("PermissionRequests", "Request")
+__all__ = ("DELEGATE_WAIT_S", "PermissionRequests", "Request")
 
+DELEGATE_WAIT_S = 600.0
+"""The approval wait of a delegate's agent, at whose terminal nobody sits."""
 HOOK_S = 5.0
 """How long a hook may take to start waiting, and a harness to confirm a decision."""
 PARALLEL_S = 1.0
@@ -75,6 +78,12 @@ class Request:
     @property
     def is_decidable(self) -> bool:
         return self.has_hook and self.event.is_decidable
+
+    def apply(self, permit: Permit | None) -> None:
+        """Allow the request if the agent's permit covers it. Not every client has an option that says as much."""
+        if permit and self.event.is_decidable and (self.event.is_local_edit or self.event.command in permit.commands):
+            self.allow = True
+            self.settled.set()
 
 
 class PermissionRequests:

@@ -29,12 +29,13 @@ class Unanswered(NamedTuple):
     about: str
     outcome: str
     unassigned_to: str
+    sender: Gid
 
 
 # No index serves this, because each one would slow down every message.
 _UNANSWERED = (
-    f"SELECT msg_id, gid, to_host, kind, trace_id, at, reason, detail, about, {OUTCOME}, {UNASSIGNED_TO} FROM outbox"
-    f" WHERE answered_by IS NULL AND {IS_TASK} AND reason <> '{CLAIMED_BY}'"
+    f"SELECT msg_id, gid, to_host, kind, trace_id, at, reason, detail, about, {OUTCOME}, {UNASSIGNED_TO}, sender"
+    f" FROM outbox WHERE answered_by IS NULL AND {IS_TASK} AND reason <> '{CLAIMED_BY}'"
     f" AND {OUTCOME} IN ('ended', 'failed', 'expired', 'unconfirmed')"
 )
 

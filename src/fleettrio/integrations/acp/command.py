@@ -25,6 +25,7 @@ class AcpCommand(msgspec.Struct, frozen=True, omit_defaults=True):
     mode: str = ""
     auth: str = ""
     approver: str = "human"
+    """Empty if nobody gets requests as messages."""
     approval_s: float = DEFAULT_APPROVAL_S
     env: dict[str, str] = {}
 
@@ -41,6 +42,6 @@ class AcpCommand(msgspec.Struct, frozen=True, omit_defaults=True):
             command = msgspec.structs.replace(msgspec.json.decode(settings, type=cls), argv=tuple(argv))
         except msgspec.DecodeError as error:
             raise ConfigError([f"invalid ACP settings: {error}"], hint="use `fleettrio acp`") from error
-        if not command.argv or not is_operator_address(command.approver):
+        if not command.argv or not is_operator_address(command.approver or "human"):
             raise ConfigError([f"the approver {OPERATOR_RULE}" if command.argv else "no ACP program was given"])
         return command

@@ -25,6 +25,7 @@ from fleettrio.integrations.harnesses.work import WorkReport
 __all__ = ("CommandDialect", "Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
 
 _DENIED = "The operator denied this request through fleettrio."
+_SHELLS = ("Bash", "bash", "run_shell_command")
 _NO_INPUT = {"input": "[not shown: it is missing or too large]"}
 
 
@@ -90,6 +91,10 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     """A key that a permission request shares with the event that reports its result."""
     dialog: str = ""
     """What the agent asks for."""
+    command: object = None
+    """The shell command that it asks to run."""
+    is_local_edit: bool = False
+    """Whether it is known to ask only to edit files of its worktree."""
     is_decidable: bool = False
     """Whether the hook's output can approve or deny the request."""
     question: Question | None = None
@@ -270,6 +275,7 @@ class CommandDialect(Dialect):
             subagent=fields.text("agent_id"),
             call=_call_key(tool, None if is_question else arguments) if tool and name != "PreToolUse" else "",
             dialog=describe(tool, _NO_INPUT if arguments is None else arguments) if is_request else "",
+            command=arguments.get("command") if is_request and arguments and tool in _SHELLS else None,
             is_decidable=is_request and arguments is not None and not is_question,
         )
 

@@ -23,6 +23,9 @@ class Launch(msgspec.Struct, frozen=True):
     session: str = ""
     """The harness's session id, if it is known in advance."""
 
+    def adding(self, *arguments: str) -> Launch:
+        return msgspec.structs.replace(self, arguments=(*self.arguments, *arguments))
+
 
 def is_utility(arguments: tuple[str, ...], subcommands: frozenset[str]) -> bool:
     """Return whether the arguments select a command that starts no session."""

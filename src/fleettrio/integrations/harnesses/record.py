@@ -15,6 +15,7 @@ from fleettrio.integrations.harnesses.programs import Style
 from fleettrio.integrations.harnesses.reports import SessionFile
 from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
+from fleettrio.integrations.harnesses.unattended import Unattended
 
 __all__ = ("Integration",)
 
@@ -34,6 +35,8 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
     """Its minimum version, and the switches that turn its hooks off."""
     launch: Callable[[str, tuple[str, ...], Mapping[str, str]], Launch]
     """Plan a session from the executable and the user's arguments and environment. May raise `ConfigError`."""
+    permit: Callable[[Launch, Unattended], Launch] | None
+    """Add the permissions of an unattended session to a plan without user arguments. None if it never asks."""
     resume: Resume
     """How `relaunch` continues a conversation."""
 

@@ -24,7 +24,7 @@ from fleettrio.integrations.edits.json_edit import EditError, read_json
 from fleettrio.integrations.edits.plans import home_of
 from fleettrio.integrations.edits.toml_edit import read_toml
 
-__all__ = ("Requirements", "Setting")
+__all__ = ("Requirements", "Setting", "find_setting")
 
 _EFFECT = "turns off the hooks through which fleettrio follows its turns and gets its automatic replies"
 _TRUE = ("1", "true", "yes", "on")
@@ -84,11 +84,17 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
                 yield f"the option {given}"
         yield from (f"the variable {name}" for name in self.variables if env.get(name, "").strip().lower() in _TRUE)
         for setting in self.settings:
-            for file in (cwd / path for name in reversed(setting.files) if cwd and (path := _expand(name, env))):
-                if (value := lookup(_read(file), *setting.key.split("."))) is not None:
-                    if value is setting.off:
-                        yield f"{setting.key} = {json.dumps(value)} in {file.absolute()}"
-                    break
+            value, file = find_setting(setting.key, setting.files, env, cwd) if cwd else (None, Path())
+            if value is setting.off:
+                yield f"{setting.key} = {json.dumps(value)} in {file.absolute()}"
+
+
+def find_setting(key: str, files: tuple[str, ...], env: Mapping[str, str], cwd: Path) -> tuple[object, Path]:
+    """Return the value of a key, or None, and the file that has it. See `Setting`."""
+    for file in (cwd / path for name in reversed(files) if (path := _expand(name, env))):
+        if (value := lookup(_read(file), *key.split("."))) is not None:
+            return value, file
+    return None, cwd
 
 
 def _expand(name: str, env: Mapping[str, str]) -> str:

@@ -81,6 +81,8 @@ class FrameInfo(msgspec.Struct, frozen=True, kw_only=True):
     short_id: str
     nonce: str
     wants_reply: bool
+    acts_for: str = ""
+    """The operator whose delegate the sender is."""
     foreign_operator: bool = False
     """Whether the sender is the operator of a host that is not one of the user's own."""
     from_gateway: bool = False
@@ -288,6 +290,8 @@ def _task_step(task: TaskInfo, facts: FrameInfo) -> str:
 def _describe_sender(facts: FrameInfo) -> str:
     sender = one_line(facts.sender, NAME_LIMIT)
     host = sender.rpartition("@")[2]
+    if facts.acts_for:
+        return f"{sender} (on behalf of {one_line(facts.acts_for, NAME_LIMIT)})"
     if facts.is_person:
         # Only the sending host vouches that a human typed the message.
         source = f"says {host}" if facts.verified else "same host"

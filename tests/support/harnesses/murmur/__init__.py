@@ -48,6 +48,7 @@ INTEGRATION = Integration(
     utilities=frozenset({"login"}),
     requirements=Requirements(),
     launch=lambda _program, arguments, _env: Launch(("--hook", hook_command("murmur"), *arguments)),
+    permit=None,
     resume=Resume(arguments=("--chat",), flags=frozenset({"--quiet"})),
     plan=plan,
     conflicts=lambda folder: [Conflict(file, "disables the hook") for file in folder.glob("no-hooks")],

@@ -40,6 +40,7 @@ class RelaunchMethods:
     async def candidates(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> Candidates:
         roster, human = self._gateway.roster, self._gateway.settings.me.human
         entities = (entity for entity in (*roster.entities.values(), *roster.starting.values()) if entity.gid != human)
+        entities = (entity for entity in entities if not self._gateway.delegations.over(entity.gid))
         return Candidates([self._candidate(entity) for entity in sorted(entities, key=lambda entity: entity.name)])
 
     async def respawn(self, params: Respawn, _caller: Caller, _connection: Connection) -> Relaunched:

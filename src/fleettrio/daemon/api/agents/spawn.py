@@ -12,10 +12,11 @@ from fleettrio import schema
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.delegates import DelegationChanged, Permit
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.host_calls import HostCalls
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
-from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.server.permissions import ASK_OPERATOR, identity_of
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.daemon.runtime.calls import NEW_CALL
@@ -54,6 +55,7 @@ class SpawnMethods:
         if params.cwd and not PurePath(params.cwd).is_absolute() and params.cwd.partition("/")[0] != "~":
             raise CallError(USAGE, "usage", f"{params.cwd!r} is a relative path", f"use an absolute path on {host}")
         await self._refresh_profiles()
+        await self._apply_delegation(params, sender, host)
         start = StartPoint(**msgspec.structs.asdict(params.start)) if params.start else None
         salt, brief_id = secrets.token_bytes(16), self._new_id()
         request = ask.SpawnRequested(
@@ -77,9 +79,29 @@ class SpawnMethods:
         result.brief = brief_id if params.brief is not None else ""
         return result
 
+    async def _apply_delegation(self, params: schema.Spawn, sender: Gid, host: HostId) -> None:
+        """Record the permit that a delegate gives its agent. Nobody else can give one."""
+        delegation = self._gateway.delegations.by_gid.get(sender)
+        if delegation is None:
+            if params.permit:
+                hint = "put the client's permission options in a profile"
+                raise CallError(FAILED, "not-allowed", "only a run can give an agent a permit", hint)
+            return
+        if host != self._gateway.settings.me.host or not params.name or params.worktree:
+            text = "a delegate starts only named agents on its own host, without a worktree"
+            raise CallError(FAILED, "not-allowed", text, ASK_OPERATOR)
+        permits = {name: permit for name, permit in delegation.permits.items() if name != params.name}
+        profile = self._gateway.spawns.profiles.get(params.profile)
+        if params.permit and profile and profile.is_builtin:
+            permits[params.name] = Permit(tuple(params.permit.commands), params.permit.everything)
+        if permits != delegation.permits:
+            await self._executor.handle(DelegationChanged(sender, msgspec.structs.replace(delegation, permits=permits)))
+
     async def stop(self, params: schema.Stop, caller: Caller, connection: Connection) -> schema.ControlResult:
         sender = identity_of(caller)
         gid, host = await self._target(params.target, sender)
+        if sender in self._gateway.delegations.by_gid and not self._gateway.delegations.over(gid, sender):
+            raise CallError(FAILED, "not-yours", f"cannot stop {params.target}: you did not spawn it", ASK_OPERATOR)
         request = ask.StopRequested(
             call=NEW_CALL,
             sender=sender,

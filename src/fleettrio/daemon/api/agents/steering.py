@@ -76,7 +76,7 @@ class SteeringMethods:
 
     async def peek(self, params: schema.Peek, caller: Caller, connection: Connection) -> schema.Peeked:
         gid, host = self._agent(params.agent)
-        peeked = await self._peek(gid, host, _operator(caller, "peek at an agent"), params.lines)
+        peeked = await self._peek(gid, host, self._supervisor(caller, gid, "peek at an agent"), params.lines)
         peer = self._roster.peers.get(host)
         offset_ms = round(peer.offset_ms, -3) if peer else 0  # whole seconds, so that repeated results are equal
         peeked.since -= offset_ms
@@ -161,7 +161,8 @@ class SteeringMethods:
         return await self._decide(DENY, params, caller, connection)
 
     async def _decide(self, op: str, params: schema.Decide, caller: Caller, connection: Connection) -> schema.Decided:
-        (gid, host), by = self._agent(params.agent), _operator(caller, "decide a permission request")
+        gid, host = self._agent(params.agent)
+        by = self._supervisor(caller, gid, "decide a permission request")
         request = _checked_id(params.request) or self._seen.get(gid, await _viewer(connection))
         address, gateway = self._roster.address(gid, host), self._executor.gateway
         is_granted = gateway.fleet.may_steer(me := gateway.settings.me.host, host, STEER_GRANTS[op])
@@ -183,6 +184,13 @@ class SteeringMethods:
         decided = await self._ask(host, body, schema.Decided, request=request, approved=op == APPROVE, text=text)
         self._dialogs.pop(gid, None)
         return decided
+
+    def _supervisor(self, caller: Caller, agent: Gid, action: str) -> Gid:
+        """Return the caller's gid if it is the operator, or the delegate that spawned the agent."""
+        gid = identity_of(caller)
+        if not caller.is_operator and not self._executor.gateway.delegations.over(agent, gid):
+            raise CallError(FAILED, "not-a-person", f"only the operator can {action}", _HINTS["not-a-person"])
+        return gid
 
     def _text(self, gid: Gid, request: str) -> str:
         dialog = self._dialogs.get(gid)
@@ -224,13 +232,6 @@ class SteeringMethods:
 
 async def _viewer(connection: Connection) -> Viewer:
     return await trio.to_thread.run_sync(viewer_of, connection.ancestors, abandon_on_cancel=True)
-
-
-def _operator(caller: Caller, action: str) -> Gid:
-    gid = identity_of(caller)
-    if not caller.is_operator:
-        raise CallError(FAILED, "not-a-person", f"only the operator can {action}", _HINTS["not-a-person"])
-    return gid
 
 
 def _is_open_task(row: SentRow) -> bool:

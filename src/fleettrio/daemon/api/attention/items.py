@@ -85,6 +85,8 @@ class LocalItems:
     def _agents(self) -> Iterator[AttentionItem]:
         now = self._executor.clock.now().wall
         for entity in self._gateway.roster.entities.values():
+            if self._gateway.delegations.over(entity.gid):
+                continue
             item = partial(AttentionItem, host=self._me.host, agent=f"{entity.name}@{self._me.host}")
             if entity.unavailable and (outage := unavailable_view(entity, self._gateway, now)):
                 yield item(
@@ -179,6 +181,7 @@ class LocalItems:
         commits, started = self._store.commits, trio.current_time()
         if commits != self._scanned_commits and started >= self._next_scan:
             tasks = await self._store.history.read(stored.unanswered)
+            tasks = [task for task in tasks if task.sender not in self._gateway.delegations.by_gid]
             self._former_names = await self._store.history.former_names({task.gid for task in tasks})
             self._unanswered, self._scanned_commits = tasks, commits
             took_s = trio.current_time() - started

@@ -63,7 +63,7 @@ from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.runtime.permissions import Request
+from fleettrio.daemon.runtime.permissions import DELEGATE_WAIT_S, Request
 from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools, is_client
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.turn_end import outage_seen
@@ -403,7 +403,10 @@ class HookMethods:
             return twin is not None, 0.0
         request.at = call.at
         request.is_held = not call.dialect.shows_dialog(event) or bool(number_in(env, b"HEADLESS"))
-        request.wait_s = self._approval_wait_s * event.is_decidable if request.is_held else DECISION_WAIT_S
+        delegations = self._executor.gateway.delegations
+        held_s = DELEGATE_WAIT_S if delegations.over(gid) else self._approval_wait_s
+        request.wait_s = held_s * event.is_decidable if request.is_held else DECISION_WAIT_S
+        request.apply(delegations.permit_of(gid))
         return twin is not None, request.wait_s
 
     # --- events

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from fleettrio.config.decoding import describe_error
-from fleettrio.core.agents.spawn_client import WORKER
+from fleettrio.core.model.delegates import WORKER_ROLES
 from fleettrio.daemon.api.mcp import agent_tools, compat_tools, file_tools, message_tools, team_tools
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
@@ -244,7 +244,7 @@ TOOLS = (
 
 def tools_for(role: str, names: str) -> list[Tool]:
     """Return the tools to list for an agent's role (empty if it has none) and the requested tool set."""
-    leads = role not in ("", WORKER)
+    leads = role not in ("", *WORKER_ROLES)
     return [tool for tool in TOOLS if tool.names in ("", names) and (leads or not tool.for_leads)]
 
 

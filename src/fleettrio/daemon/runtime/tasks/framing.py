@@ -15,7 +15,7 @@ from fleettrio.core.tasks.open_tasks import Task
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
 from fleettrio.errors import StoreError
-from fleettrio.ids import Gid, MsgId, Now, short_id
+from fleettrio.ids import Gid, HostId, MsgId, Now, short_id
 from fleettrio.integrations.acp.command import ACP
 from fleettrio.integrations.harnesses.mentions import mentions_in_input, mentions_without_tools
 from fleettrio.transports.base import Text
@@ -25,7 +25,15 @@ from fleettrio.transports.tools import Interface
 from fleettrio.wire.file_names import label, named_files
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("frame_for_display", "frame_metadata", "framed", "framed_write", "interface_of", "is_from_foreign_operator")
+__all__ = (
+    "frame_for_display",
+    "frame_metadata",
+    "framed",
+    "framed_write",
+    "interface_of",
+    "is_from_foreign_operator",
+    "operator_host_of",
+)
 
 
 def interface_of(gid: Gid, executor: Executor) -> Interface:
@@ -37,16 +45,18 @@ def interface_of(gid: Gid, executor: Executor) -> Interface:
 def is_from_foreign_operator(row: InboxRow, gateway: Gateway) -> bool:
     """Return whether an agent must be told that the person who sent this message is not its user."""
     me = gateway.settings.me
-    return (
-        _is_from_operator(row, gateway)
-        and row.gid != human_of(me.fleet_id, me.host)
-        and not gateway.fleet.same_user(row.from_host, me.host)
-    )
+    host = operator_host_of(row, gateway)
+    return host is not None and row.gid != me.human and not gateway.fleet.same_user(host, me.host)
 
 
-def _is_from_operator(row: InboxRow, gateway: Gateway) -> bool:
-    """Return whether an operator of this fleet sent the message. A remote lead's host may share a name with ours."""
-    return row.kind != Kind.COORD and row.sender == human_of(gateway.settings.me.fleet_id, row.from_host)
+def operator_host_of(row: InboxRow, gateway: Gateway) -> HostId | None:
+    """Return the host whose operator sent the message, in person or through a delegate, if any."""
+    me = gateway.settings.me
+    if row.kind == Kind.COORD:  # a remote lead's host may share a name with ours
+        return None
+    if row.from_host == me.host and (delegation := gateway.delegations.over(row.gid, row.sender)):
+        return delegation.operator_host
+    return row.from_host if row.sender == human_of(me.fleet_id, row.from_host) else None
 
 
 async def framed_write(row: InboxRow, executor: Executor) -> Text:
@@ -93,9 +103,11 @@ def frame_metadata(row: InboxRow, executor: Executor, now: Now, nonce: str, *, s
     Unless the message `starts_turn`, it continues only the tasks of the running turn.
     """
     gateway = executor.gateway
+    operator_host = operator_host_of(row, gateway)
     facts = FrameInfo(
         sender=gateway.leads.correspondent(row),
-        is_person=_is_from_operator(row, gateway),
+        is_person=operator_host is not None,
+        acts_for=f"human@{operator_host}" if operator_host and row.sender in gateway.delegations.by_gid else "",
         verified=row.from_host != gateway.settings.me.host,
         kind=row.kind,
         intent=row.intent,

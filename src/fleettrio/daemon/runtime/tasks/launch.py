@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import os
 from collections.abc import Collection, Iterator, Mapping
 
 import msgspec
@@ -15,6 +16,7 @@ import trio
 
 from fleettrio._util.answers import shorten
 from fleettrio._util.observe import failpoint, get_logger
+from fleettrio._util.process_trees import end_tree, tree_mark
 from fleettrio.config.profiles import Profile
 from fleettrio.core.agents.spawn import CRASHED
 from fleettrio.core.agents.stop import NOT_STOPPED, STOPPED
@@ -222,6 +224,7 @@ class LaunchRunner:
                 worktree=row.worktree,
                 start=action.start,
                 groups=row.groups,
+                permit=self._executor.gateway.delegations.permit_of(row.spawn_id),
                 token=worker_token(self.operator_token, entity, started=True),
             )
         )
@@ -265,6 +268,10 @@ class LaunchRunner:
         profile, admitted = self.profiles.get(row.profile), self._executor.gateway.spawns.profiles.get(row.profile)
         if admitted is None or self.profiles.is_builtin(row.profile) > admitted.is_builtin:
             raise LaunchError("no-such-profile", f"profile {row.profile} is no longer in the configuration")
+        if delegation := self._executor.gateway.delegations.over(row.spawn_id):
+            root = os.fsdecode(delegation.root)
+            env = profile.env | tree_mark(self._started_as(row))
+            return msgspec.structs.replace(profile, cwd=root, roots=(root,), env=env, approver="")
         return profile
 
     async def _give_up(self, row: SpawnRow, error: LaunchError) -> None:
@@ -295,6 +302,7 @@ class LaunchRunner:
             try:
                 if entity is not None and entity.transport == "stream":  # before its worktree is inspected
                     await terminate_stream(entity, self.env)
+                await self._end_tree(row)
                 note = await self.launcher.end(
                     self._started_as(row),
                     worktree=row.tree,
@@ -307,6 +315,13 @@ class LaunchRunner:
                 note = f"the agent's program could not be stopped: {error}"
                 may_be_running = isinstance(error, LaunchError) and error.reason == NOT_STOPPED
         return AgentEnded(row.spawn_id, outcome.error or describe_removal(note), may_be_running)
+
+    async def _end_tree(self, row: SpawnRow) -> None:
+        """End all that a delegate's agent has started. Raises `LaunchError`."""
+        if not self._executor.gateway.delegations.over(row.spawn_id):
+            return
+        if not await trio.to_thread.run_sync(end_tree, self._started_as(row), abandon_on_cancel=True):
+            raise LaunchError(NOT_STOPPED, "a process that it started cannot be ended")
 
     def _stopping_host(self, row: SpawnRow) -> str:
         """Return the host that has asked to stop the agent, or else the one that spawned it."""

@@ -16,6 +16,7 @@ INTEGRATION = Integration(
     utilities=launch.UTILITIES,
     requirements=launch.REQUIREMENTS,
     launch=launch.launch,
+    permit=launch.permit,
     resume=launch.RESUME,
     plan=setup.plan,
     conflicts=setup.conflicts,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import uuid
 from collections.abc import Mapping
 
@@ -13,8 +14,9 @@ from fleettrio.integrations.harnesses.launch import UUID, Launch, option_value
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
+from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit")
 
 UTILITIES = frozenset(
     {"agents", "auth", "auto-mode", "config", "doctor", "install", "mcp", "migrate-installer", "plugin", "plugins"}
@@ -73,3 +75,19 @@ def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -
     # --mcp-config consumes all arguments up to the next option, so it must not directly precede the user's prompt.
     config_args = ("--mcp-config", json.dumps(servers), "--settings", json.dumps(settings))
     return Launch((*config_args, *session_args, *arguments), session=known)
+
+
+def permit(plan: Launch, session: Unattended) -> Launch:
+    """Keep a mode that may allow more than `acceptEdits`. The default is `auto` where the account has it."""
+    arguments = [*plan.arguments]
+    position = arguments.index("--settings") + 1
+    settings = json.loads(arguments[position])
+    if session.everything:
+        settings["skipDangerousModePermissionPrompt"] = True
+        arguments.append("--dangerously-skip-permissions")
+    elif mode := session.setting("permissions.defaultMode", _SETTINGS):
+        arguments += [] if mode in ("auto", "bypassPermissions") else ["--permission-mode=acceptEdits"]
+    commands = (re.sub(r"[\\()*]", r"\\\g<0>", command) for command in session.commands)
+    settings["permissions"]["allow"] += [f"Edit(/{session.worktree}/**)", *(f"Bash({each})" for each in commands)]
+    arguments[position] = json.dumps(settings)
+    return Launch((*arguments, *session.add_dir), plan.env, plan.session)

@@ -11,8 +11,9 @@ from fleettrio.integrations.harnesses.codex import configuration
 from fleettrio.integrations.harnesses.launch import UUID, Launch
 from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
+from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit")
 
 UTILITIES = frozenset(
     {"agents", "app-server", "apply", "a", "archive", "cloud", "completion", "debug", "delete", "doctor", "exec-server"}
@@ -71,3 +72,13 @@ def _supports(program: str, option: str) -> bool:
     except (OSError, subprocess.TimeoutExpired):
         return False
     return option.encode() in done.stdout
+
+
+def permit(plan: Launch, session: Unattended) -> Launch:
+    """Select the sandbox in which the worktree is writable and its git directory is not."""
+    if session.everything:
+        return plan.adding("--dangerously-bypass-approvals-and-sandbox")
+    is_unconfined = session.setting("sandbox_mode", _SETTINGS) == "danger-full-access"
+    if is_unconfined or session.setting("default_permissions", _SETTINGS) not in (None, ":read-only"):
+        return plan.adding(*session.add_dir)
+    return plan.adding("--sandbox=workspace-write", *session.add_dir)

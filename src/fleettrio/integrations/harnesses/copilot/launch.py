@@ -11,8 +11,9 @@ from fleettrio.integrations.harnesses.launch import UUID, Launch, option_value
 from fleettrio.integrations.harnesses.programs import MCP_NAME, hook_command, mcp_command
 from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
+from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit")
 
 UTILITIES = frozenset(
     {"app", "completion", "config", "help", "init", "instruction", "login", "lsp", "mcp", "memories", "plugin"}
@@ -66,3 +67,7 @@ def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -
         {_HOOK_VARIABLE: hook_command("copilot")},
         session=session if UUID.fullmatch(session) else "",
     )
+
+
+def permit(plan: Launch, session: Unattended) -> Launch:
+    return plan.adding("--allow-all") if session.everything else plan.adding("--allow-tool=write", *session.add_dir)

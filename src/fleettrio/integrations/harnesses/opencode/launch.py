@@ -10,8 +10,9 @@ from fleettrio.integrations.harnesses.launch import Launch, option_value
 from fleettrio.integrations.harnesses.opencode import configuration
 from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
+from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit")
 
 UTILITIES = frozenset(
     {"acp", "agent", "auth", "completion", "db", "debug", "export", "github", "import", "mcp", "models", "plugin"}
@@ -50,3 +51,8 @@ def launch(_program: str, arguments: tuple[str, ...], env: Mapping[str, str]) ->
     }
     session = option_value(arguments, ("--session", "-s"))
     return Launch(arguments, {_CONFIG: json.dumps(merged), **configuration.environment()}, session=session)
+
+
+def permit(plan: Launch, session: Unattended) -> Launch:
+    """Leave edits and commands to the hook, because a rule for them would replace the user's own."""
+    return plan.adding("--auto") if session.everything else plan

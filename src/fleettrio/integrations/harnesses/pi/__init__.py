@@ -15,6 +15,7 @@ INTEGRATION = Integration(
     utilities=launch.UTILITIES,
     requirements=launch.REQUIREMENTS,
     launch=launch.launch,
+    permit=None,
     resume=launch.RESUME,
     plan=None,
     conflicts=None,

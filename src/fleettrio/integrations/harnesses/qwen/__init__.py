@@ -15,6 +15,7 @@ INTEGRATION = Integration(
     utilities=launch.UTILITIES,
     requirements=launch.REQUIREMENTS,
     launch=launch.launch,
+    permit=launch.permit,
     resume=launch.RESUME,
     plan=None,
     conflicts=None,

@@ -11,8 +11,9 @@ from fleettrio.integrations.harnesses.qwen import configuration
 from fleettrio.integrations.harnesses.qwen.sessions import is_saved
 from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
+from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit")
 
 UTILITIES = frozenset(
     {"auth", "board", "channel", "extensions", "hooks", "mcp", "review", "sandbox", "serve", "sessions", "update"}
@@ -63,3 +64,10 @@ def launch(_program: str, arguments: tuple[str, ...], env: Mapping[str, str]) ->
         file = resolve_paths(env).run_dir / f"input-{secrets.token_hex(8)}.jsonl"  # see `transports.input_file`
         arguments = (f"--input-file={file}", *arguments)
     return Launch(arguments, {configuration.DEFAULTS_VARIABLE: str(configuration.write_defaults(env))}, session=known)
+
+
+def permit(plan: Launch, session: Unattended) -> Launch:
+    if session.everything:
+        return plan.adding("--yolo")
+    is_strict = session.setting("tools.approvalMode", _SETTINGS) in ("plan", "default")
+    return plan.adding(*["--approval-mode=auto-edit"] * is_strict, *session.add_dir)

@@ -1,0 +1,215 @@
+"""A delegate and its agents, on a daemon in the test's process."""
+
+import concurrent.futures
+import json
+import os
+import secrets
+import signal
+import sys
+from unittest import mock
+
+import pytest
+
+from fleettrio._util.processes import is_running
+from fleettrio.client.errors import CallFailed
+from fleettrio.core.notify.attention import NotificationLimit
+from fleettrio.daemon.api import app
+from fleettrio.daemon.api.agents.delegates import Delegates
+from fleettrio.runs.agents import DECIDE, Agent, AgentError
+from fleettrio.schema.runs import RunOptions
+from fleettrio.testing.waiting import wait_until
+from fleettrio.transports.text.frame import FOREIGN_OPERATOR
+from tests.support.e2e.acp import PROGRAM
+from tests.support.e2e.calls import call
+from tests.support.in_process import InProcessFleet, shared_process
+
+FLEETTRIO = f"{sys.executable} -m fleettrio"
+COMMANDS = {
+    "shell": ("process", [*FLEETTRIO.split(), "reply", "--exec", "sh"], "fresh = true"),
+    "silent": ("process", ["sh", "-c", "cat > frame"], ""),
+    "deaf": ("process", ["false"], ""),
+    "acp": ("acp", [*PROGRAM, "."], 'reply = "manual"'),
+    "pane": ("tmux", ["sh", "-c", "echo $$ > pid; echo ready; exec cat"], 'ready = "pattern"\npattern = "ready"'),
+    "other": ("process", ["cat"], ""),
+}
+PROFILES = "".join(
+    f'[[profile]]\nname = "{name}"\nruntime = "{runtime}"\ncommand = {json.dumps(command)}\n'
+    f'roots = ["/usr"]\ngroups = ["crew"]\n{more}\n'
+    for name, (runtime, command, more) in COMMANDS.items()
+)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _reset_logging():
+    with shared_process():
+        yield
+
+
+@pytest.fixture(scope="module")
+def host():
+    with (
+        mock.patch.object(app, "SpawnMethods", wraps=app.SpawnMethods) as built,
+        InProcessFleet("box", standalone=True, more=PROFILES) as fleet,
+    ):
+        fleet["box"].delegates = lambda: Delegates(built.call_args.args[0])
+        yield fleet["box"]
+
+
+class Delegate:
+    def __init__(self, host, root):
+        self.host = host
+        self.root = root
+        self.name = f"d{secrets.token_hex(3)}"
+        self.agents = []
+        self.enrol()
+
+    def enrol(self, operator="box"):
+        enrol = self.host.delegates().enrol
+        self.token = self.host.fleet.portal.call(enrol, self.name, {*COMMANDS} - {"other"}, self.root, operator)
+
+    def retire(self):
+        self.host.fleet.portal.call(self.host.delegates().retire, self.name)
+
+    def start(self, profile, name="a", cwd=None):
+        agent = Agent(self.host.paths.socket, self.token, name, profile, cwd or self.root, RunOptions())
+        self.agents.append(agent)
+        agent.start()
+        return agent
+
+    def refusal(self, method, **params):
+        with pytest.raises(CallFailed) as refused:
+            call(self.host, method, self.token, **params)
+        return refused.value.reason
+
+
+@pytest.fixture
+def delegate(host, tmp_path):
+    """A delegate that must leave the operator in peace."""
+    delegate = Delegate(host, tmp_path)
+    with mock.patch.object(NotificationLimit, "notify", return_value=()) as notify:
+        yield delegate
+        items = call(host, "attention").items
+        delegate.retire()
+    for agent in delegate.agents:
+        agent.close()
+    assert (items, call(host, "attention").items, notify.mock_calls) == ([], [], [])
+
+
+def outcome(agent, text, key=None):
+    msg_id = agent.send(text, key or secrets.token_hex(4))
+    polls = []
+
+    def is_over():
+        polls.append(agent.poll(msg_id, 1))
+        return polls[-1].answer is not None or polls[-1].failure
+
+    wait_until("the task ends", is_over)
+    polls[-1].denied = [text for each in polls for text in each.denied]
+    polls[-1].questions = [text for each in polls for text in each.questions]
+    return polls[-1]
+
+
+def test_a_key_keeps_its_answer_through_restarts_of_the_daemon_and_the_agent(host, delegate):
+    task = "echo ran >> log; cat log"
+    assert outcome(delegate.start("shell"), task, "key").answer.strip() == "ran"
+    host.kill()
+    host.up()
+    agent = delegate.start("shell")
+    for step in (agent.start, agent.end, agent.end, agent.start):
+        step()
+        assert outcome(agent, task, "key").answer.strip() == "ran"
+    delegate.enrol()
+    assert outcome(delegate.start("shell"), task, "key").answer.strip() == "ran"
+
+
+@pytest.mark.parametrize("how", ["end", "retire"])
+def test_a_server_ends_with_its_agent(delegate, how):
+    agent = delegate.start("shell")
+    pid = int(outcome(agent, "setsid sleep 300 > /dev/null 2>&1 < /dev/null & echo $!").answer)
+    assert is_running(pid)
+    agent.end() if how == "end" else delegate.retire()
+    assert not is_running(pid)
+
+
+@pytest.mark.parametrize(
+    ("profile", "reason"), [("shell", "worker-failed"), ("silent", "no-answer"), ("deaf", "error")]
+)
+def test_a_failure_has_its_reason(delegate, profile, reason):
+    assert outcome(delegate.start(profile), "exit 1").failure == reason
+
+
+def test_a_task_for_a_dead_agent_fails(host, delegate):
+    agent = delegate.start("pane")
+    assert agent.question() == ""
+    os.kill(int((delegate.root / "pid").read_text()), signal.SIGKILL)
+    assert outcome(agent, "hello").failure == "session-ended"
+    assert "a" not in [each.name for each in call(host, "relaunch.candidates").agents]
+    agent.start()
+    assert agent.question() == ""
+
+
+def test_each_agent_reports_its_own_question(host, delegate):
+    def ask(name):
+        agent = delegate.start("shell", name)
+        return outcome(agent, f"{FLEETTRIO} ask {delegate.name} {name}")
+
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        results = [*threads.map(ask, "abc")]
+    assert [(each.questions, DECIDE.decode() in each.answer) for each in results] == [([name], True) for name in "abc"]
+    assert call(host, "inbox", delegate.token).messages == []
+
+
+def test_identical_tasks_are_no_loop(delegate):
+    agent = delegate.start("acp")
+    assert {outcome(agent, "say same").answer for _ in range(70)} == {"same"}
+
+
+def test_a_request_can_be_denied_but_not_approved(host, delegate):
+    agent = delegate.start("acp")
+    agent.send("permit", "key")
+    dialog = wait_until("it asks", lambda: call(host, "peek", delegate.token, agent="a").dialog)
+    assert call(host, "attention").items == []
+    assert delegate.refusal("approve", agent="a", request=dialog.request) == "not-a-person"
+    result = outcome(agent, "permit", "key")
+    assert (result.denied, "reject_once" in result.answer) == ([dialog.text], True)
+
+
+@pytest.mark.parametrize(("operator", "is_foreign"), [("box", False), ("stranger", True)])
+def test_a_task_has_the_authority_of_the_operator(delegate, operator, is_foreign):
+    delegate.enrol(operator)
+    outcome(delegate.start("silent"), "hello")
+    frame = (delegate.root / "frame").read_text()
+    assert (f"human@{operator}" in frame, "another agent" in frame, FOREIGN_OPERATOR in frame) == (
+        True,
+        False,
+        is_foreign,
+    )
+
+
+def test_its_agents_are_in_no_pool(host, delegate):
+    delegate.start("shell")
+    view = host.agent("a@box")
+    assert (view.role, view.groups, view.fresh) == ("supervised", [], False)
+
+
+@pytest.mark.parametrize(("profile", "cwd", "reason"), [("other", None, "not-authorised"), ("shell", "/usr", "cwd")])
+def test_only_its_profiles_start_and_only_under_its_root(delegate, profile, cwd, reason):
+    with pytest.raises(AgentError) as refused:
+        delegate.start(profile, cwd=cwd)
+    assert refused.value.reason == reason
+
+
+def test_other_agents_are_out_of_its_reach(host, delegate):
+    host.ok("spawn", "other")
+    refusals = [delegate.refusal(method, agent="other") for method in ("peek", "deny", "interrupt")]
+    assert [*refusals, delegate.refusal("stop", target="other")] == ["not-a-person"] * 2 + ["not-yours"] * 2
+    with pytest.raises(AgentError) as refused:
+        delegate.start("shell", "other")
+    assert refused.value.reason == "name"
+    host.ok("stop", "other")
+
+
+def test_nobody_else_gives_a_permit(host):
+    with pytest.raises(CallFailed) as refused:
+        call(host, "spawn", profile="other", permit={"everything": True})
+    assert refused.value.reason == "not-allowed"
