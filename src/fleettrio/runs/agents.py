@@ -237,5 +237,5 @@ def _read_outcome(waited: Waited, progress: Progress) -> None:
         progress.failure = _SESSION_ENDED
         progress.detail = "the agent has exited"
     elif waited.done:
-        progress.failure = view.reason or "no-answer"
+        progress.failure = view.reason.replace(" ", "-") or "no-answer"
         progress.detail = view.detail

@@ -25,7 +25,11 @@ from tests.support.in_process import InProcessFleet, shared_process
 
 FLEETTRIO = f"{sys.executable} -m fleettrio"
 COMMANDS = {
-    "shell": ("process", [*FLEETTRIO.split(), "reply", "--exec", "sh"], "fresh = true"),
+    "shell": (
+        "process",
+        [*FLEETTRIO.split(), "reply", "--exec", "sh -c 'grep RUN | cut -d: -f2- | sh'"],
+        "fresh = true",
+    ),
     "silent": ("process", ["sh", "-c", "cat > frame"], ""),
     "deaf": ("process", ["false"], ""),
     "acp": ("acp", [*PROGRAM, "."], 'reply = "manual"'),
@@ -110,7 +114,7 @@ def outcome(agent, text, key=None):
 
 
 def test_a_key_keeps_its_answer_through_restarts_of_the_daemon_and_the_agent(host, delegate):
-    task = "echo ran >> log; cat log"
+    task = "RUN: echo ran >> log; cat log"
     assert outcome(delegate.start("shell"), task, "key").answer.strip() == "ran"
     host.kill()
     host.up()
@@ -125,7 +129,7 @@ def test_a_key_keeps_its_answer_through_restarts_of_the_daemon_and_the_agent(hos
 @pytest.mark.parametrize("how", ["end", "retire"])
 def test_a_server_ends_with_its_agent(delegate, how):
     agent = delegate.start("shell")
-    pid = int(outcome(agent, "setsid sleep 300 > /dev/null 2>&1 < /dev/null & echo $!").answer)
+    pid = int(outcome(agent, "RUN: setsid sleep 300 > /dev/null 2>&1 < /dev/null & echo $!").answer)
     assert is_running(pid)
     agent.end() if how == "end" else delegate.retire()
     assert not is_running(pid)
@@ -135,7 +139,7 @@ def test_a_server_ends_with_its_agent(delegate, how):
     ("profile", "reason"), [("shell", "worker-failed"), ("silent", "no-answer"), ("deaf", "error")]
 )
 def test_a_failure_has_its_reason(delegate, profile, reason):
-    assert outcome(delegate.start(profile), "exit 1").failure == reason
+    assert outcome(delegate.start(profile), "RUN: exit 1").failure == reason
 
 
 def test_a_task_for_a_dead_agent_fails(host, delegate):
@@ -151,7 +155,7 @@ def test_a_task_for_a_dead_agent_fails(host, delegate):
 def test_each_agent_reports_its_own_question(host, delegate):
     def ask(name):
         agent = delegate.start("shell", name)
-        return outcome(agent, f"{FLEETTRIO} ask {delegate.name} {name}")
+        return outcome(agent, f"RUN: {FLEETTRIO} ask {delegate.name} {name}")
 
     with concurrent.futures.ThreadPoolExecutor() as threads:
         results = [*threads.map(ask, "abc")]
@@ -159,19 +163,26 @@ def test_each_agent_reports_its_own_question(host, delegate):
     assert call(host, "inbox", delegate.token).messages == []
 
 
-def test_identical_tasks_are_no_loop(delegate):
+def test_identical_tasks_are_no_loop(host, delegate):
     agent = delegate.start("acp")
-    assert {outcome(agent, "say same").answer for _ in range(70)} == {"same"}
+    assert outcome(agent, "say same").answer == "same"
+    agent.send("run it", "keeps the others queued")
+    ids = [agent.send("say same", str(key)) for key in range(100)]
+    views = call(host, "wait", delegate.token, ids=ids, limit_s=0).messages
+    assert ({view.wait_reason for view in views} - {"", "blocked"}, len({view.trace_id for view in views})) == (
+        set(),
+        100,
+    )
 
 
 def test_a_request_can_be_denied_but_not_approved(host, delegate):
     agent = delegate.start("acp")
-    agent.send("permit", "key")
+    agent.send("run it", "key")
     dialog = wait_until("it asks", lambda: call(host, "peek", delegate.token, agent="a").dialog)
     assert call(host, "attention").items == []
     assert delegate.refusal("approve", agent="a", request=dialog.request) == "not-a-person"
-    result = outcome(agent, "permit", "key")
-    assert (result.denied, "reject_once" in result.answer) == ([dialog.text], True)
+    result = outcome(agent, "run it", "key")
+    assert (result.denied, (delegate.root / "decisions").read_text()) == ([dialog.text], "it reject_once\n")
 
 
 @pytest.mark.parametrize(("operator", "is_foreign"), [("box", False), ("stranger", True)])
