@@ -27,6 +27,7 @@ DIALOG_S = 20.0
 """How long a dialog that cannot be denied may stay, since it may be a question that is on its way to the runner."""
 _PEEK_S = 1.0
 _LIFETIME_S = 14 * 86_400
+_NOBODY = "0" * 32
 _SESSION_ENDED = "session-ended"
 _UNKNOWN_AGENT = ("no-such-agent", "no-such-recipient", "recipient-gone", "not-a-person", "not-yours")
 """The last two mean that someone else's agent has the name."""
@@ -95,7 +96,8 @@ class Agent:
         except AgentError as error:
             if error.reason != "key-conflict":
                 raise
-            sent = self._call("send", msgspec.structs.replace(request, to=[]))  # it went to an earlier agent
+            # It went to an earlier agent of this name. A key's recipients are compared only if they exist.
+            sent = self._call("send", msgspec.structs.replace(request, to=[_NOBODY]))
         return str(sent.messages[0].msg_id)
 
     def poll(self, msg_id: str, wait_s: float) -> Progress:
@@ -237,5 +239,5 @@ def _read_outcome(waited: Waited, progress: Progress) -> None:
         progress.failure = _SESSION_ENDED
         progress.detail = "the agent has exited"
     elif waited.done:
-        progress.failure = view.reason.replace(" ", "-") or "no-answer"
+        progress.failure = view.reason or "no answer"
         progress.detail = view.detail

@@ -136,7 +136,7 @@ def test_a_server_ends_with_its_agent(delegate, how):
 
 
 @pytest.mark.parametrize(
-    ("profile", "reason"), [("shell", "worker-failed"), ("silent", "no-answer"), ("deaf", "error")]
+    ("profile", "reason"), [("shell", "worker-failed"), ("silent", "no answer"), ("deaf", "error")]
 )
 def test_a_failure_has_its_reason(delegate, profile, reason):
     assert outcome(delegate.start(profile), "RUN: exit 1").failure == reason
