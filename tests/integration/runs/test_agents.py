@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from fleettrio._util.processes import is_running
+from fleettrio._util.processes import is_running, working_in
 from fleettrio.client.errors import CallFailed
 from fleettrio.core.notify.attention import NotificationLimit
 from fleettrio.daemon.api import app
@@ -224,3 +224,16 @@ def test_nobody_else_gives_a_permit(host):
     with pytest.raises(CallFailed) as refused:
         call(host, "spawn", profile="other", permit={"everything": True})
     assert refused.value.reason == "not-allowed"
+
+
+def test_a_start_that_a_restart_cuts_short_leaves_one_agent(host, delegate):
+    (delegate.root / "hold").touch()
+    call(host, "spawn", delegate.token, profile="acp", name="a", cwd=str(delegate.root))
+    earlier = wait_until("its program runs", lambda: working_in(str(delegate.root)))
+    host.kill()
+    host.up()
+    (delegate.root / "hold").unlink()
+    agent = delegate.start("acp")
+    assert outcome(agent, "say hello").answer == "hello"
+    agent.end()
+    assert not any(map(is_running, [*earlier, *working_in(str(delegate.root))]))
