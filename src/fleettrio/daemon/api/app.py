@@ -27,6 +27,7 @@ from fleettrio.daemon.api.admin.ssh_links import LinkMethods
 from fleettrio.daemon.api.admin.status import StatusMethods
 from fleettrio.daemon.api.agents.attach import AttachMethods
 from fleettrio.daemon.api.agents.claims import ClaimMethods
+from fleettrio.daemon.api.agents.delegates import Delegates
 from fleettrio.daemon.api.agents.prune import PruneMethods
 from fleettrio.daemon.api.agents.relaunch import RelaunchMethods
 from fleettrio.daemon.api.agents.spawn import SpawnMethods
@@ -101,6 +102,7 @@ async def run_local_socket(
     activity = ActivityMethods(executor, traffic)
     relaunch = RelaunchMethods(executor, launches, environments)
     work = WorkMethods(executor, messages.waiting)
+    delegates = Delegates(executor)
     handlers = (
         messages,
         work,
