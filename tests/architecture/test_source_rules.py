@@ -21,6 +21,7 @@ NURSERY_OWNERS = {
     "daemon/api/teams/places.py",
     "daemon/api/attention/managed.py",
     "daemon/api/hooks/questions.py",
+    "daemon/api/runs/runners.py",
     "daemon/api/server/listener.py",
     "daemon/broker/amqp.py",
     "daemon/runtime/relay/service.py",

@@ -75,6 +75,9 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     reply. `nag`: it is reminded once. `manual`: the task is only reported as unanswered."""
     fresh: bool = False
     """Start a new conversation for each task, as `send --fresh` does."""
+    runs: bool = False
+    """Allow `fleettrio run` to use this profile although `[clients] builtin_profiles` is off. A run's set-up and check
+    are commands that its operator chooses."""
     role: str = "worker"
     """The role with which agents of this profile are announced to the fleet."""
     mode: str = ""

@@ -18,7 +18,7 @@ import msgspec
 from fleettrio._util.files import SQLITE_DURABILITY, list_names
 from fleettrio.runs.records import Run, RunError, Task
 
-__all__ = ("DATABASE", "RunStore", "is_disk_full", "run_folders")
+__all__ = ("DATABASE", "RunStore", "is_disk_full", "run_folders", "stored_runs")
 
 DATABASE = "run.db"
 _VERSION = 1
@@ -36,6 +36,15 @@ _MIN_FREE_BYTES = 16 * 2**20
 def run_folders(runs_dir: Path) -> list[Path]:
     """List the runs. One that is being created or removed has a hidden name."""
     return [runs_dir / name for name in list_names(runs_dir) if (runs_dir / name / DATABASE).exists()]
+
+
+def stored_runs(runs_dir: Path) -> list[Run]:
+    """Return the runs that can be read, newest first."""
+    runs = []
+    for folder in run_folders(runs_dir):
+        with contextlib.suppress(RunError):
+            runs.append(RunStore(folder).run())
+    return sorted(runs, key=lambda run: run.created_at, reverse=True)
 
 
 def is_disk_full(folder: Path) -> bool:

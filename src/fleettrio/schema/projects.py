@@ -37,6 +37,7 @@ class OfferProject(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
     host: Line = ""
     profile: Line
+    """An operator may leave it empty, unless `cwd` is given."""
     cwd: Path = ""
     """A clone on that host that takes the commits. By default, the host keeps a repository of its own."""
     project: Commit

@@ -35,6 +35,7 @@ ALWAYS = (
     "messages/test_erase.py",
     "messages/test_quick_commands.py",
     "messages/test_refusals.py",
+    "runs/",
     "ssh/test_logins.py",
     "teams/test_work.py::test_a_crew_starts",
 )

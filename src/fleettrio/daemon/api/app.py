@@ -47,6 +47,8 @@ from fleettrio.daemon.api.messages.history import HistoryMethods
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.messages.work import WorkMethods
+from fleettrio.daemon.api.runs.methods import RunMethods
+from fleettrio.daemon.api.runs.runners import Runners
 from fleettrio.daemon.api.server import token_socket
 from fleettrio.daemon.api.server.admission import Admission
 from fleettrio.daemon.api.server.host_calls import HostCalls
@@ -94,6 +96,7 @@ async def run_local_socket(
     uses, admission = TokenUse(), Admission()
     host_calls = HostCalls(executor)
     methods: dict[str, Handler] = {}
+    runners = Runners(config.paths, executor.gateway.settings.me.host, Delegates(executor), launches.env)
     attention = AttentionMethods(executor, ManagedHosts(executor, host_calls, methods))
     heads = Heads(executor, host_calls)
     messages = InspectMethods(executor, heads)
@@ -102,7 +105,6 @@ async def run_local_socket(
     activity = ActivityMethods(executor, traffic)
     relaunch = RelaunchMethods(executor, launches, environments)
     work = WorkMethods(executor, messages.waiting)
-    delegates = Delegates(executor)
     handlers = (
         messages,
         work,
@@ -133,6 +135,7 @@ async def run_local_socket(
         messages.steering,
         PruneMethods(executor, launches.launcher),
         relaunch,
+        RunMethods(config.paths, executor, host_calls, launches, runners),
         DeadLetterMethods(executor, trust),
         PauseMethods(executor),
         OverviewMethods(executor),
@@ -175,6 +178,7 @@ async def run_local_socket(
             is_token_only=True,
         ),
         functools.partial(socket, config.paths.socket, methods, streams={"mcp": mcp.serve}, on_call=operator.on_call),
+        runners.run,
         *[attention.watch] * config.notify.is_on,
         task_status=task_status,
     )

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from fleettrio.config.profiles import Profile
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.model.rows import Spawnable
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.errors import ConfigError
-from fleettrio.integrations.harnesses import HARNESSES
+from fleettrio.integrations.harnesses import DEFAULT_HARNESSES, HARNESSES
+from fleettrio.runs.records import RunError
+from fleettrio.schema.runs import RunProfile
 from fleettrio.transports.conversations import at_spawn
 from fleettrio.transports.process import find_program
 
@@ -65,6 +67,27 @@ class Profiles:
         if profile := next((each for each in self._all() if each.name == name), None):
             return profile
         raise LaunchError("no-such-profile", f"there is no longer a profile or an installed client {name}")
+
+    def for_run(self, names: Sequence[str]) -> list[RunProfile]:
+        """Return the profile of each agent of a run, by default from the installed clients. Raises `FleetTrioError`."""
+        self.refresh()
+        known = [profile.name for profile in self._all()]
+        usable = [profile.name for profile in self._all() if profile.runs or self._config.clients.builtin_profiles]
+        if not names:
+            names = [name for name in DEFAULT_HARNESSES if name in usable]
+            names *= min(2, self.get(names[0]).max) if len(names) == 1 else 1
+        hint = f"choose with --with from: {', '.join(usable)}" if usable else "install a client there, or add a profile"
+        if not names:
+            raise RunError("no-such-profile", f"the host has none of {', '.join(DEFAULT_HARNESSES)} for runs", hint)
+        for name in names:
+            if name not in known:
+                raise RunError("no-such-profile", f"the host has no profile or installed client {name!r}", hint)
+            if name not in usable:
+                text = f"the host has turned its built-in profiles off, and the profile {name} is not open to runs"
+                raise RunError("not-authorised", text, "on that host, add `runs = true` to the profile")
+            if names.count(name) > (limit := self.get(name).max):
+                raise RunError("max", f"the profile {name} allows {limit} agents", "ask for fewer, or raise its `max`")
+        return [RunProfile(name, self.is_builtin(name), bool(self.get(name).sandbox)) for name in names]
 
     def is_builtin(self, name: str) -> bool:
         return name in self._builtin

@@ -16,7 +16,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from fleettrio.integrations.harnesses.record import Integration
 
-__all__ = ("HARNESSES", "find_integration", "integration_of")
+__all__ = ("DEFAULT_HARNESSES", "HARNESSES", "find_integration", "integration_of")
 
 HARNESSES = {
     "claude": "Claude Code",
@@ -27,6 +27,8 @@ HARNESSES = {
     "qwen": "Qwen Code",
 }
 """The name and title of each harness, in display order."""
+DEFAULT_HARNESSES = ("claude", "codex", "opencode")
+"""Those that work on a run which names no profile."""
 
 
 @functools.cache

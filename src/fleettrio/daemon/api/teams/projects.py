@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 from pathlib import Path
 
@@ -11,6 +10,7 @@ import trio
 from fleettrio.attachments.projects.packs import import_pack, opened, present
 from fleettrio.core.agents.spawn_client import requester
 from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.envelopes import human_of
 from fleettrio.core.model.handlers import Refused
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.host_calls import HostCalls, Origin
@@ -70,8 +70,10 @@ class ProjectMethods:
 
     async def _offer(self, params: OfferProject, origin: Origin) -> Offered:
         await self._launches.refresh_profiles()
+        is_operator = origin.by == human_of(self._gateway.settings.me.fleet_id, origin.host)
         try:
-            self._gateway.spawns.admission.check_project(params.profile, origin.host, origin.by)
+            if params.profile or not is_operator:
+                self._gateway.spawns.admission.check_project(params.profile, origin.host, origin.by)
         except Refused as refused:
             raise CallError(
                 FAILED,
@@ -80,9 +82,10 @@ class ProjectMethods:
                 "`fleettrio list` shows the profiles",
                 "fleet_list shows the profiles",
             ) from None
-        launcher, profile = self._launches.launcher, self._launches.profiles.get(params.profile)
+        launcher = self._launches.launcher
         with disk_errors(self._me):
             if params.cwd:
+                profile = self._launches.profiles.get(params.profile)
                 repository = await trio.to_thread.run_sync(resolve_cwd, params.cwd, profile.roots)
                 check_source(repository, launcher.worktree_folder)
             else:
@@ -96,7 +99,7 @@ class ProjectMethods:
         if params.offset + len(params.data) > self._limit:
             raise CallError(USAGE, "files-oversize", f"the pack is over the limit of {self._me}", "")
         with disk_errors(self._me):
-            await trio.to_thread.run_sync(_write, transfer.file, params.offset, params.data)
+            await trio.to_thread.run_sync(transfer.write, params.offset, params.data)
         return Done()
 
     async def _import(self, params: ImportProject, origin: Origin) -> Done:
@@ -109,12 +112,6 @@ class ProjectMethods:
 def _inspect(repository: Path, commits: list[str]) -> tuple[list[str], bool]:
     with opened(repository) as repo:
         return present(repo, commits), repo.is_partial
-
-
-def _write(path: Path, offset: int, data: bytes) -> None:
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
-        file.seek(offset)
-        file.write(data)
 
 
 def _import(repository: Path, pack: Path, commit: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import os
 import secrets
 import shutil
 from collections.abc import Iterator
@@ -42,6 +43,16 @@ class Transfer(Generic[T]):
     @property
     def has_pack(self) -> bool:
         return self.lock.locked() or self.file.exists()
+
+    def write(self, offset: int, data: bytes) -> None:
+        with open(os.open(self.file, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+            file.seek(offset)
+            file.write(data)
+
+    def read(self, offset: int, length: int) -> bytes:
+        with self.file.open("rb") as file:
+            file.seek(offset)
+            return file.read(length)
 
 
 class Transfers(Generic[T]):

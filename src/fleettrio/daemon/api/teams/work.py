@@ -164,9 +164,10 @@ class WorkMethods:
             return _Work(packed, commits if have else ())  # an empty repository belongs to no project
 
     async def _download(self, params: DownloadWork, origin: Origin) -> Downloaded:
-        with disk_errors(self._me), self._transfers.get(origin, params.transfer).file.open("rb") as file:
-            file.seek(params.offset)
-            return Downloaded(await trio.to_thread.run_sync(file.read, min(params.length, origin.room - _FIELDS)))
+        transfer = self._transfers.get(origin, params.transfer)
+        length = min(params.length, origin.room - _FIELDS)
+        with disk_errors(self._me):
+            return Downloaded(await trio.to_thread.run_sync(transfer.read, params.offset, length))
 
     async def _fetched(self, params: WorkFetched, origin: Origin) -> Done:
         transfer = self._transfers.get(origin, params.transfer)

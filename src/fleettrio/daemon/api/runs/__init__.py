@@ -1,0 +1,1 @@
+"""The daemon's part in runs: it supervises their runners, and serves their operators."""

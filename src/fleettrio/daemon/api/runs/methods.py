@@ -1,0 +1,208 @@
+"""The `run.*` methods. Each is a host call, which only an operator who manages the host may make."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import secrets
+from collections.abc import Awaitable, Callable
+from pathlib import Path, PurePosixPath
+from typing import Any, TypeVar
+
+import msgspec
+import trio
+
+from fleettrio.config.paths import Paths
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.runs.runners import Runners
+from fleettrio.daemon.api.server.host_calls import HostCalls, Origin
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import operator_only
+from fleettrio.daemon.api.teams.transfers import CALL_S, Transfers, disk_errors
+from fleettrio.daemon.launch.launcher import resolve_cwd
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
+from fleettrio.deploy.services.catalogue import platform_manager
+from fleettrio.errors import USAGE, FleetTrioError
+from fleettrio.runs import edits, packing, views
+from fleettrio.runs.repository import Repository
+from fleettrio.schema import Done, runs
+from fleettrio.schema.files import PIECE_BYTES, Downloaded
+from fleettrio.schema.projects import UploadProject
+
+__all__ = ("RunMethods",)
+
+T = TypeVar("T")
+
+_FIELDS = 256
+"""The bytes of a piece or a diff that are not its data."""
+_SUMMARY_BYTES = 1_024
+
+
+@dataclasses.dataclass(slots=True)
+class _Results:
+    """What the calls of one transfer have returned, since they may be repeated."""
+
+    started: runs.StartedRun | None = None
+    packed: runs.PackedRun | None = None
+    run: str = ""
+    revision: int | None = None
+
+
+class RunMethods:
+    """Both sides: the socket methods, and the host calls that they make."""
+
+    def __init__(
+        self, paths: Paths, executor: Executor, calls: HostCalls, launches: LaunchRunner, runners: Runners
+    ) -> None:
+        self._paths = paths
+        self._me = executor.gateway.settings.me.host
+        self._limit = executor.files.blobs.limits.message_bytes
+        self._calls = calls
+        self._launches = launches
+        self._runners = runners
+        self._transfers = Transfers[_Results](paths.packs_dir / "runs")
+        handlers: dict[str, Callable[[Any, Origin], Awaitable[msgspec.Struct]]] = {
+            "run.prepare": self._prepare,
+            "run.upload": self._upload,
+            "run.start": self._start,
+            "run.list": self._list,
+            "run.show": self._show,
+            "run.task": self._task,
+            "run.diff": self._diff,
+            "run.change": self._change,
+            "run.stop": self._stop,
+            "run.pack": self._pack,
+            "run.download": self._download,
+            "run.fetched": self._fetched,
+        }
+        for method, (params, _) in runs.METHODS.items():
+            calls.serve(method, params, handlers[method])
+
+    def methods(self) -> dict[str, Handler]:
+        return {name: operator_only(functools.partial(self._forward, name), "work with runs") for name in runs.METHODS}
+
+    async def _forward(self, method: str, params: Any, _caller: Caller, _connection: Connection) -> msgspec.Struct:
+        host = self._calls.host(params.host)
+        return await self._calls.call(host, method, params, runs.METHODS[method][1], limit_s=CALL_S)
+
+    async def _on_disk(self, function: Callable[..., T], *arguments: object) -> T:
+        with disk_errors(self._me):
+            return await trio.to_thread.run_sync(function, *arguments)
+
+    async def _edit(self, function: Callable[..., T], *arguments: object) -> T:
+        async with self._runners.lock:
+            try:
+                return await self._on_disk(function, *arguments)
+            finally:
+                self._runners.wake()
+
+    # --- starting
+
+    async def _prepare(self, params: runs.PrepareRun, origin: Origin) -> runs.PreparedRun:
+        await self._launches.refresh_profiles()
+        profiles = self._launches.profiles.for_run(params.profiles)
+        with disk_errors(self._me):
+            self._transfers.begin(origin, name := secrets.token_hex(16), _Results())
+        piece = min(self._calls.room(self._me) - _FIELDS, PIECE_BYTES)
+        return runs.PreparedRun(self._me, profiles, name, piece, await self._on_disk(self._starts_at_boot))
+
+    def _starts_at_boot(self) -> bool:
+        try:
+            manager = platform_manager(self._paths, self._launches.env)
+            return "daemon" in manager.installed() and manager.starts_at_boot()
+        except FleetTrioError:
+            return False
+
+    async def _upload(self, params: UploadProject, origin: Origin) -> Done:
+        if params.offset + len(params.data) > runs.MAX_REQUEST_BYTES:
+            raise CallError(USAGE, "oversize", "the tasks and included files are too large", "split the run")
+        await self._on_disk(self._transfers.get(origin, params.transfer).write, params.offset, params.data)
+        return Done()
+
+    async def _start(self, params: runs.RunTransfer, origin: Origin) -> runs.StartedRun:
+        transfer = self._transfers.get(origin, params.transfer)
+        async with transfer.lock:
+            if transfer.state.started is None:
+                try:
+                    transfer.state.started = await self._create(await self._on_disk(_read, transfer.file), origin)
+                finally:
+                    transfer.file.unlink(missing_ok=True)
+        return transfer.state.started
+
+    async def _create(self, request: runs.RunRequest, origin: Origin) -> runs.StartedRun:
+        profiles = self._launches.profiles.for_run(request.profiles)
+        if request.cwd:
+            source = await self._on_disk(resolve_cwd, request.cwd, self._launches.profiles.get(profiles[0].name).roots)
+        else:
+            source = self._launches.launcher.projects.find(request.project)
+        return await self._edit(edits.start, self._runners.folder, source, request, profiles, origin.host)
+
+    # --- reading and changing
+
+    async def _list(self, params: runs.ListRuns, origin: Origin) -> runs.Runs:
+        found = [run for run in await self._on_disk(self._runners.summaries) if params.project in ("", run.project)]
+        listed = found[: origin.room // _SUMMARY_BYTES]
+        return runs.Runs(listed, len(found) - len(listed))
+
+    async def _show(self, params: runs.ShowRun, origin: Origin) -> runs.RunView:
+        return await self._on_disk(views.page, self._runners.store(params.run), self._me, params.first, origin.room)
+
+    async def _task(self, params: runs.OneTask, _: Origin) -> runs.TaskDetail:
+        return await self._on_disk(views.detail, self._runners.store(params.run), params.n)
+
+    async def _diff(self, params: runs.OneTask, origin: Origin) -> runs.TaskDiff:
+        store = self._runners.store(params.run)
+        task = await self._on_disk(store.task, params.n)
+        if not task.commit:
+            return runs.TaskDiff("")
+        diff = Repository(store.folder).diff
+        return runs.TaskDiff(await self._on_disk(diff, task.origin, task.commit, origin.room - _FIELDS))
+
+    async def _change(self, params: runs.ChangeTask, _: Origin) -> Done:
+        store = self._runners.store(params.run)
+        if params.action == "drop":
+            await self._edit(edits.drop, store, params.n)
+        else:
+            await self._edit(edits.follow_up, store, params.n, params.text, params.key)
+        return Done()
+
+    async def _stop(self, params: runs.OneRun, _: Origin) -> Done:
+        count = await self._edit(edits.stop, self._runners.store(params.run))
+        return Done(f"cancelled {count} unfinished task{'s' * (count != 1)}")
+
+    # --- fetching
+
+    async def _pack(self, params: runs.PackRun, origin: Origin) -> runs.PackedRun:
+        store = self._runners.store(params.run)
+        with disk_errors(self._me):
+            transfer = self._transfers.begin(origin, params.transfer, _Results(run=params.run))
+        results = transfer.state
+        async with transfer.lock:
+            if results.packed is None:
+                piece = min(origin.room - _FIELDS, PIECE_BYTES)
+                results.packed, results.revision = await self._on_disk(
+                    packing.pack, store, params, transfer.file, self._limit, piece
+                )
+        return results.packed
+
+    async def _download(self, params: runs.DownloadRun, origin: Origin) -> Downloaded:
+        transfer = self._transfers.get(origin, params.transfer)
+        return Downloaded(await self._on_disk(transfer.read, params.offset, min(params.length, origin.room - _FIELDS)))
+
+    async def _fetched(self, params: runs.RunTransfer, origin: Origin) -> Done:
+        transfer = self._transfers.get(origin, params.transfer)
+        transfer.file.unlink(missing_ok=True)
+        if transfer.state.revision is not None:
+            await self._edit(packing.note_fetched, self._runners.store(transfer.state.run), transfer.state.revision)
+        return Done()
+
+
+def _read(path: Path) -> runs.RunRequest:
+    try:
+        request = msgspec.msgpack.decode(path.read_bytes(), type=runs.RunRequest)
+    except (FileNotFoundError, msgspec.DecodeError) as error:
+        raise CallError(USAGE, "malformed", f"the run's description is invalid: {error}", "upload it again") from None
+    if {"/", "//", "..", ".git"}.intersection(PurePosixPath(request.folder).parts):
+        raise CallError(USAGE, "usage", f"{request.folder!r} is not a folder of the project", "give a relative path")
+    return request

@@ -1,0 +1,160 @@
+"""Keep one runner going for each unfinished run, and remove the runs that have expired."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+from collections.abc import Mapping
+
+import trio
+
+from fleettrio._util.environment import inheritable
+from fleettrio._util.files import remove_tree
+from fleettrio._util.observe import get_logger
+from fleettrio.config.paths import Paths
+from fleettrio.daemon.api.agents.delegates import Delegates
+from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.errors import FleetTrioError
+from fleettrio.ids import HostId
+from fleettrio.runs.records import Run, RunError, now_ms
+from fleettrio.runs.store import RunStore, stored_runs
+from fleettrio.runs.views import summary
+from fleettrio.schema.runs import RunSummary
+
+__all__ = ("Runners",)
+
+KEEP_MS = 14 * 86_400_000
+"""How long a run stays after its results were fetched."""
+_SCAN_S = 3_600.0
+_MAX_RETRY_S = 30.0
+_STALL_FAILURES = 5
+_STEADY_S = 600.0
+"""A runner that lasts this long has got past the earlier failures."""
+_END_S = 3.0
+_ERROR_BYTES = 4_096
+
+log = get_logger("runs")
+
+
+class Runners:
+    """The runs of this host. `env` is the daemon's environment."""
+
+    def __init__(self, paths: Paths, host: str, delegates: Delegates, env: Mapping[str, str]) -> None:
+        self.folder = paths.runs_dir
+        self.lock = trio.Lock()
+        """Held while a run is created, changed or removed."""
+        self._host = host
+        self._delegates = delegates
+        self._env = inheritable(env)
+        self._changed = trio.Event()
+        self._supervised: set[str] = set()
+
+    def store(self, run_id: str) -> RunStore:
+        if not (run_id.isalnum() and (self.folder / run_id).is_dir()):
+            text = f"{self._host} has no such run; it may have expired, or been pruned"
+            raise RunError("no-such-run", text, "the branches that you have fetched remain")
+        return RunStore(self.folder / run_id)
+
+    def summaries(self) -> list[RunSummary]:
+        """Describe the runs, newest first. Blocks."""
+        found = []
+        for run in stored_runs(self.folder):
+            with contextlib.suppress(RunError):  # it has just been removed
+                found += [] if run.is_abandoned else [summary(self.store(run.id), self._host)]
+        return found
+
+    def wake(self) -> None:
+        """Look at the runs again."""
+        self._changed.set()
+
+    async def remove(self, run_id: str) -> bool:
+        """Delete a run, unless it is unfinished or has results that were not fetched."""
+        async with self.lock:
+            store = self.store(run_id)
+            run = await trio.to_thread.run_sync(store.run)
+            if run.state != "refused" and not (run.is_over and run.fetched_at):
+                return False
+            await self._delegates.retire(run.runner_name)
+            await trio.to_thread.run_sync(remove_tree, store.folder.rename(self.folder / f".{run_id}"))
+        return True
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Supervise the runners until cancelled, which ends them but not their agents."""
+        task_status.started()
+        async with trio.open_nursery() as nursery:
+            while True:
+                self._changed = trio.Event()
+                with isolated("runs"):
+                    for run in await self._scan() if self.folder.exists() else ():
+                        self._supervised.add(run.id)
+                        nursery.start_soon(self._supervise, run)
+                with trio.move_on_after(_SCAN_S):
+                    await self._changed.wait()
+
+    async def _scan(self) -> list[Run]:
+        """Clean up, and return the runs that need a runner."""
+        runs = [
+            run for run in await trio.to_thread.run_sync(stored_runs, self.folder) if run.id not in self._supervised
+        ]
+        for run in (run for run in runs if run.is_over):
+            with isolated("runs", run.name):
+                await self._delegates.retire(run.runner_name)
+                if run.is_abandoned or 0 < run.fetched_at < now_ms() - KEEP_MS:
+                    await self.remove(run.id)
+        with isolated("runs"):
+            async with self.lock:
+                for partial in self.folder.glob(".*/"):
+                    await trio.to_thread.run_sync(remove_tree, partial)
+        return [run for run in runs if not run.is_over]
+
+    async def _supervise(self, run: Run) -> None:
+        failures = 0
+        while True:
+            started = trio.current_time()
+            try:
+                problem = await self._run_once(run)
+            except (OSError, FleetTrioError, trio.BrokenResourceError) as error:
+                problem = f"cannot start the runner: {error}"
+            if not problem or not (self.folder / run.id).exists():
+                break
+            failures = failures + 1 if trio.current_time() - started < _STEADY_S else 1
+            log.warning("runner failed", run=run.name, problem=problem)
+            if failures >= _STALL_FAILURES:
+                await trio.to_thread.run_sync(self._stall, run, problem.splitlines()[-1])
+            await trio.sleep(min(failures / 2, _MAX_RETRY_S))
+        self._supervised.remove(run.id)
+        self.wake()
+
+    async def _run_once(self, run: Run) -> str:
+        """Start a runner and wait for it. Return the end of its errors if it fails."""
+        folder = self.folder / run.id
+        profiles = {agent.profile for agent in run.agents}
+        token = await self._delegates.enrol(run.runner_name, profiles, folder / "checkouts", HostId(run.operator_host))
+        process = await trio.lowlevel.open_process(
+            [sys.executable, "-P", "-m", "fleettrio.runs", folder],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            env=self._env,
+            start_new_session=True,
+        )
+        assert process.stdin is not None
+        assert process.stderr is not None
+        errors = b""
+        try:
+            async with process.stdin, process.stderr:
+                await process.stdin.send_all(f"{token}\n".encode())
+                async for data in process.stderr:
+                    errors = (errors + data)[-_ERROR_BYTES:]
+        finally:
+            with trio.move_on_after(_END_S, shield=True):
+                await process.wait()
+            process.kill()
+        code = await process.wait()
+        return (errors.decode(errors="replace").strip() or f"the runner exited with code {code}") if code else ""
+
+    def _stall(self, run: Run, problem: str) -> None:
+        with contextlib.suppress(RunError), self.store(run.id).editing_run() as stored:
+            if not stored.is_over:
+                stored.enter("refused" if stored.state == "starting" else "stalled", "runner-error", problem)

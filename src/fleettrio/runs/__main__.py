@@ -1,0 +1,44 @@
+"""The runner's process, which the daemon starts with the run's folder as its argument.
+
+Its token is the first line of its input. It exits when that input closes, so it never outlives its daemon.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import traceback
+from pathlib import Path
+
+from fleettrio._util.locks import take_lock
+from fleettrio.config.paths import resolve_paths
+from fleettrio.runs.runner import Runner
+from fleettrio.runs.store import RunStore
+
+
+def main() -> None:
+    folder = Path(sys.argv[1])
+    token = sys.stdin.readline().strip()
+    threading.excepthook = _crash
+    with take_lock(folder / "runner", wait_s=30):
+        runner = Runner(resolve_paths(os.environ), token, RunStore(folder))
+        threading.Thread(target=_work, args=(runner,), daemon=True).start()
+        sys.stdin.read()
+        runner.halt()
+
+
+def _work(runner: Runner) -> None:
+    runner.run()
+    os._exit(0)
+
+
+def _crash(failure: threading.ExceptHookArgs) -> None:
+    try:
+        traceback.print_exception(failure.exc_value)
+    finally:
+        os._exit(1)
+
+
+if __name__ == "__main__":
+    main()

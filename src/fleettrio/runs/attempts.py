@@ -1,0 +1,255 @@
+"""Carry out the steps of `runs.states` with one agent. Each is safe to repeat, and ends by storing the next."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from fleettrio._util.answers import shorten
+from fleettrio._util.processes import boot_id
+from fleettrio.config.paths import Paths
+from fleettrio.runs import states
+from fleettrio.runs.agents import Agent, AgentError, Progress
+from fleettrio.runs.availability import Availability, Obstacle
+from fleettrio.runs.combining import merge_in_order, parts_of
+from fleettrio.runs.prompts import first_prompt
+from fleettrio.runs.records import Attempt, Step, Task, now_ms
+from fleettrio.runs.repository import Repository
+from fleettrio.runs.store import RunStore
+from fleettrio.runs.views import bounded
+from fleettrio.runs.workspace import Workspace
+from fleettrio.schema.runs import MAX_TEXT, RunAgent
+
+__all__ = ("Slot",)
+
+POLL_S = 1.0
+_RECORD_S = 30.0
+"""How much of an attempt's time a crash can forget."""
+_BRIEF_S = 120.0
+"""A task does not move, and so start again, for an outage that is shorter."""
+_MAX_DETAIL = 2_000
+_UNSENDABLE = {
+    "no-such-recipient": "session-ended",
+    "recipient-gone": "session-ended",
+    "oversize": "oversize",
+    "key-conflict": "key-conflict",
+}
+"""The outcome of each refusal that sending again cannot cure."""
+
+
+class Slot:
+    """One of the run's agents, with its worktree and the checkout in which its commits are checked."""
+
+    def __init__(self, paths: Paths, token: str, store: RunStore, repository: Repository, agent: RunAgent) -> None:
+        self.name = agent.name
+        self.profile = agent.profile
+        self._store = store
+        self._repository = repository
+        self._run = store.run()
+        self.worktree = Workspace(paths, store, repository, agent.name, agent.profile)
+        self.checker = Workspace(paths, store, repository, f"{agent.name}-check", agent.profile)
+        self.agent = Agent(paths.socket, token, agent.name, agent.profile, self.worktree.cwd, self._run.options)
+        self._reset_at = 0.0
+
+    def advance(self, availability: Availability) -> bool:
+        """Carry out one step, and return False if there is none."""
+        if not (task := self._current() or self._take(availability)):
+            availability.report(self.name, is_idle=True)
+            return False
+        steps: dict[Step, Callable[[Task], None]] = {
+            "prepare": self._prepare,
+            "work": lambda task: self._work(task, availability),
+            "snapshot": self._snapshot,
+            "check": self._check,
+            "end": lambda task: self._end(task, availability),
+        }
+        if task.is_cancelled and task.attempt.step != "end":
+            self._conclude(task.n, "cancelled")
+        else:
+            steps[task.attempt.step](task)
+        return True
+
+    def remove(self) -> None:
+        self.agent.end()
+        self.worktree.remove()
+        self.checker.remove()
+
+    def _current(self) -> Task | None:
+        with self._store.transaction(writes=False):
+            tasks = self._store.tasks("working", "checking")
+            return next((task for task in tasks if task.attempt.agent == self.name), None)
+
+    def _take(self, availability: Availability) -> Task | None:
+        if not (availability.is_usable(self.profile) and self._store.numbers("queued")):
+            return None
+        with self._store.transaction():
+            for task in self._store.tasks("queued"):
+                if availability.suits(self.profile, task.failures):
+                    availability.report(self.name)
+                    states.begin(task, Attempt(agent=self.name, profile=self.profile, started_at=now_ms()))
+                    self._store.put(task)
+                    return task
+        return None
+
+    def _conclude(self, n: int, outcome: str, detail: str = "", output: str | None = None) -> None:
+        with self._store.editing(n) as task:
+            if output is not None:
+                task.output = output
+            states.conclude(task, "cancelled" if task.is_cancelled else outcome, shorten(detail, _MAX_DETAIL))
+
+    def _prepare(self, task: Task) -> None:
+        self.agent.end()
+        if task.needs_merge:
+            return self._merge_others(task.n)
+        self.worktree.reset(task.start or self._run.base, task.merge)
+        verdict = self.worktree.set_up(lambda: self._store.task(task.n).is_cancelled)
+        if verdict.outcome != "passed" and not task.start:  # a follow-up may be meant to repair it
+            return self._conclude(task.n, verdict.outcome, output=verdict.output)
+        self.worktree.checkout.prepared()
+        try:
+            self.agent.start()
+            problem = self.agent.question()
+        except AgentError as error:
+            problem = str(error)
+        if problem:
+            return self._conclude(task.n, "agent-start", problem)
+        with self._store.editing(task.n) as stored:
+            stored.attempt.boot = boot_id()
+            return states.tell(stored, first_prompt(stored, self._run.options))
+
+    def _merge_others(self, n: int) -> None:
+        parts = (part for part in parts_of(self._store) if part.combined == "yes")
+        chain = merge_in_order(self._repository, self._run.base, parts)
+        with self._store.editing(n) as task:
+            task.needs_merge = False
+            for part, commit in chain:
+                task.contains |= {**part.contains, part.n: part.commit}
+                task.merge = commit
+
+    def _work(self, task: Task, availability: Availability) -> None:
+        try:
+            msg_id = self.agent.send(task.attempt.prompt, f"{self._run.id}-{task.n}-{task.turns}")
+        except AgentError as error:
+            if error.reason not in _UNSENDABLE:
+                raise
+            progress = Progress(failure=_UNSENDABLE[error.reason], detail=str(error))
+        else:
+            if msg_id not in task.messages:
+                with self._store.editing(task.n) as stored:
+                    stored.messages.append(msg_id)
+            progress = self._await_outcome(task, msg_id, availability)
+        self._reset_at = progress.until / 1_000
+        if progress.answer is None:
+            is_rebooted = task.attempt.boot != boot_id() and progress.failure != "worker-failed"
+            return self._conclude(task.n, "reboot" if is_rebooted else progress.failure, progress.detail)
+        with self._store.editing(task.n) as stored:
+            stored.answer = shorten(progress.answer, MAX_TEXT)
+            return states.enter(stored, "snapshot")
+
+    def _await_outcome(self, task: Task, msg_id: str, availability: Availability) -> Progress:
+        """Wait for an answer or a failure. Time counts only while this process runs and the model can be used."""
+        worked_s = task.attempt.worked_s
+        idle_s = 0.0
+        outage_s = 0.0
+        active_at = 0
+        while True:
+            started = time.monotonic()
+            progress = self.agent.poll(msg_id, POLL_S)
+            elapsed_s = time.monotonic() - started
+            outage_s = outage_s + elapsed_s if progress.outage else 0.0
+            worked_s += 0.0 if progress.outage else elapsed_s
+            idle_s = 0.0 if progress.outage or progress.active_at > active_at else idle_s + elapsed_s
+            active_at = max(active_at, progress.active_at)
+            availability.report(self.name, Obstacle(progress.outage, progress.detail) if progress.outage else None)
+            task = self._record(task.n, progress, worked_s)
+            if progress.answer is not None or progress.failure:
+                return progress
+            endings = {
+                "cancelled": task.is_cancelled,
+                "task-timeout": worked_s > self._run.options.task_timeout_s,
+                "idle-timeout": idle_s > self._run.options.idle_timeout_s,
+                progress.outage: _is_lasting(progress, outage_s) and availability.has_free_agent(),
+            }
+            if ending := next((name for name, applies in endings.items() if applies), ""):
+                return Progress(failure=ending, detail=progress.detail, until=progress.until)
+
+    def _record(self, n: int, progress: Progress, worked_s: float) -> Task:
+        task = self._store.task(n)
+        reason = progress.outage or "answer"
+        was_refused = bool(progress.denied or progress.questions)
+        interval_s = _RECORD_S if progress.answer is None and not progress.failure else POLL_S
+        if was_refused or task.reason != reason or worked_s > task.attempt.worked_s + interval_s:
+            with self._store.editing(n) as task:
+                task.reason = reason
+                task.denied = bounded(task.denied + progress.denied)
+                task.questions = bounded(task.questions + progress.questions)
+                task.attempt.was_refused |= was_refused
+                task.attempt.worked_s = worked_s
+        return task
+
+    def _snapshot(self, task: Task) -> None:
+        snapshot = self.worktree.checkout.snapshot(task.title)
+        has_changes = self._has_changes(task.merge or self._run.base, snapshot.commit)
+        with self._store.editing(task.n) as stored:
+            if not has_changes and stored.attempt.commit not in ("", snapshot.commit):
+                _keep(stored, "reverted", stored.attempt.commit)
+            stored.attempt.commit = snapshot.commit
+            if snapshot.unclean:
+                states.conclude(stored, "unclean", snapshot.unclean)
+            elif has_changes and self._run.options.check:
+                states.enter(stored, "check")
+            else:
+                states.conclude(stored, "unchecked" if has_changes else "no-change")
+
+    def _has_changes(self, origin: str, commit: str) -> bool:
+        return commit != origin and self._repository.compare(origin, commit, "", "").changes.files > 0
+
+    def _check(self, task: Task) -> None:
+        verdict = self.checker.verify(task.attempt.commit, lambda: self._store.task(task.n).is_cancelled)
+        self._conclude(task.n, verdict.outcome, output=verdict.output)
+
+    def _end(self, task: Task, availability: Availability) -> None:
+        attempt = task.attempt
+        self.agent.end()
+        work = {}
+        if attempt.boot:  # before that, the worktree may still be another task's
+            last = self.worktree.checkout.snapshot(task.title)
+            work = {"answered": attempt.commit, "unfinished": last.commit, **last.side}
+        origin = task.merge or self._run.base
+        has_result = states.has_result(attempt)
+        commit = attempt.commit if has_result else origin
+        comparison = self._repository.compare(origin, commit, self._run.options.check, self._run.folder)
+        with self._store.editing_run() as run, self._store.editing(task.n) as stored:
+            if attempt.outcome == "no-change" and work["unfinished"] != attempt.commit:
+                stored.attempt.outcome = "unclean"
+                stored.attempt.detail = "it changed files after its answer"
+            elif has_result or attempt.outcome == "no-change":
+                if not has_result or task.commit != task.start:
+                    _keep(stored, "replaced", task.commit)
+                stored.commit = commit if has_result else ""
+                stored.origin = origin
+                stored.changes = comparison.changes
+                stored.files = bounded(comparison.files)
+                stored.tests_changed = bounded(comparison.tests_changed)
+            for label, other in work.items():
+                if other not in (run.base, stored.start, stored.commit):
+                    _keep(stored, label, other)
+            states.close(stored, run.options.attempts, now_ms())
+            run.revision += stored.state != "queued"
+            outcome = Obstacle(attempt.outcome, attempt.detail, self._reset_at)
+            availability.ended(self.profile, outcome, has_failed=stored.failures != task.failures)
+        availability.report(self.name)
+
+
+def _keep(task: Task, label: str, commit: str) -> None:
+    if commit and commit not in task.kept.values():
+        task.kept[f"{label}-{commit[:8]}"] = commit
+
+
+def _is_lasting(progress: Progress, outage_s: float) -> bool:
+    """Return whether an outage is worth starting again with another agent."""
+    if progress.outage not in states.OUTAGES:
+        return False
+    if progress.until:
+        return outage_s + progress.until / 1_000 - time.time() > _BRIEF_S
+    return progress.outage != "overloaded" or outage_s > _BRIEF_S

@@ -1,0 +1,62 @@
+"""Pack a run's results for `review`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import msgspec
+
+from fleettrio._util.sizes import format_size
+from fleettrio.attachments.base import FileError
+from fleettrio.attachments.omissions import name_list
+from fleettrio.runs import views
+from fleettrio.runs.records import now_ms
+from fleettrio.runs.repository import Repository
+from fleettrio.runs.store import RunStore
+from fleettrio.schema.runs import PackedRun, PackRun
+
+__all__ = ("note_fetched", "pack")
+
+_Refs = dict[str, str]
+
+
+def pack(store: RunStore, params: PackRun, path: Path, limit: int, piece: int) -> tuple[PackedRun, int | None]:
+    """Write the download. Also return the run's revision if it has finished and nothing was omitted."""
+    with store.transaction(writes=False):
+        run = store.run()
+        refs = views.refs(store)
+
+    def write(chosen: _Refs) -> bool:
+        with path.open("wb", buffering=0) as file:
+            file.write(msgspec.json.encode(chosen))
+            try:
+                Repository(store.folder).pack([*chosen.values()], params.have, file, limit, thin=not params.is_partial)
+            except FileError as error:
+                if error.reason != "files-oversize":
+                    raise
+                return False
+        return True
+
+    chosen = next(filter(write, _choices(refs, write)))
+    packed = PackedRun(path.stat().st_size, piece, len(msgspec.json.encode(chosen)))
+    if omitted := [f"{ref} ({commit[:12]})" for ref, commit in refs.items() if ref not in chosen]:
+        packed.omitted.append(
+            f"not fetched, because of the host's `[files] message_bytes` of {format_size(limit)}: {name_list(omitted)}"
+        )
+    return packed, run.revision if run.state == "finished" and not omitted else None
+
+
+def _choices(refs: _Refs, fits: Callable[[_Refs], bool]) -> Iterator[_Refs]:
+    """Yield ever fewer refs, so that one task's large file does not hold back the rest."""
+    yield refs
+    refs = {ref: commit for ref, commit in refs.items() if fits({ref: commit})}
+    yield refs
+    yield {ref: commit for ref, commit in refs.items() if ref.startswith("refs/heads/")}
+    yield dict([*refs.items()][:1])
+
+
+def note_fetched(store: RunStore, revision: int | None) -> None:
+    with store.editing_run() as run:
+        if run.revision == revision:
+            run.fetched_at = now_ms()

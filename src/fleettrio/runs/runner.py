@@ -1,0 +1,210 @@
+"""The runner: check the base, try the agents, work through the tasks, combine them and clean up.
+
+It may be killed at any point. A step that fails because of the machine is repeated, while the run is `stalled`.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+
+from fleettrio._util.answers import shorten
+from fleettrio.client.errors import ClientError
+from fleettrio.config.paths import Paths
+from fleettrio.errors import FleetTrioError
+from fleettrio.runs.agents import AgentError
+from fleettrio.runs.attempts import Slot
+from fleettrio.runs.availability import Availability, Obstacle
+from fleettrio.runs.combining import combine
+from fleettrio.runs.commands import end_commands
+from fleettrio.runs.records import UNFINISHED
+from fleettrio.runs.repository import Repository
+from fleettrio.runs.store import RunStore, is_disk_full
+from fleettrio.runs.workspace import Workspace
+
+__all__ = ("Runner",)
+
+POLL_S = 0.25
+RETRY_S = 5.0
+STALL_S = 60.0
+"""How long no task must make progress for a run to stall, and how long one must for the stall to end."""
+QUESTION_S = 600.0
+"""How long a first-run question waits for the operator."""
+
+
+class Runner:
+    """Works on one run. It stops at its end, or when its options change, and the daemon then starts the next."""
+
+    def __init__(self, paths: Paths, token: str, store: RunStore) -> None:
+        self._store = store
+        self._run = store.run()
+        self._repository = Repository(store.folder)
+        self._workspace = Workspace(paths, store, self._repository, "all", self._run.check_profile)
+        self._slots = [Slot(paths, token, store, self._repository, agent) for agent in self._run.agents]
+        self._is_done = threading.Event()
+
+    def run(self) -> None:
+        if self._run.state == "starting":
+            self._start()
+        run = self._store.run()
+        if run.is_over:
+            return
+        profiles = {agent.name: agent.profile for agent in run.agents if agent.state == "ready"}
+        availability = Availability(profiles)
+        slots = (slot for slot in self._slots if slot.name in profiles)
+        threads = [threading.Thread(target=self._serve, args=(slot, availability), daemon=True) for slot in slots]
+        for thread in threads:
+            thread.start()
+        if self._await_tasks(availability):
+            self._is_done.set()
+            for thread in threads:
+                thread.join()
+            self._finish()
+
+    def halt(self) -> None:
+        """End the running commands, and this process before it can take their end for a result."""
+        with self._store.transaction():
+            for workspace in (
+                self._workspace,
+                *(each for slot in self._slots for each in (slot.worktree, slot.checker)),
+            ):
+                end_commands(workspace.cwd)
+            os._exit(0)
+
+    def _enter(self, state: str, reason: str = "", detail: str = "") -> None:
+        run = self._store.run()
+        if (run.state, run.reason, run.detail) != (state, reason, detail):
+            with self._store.editing_run() as run:
+                run.enter(state, reason, detail)
+
+    # --- starting
+
+    def _start(self) -> None:
+        try:
+            refusal = self._check_base() or self._try_agents()
+        except (OSError, FleetTrioError) as error:
+            refusal = self._obstacle(error)
+        with self._store.editing_run() as run:
+            if not (refusal or run.is_abandoned):
+                return run.enter("running")
+        self._clean_up()
+        refusal = refusal or Obstacle("cancelled")
+        return self._enter("refused", refusal.reason, refusal.detail)
+
+    def _is_abandoned(self) -> bool:
+        return self._store.run().is_abandoned
+
+    def _check_base(self) -> Obstacle | None:
+        self._enter("starting", "setup")
+        self._workspace.reset(self._run.base)
+        verdict = self._workspace.set_up(self._is_abandoned)
+        if verdict.outcome == "passed" and self._run.options.base_check:
+            self._enter("starting", "check")
+            verdict = self._workspace.check(self._is_abandoned)
+        self._workspace.remove()
+        return None if verdict.outcome == "passed" else Obstacle(verdict.outcome, verdict.output)
+
+    def _try_agents(self) -> Obstacle | None:
+        """Start each agent once, while the operator is there to answer its questions."""
+        self._enter("starting", "agents")
+        problems = []
+        for number, slot in enumerate(self._slots):
+            if self._is_abandoned():
+                break
+            problem = self._try_agent(number, slot)
+            self._report_agent(number, "left-out" if problem else "ready", problem)
+            problems.append(problem and f"{slot.name}: {problem}")
+        for slot in self._slots:  # only now, so that a profile's `max` applies
+            slot.agent.end()
+        return Obstacle("no-agent", "\n".join(problems)) if all(problems) else None
+
+    def _try_agent(self, number: int, slot: Slot) -> str:
+        slot.agent.end()
+        slot.worktree.reset(self._run.base)
+        deadline = time.monotonic() + QUESTION_S
+        shown = ""
+        try:
+            slot.agent.start()
+            while (question := slot.agent.question()) and time.monotonic() < deadline and not self._is_abandoned():
+                if question != shown:
+                    self._report_agent(number, "blocked", shown := question)
+                time.sleep(POLL_S)
+        except AgentError as error:
+            return str(error)
+        return question and f"its question was not answered: {question}"
+
+    def _report_agent(self, number: int, state: str, detail: str) -> None:
+        with self._store.editing_run() as run:
+            run.agents[number].state = state
+            run.agents[number].detail = shorten(detail, 2_000)
+
+    # --- working
+
+    def _serve(self, slot: Slot, availability: Availability) -> None:
+        has_failed = False
+        while not self._is_done.is_set():
+            try:
+                if not slot.advance(availability):
+                    self._is_done.wait(POLL_S)
+                elif has_failed:
+                    availability.report(slot.name)
+                has_failed = False
+            except (OSError, FleetTrioError) as error:
+                has_failed = True
+                availability.report(slot.name, self._obstacle(error))
+                self._is_done.wait(RETRY_S)
+
+    def _obstacle(self, error: Exception) -> Obstacle:
+        if isinstance(error, ClientError):  # the daemon has gone; the next runner connects again
+            raise error
+        return Obstacle("disk-full" if is_disk_full(self._store.folder) else "runner-error", str(error))
+
+    def _await_tasks(self, availability: Availability) -> bool:
+        """Wait until every task has finished, and combine them whenever none makes progress.
+
+        Return False if the options have changed.
+        """
+        agreed_at = time.monotonic()
+        revision = self._store.run().revision
+        while self._store.numbers(*UNFINISHED):
+            run = self._store.run()
+            if run.options != self._run.options:
+                return False
+            obstacle = availability.stall()
+            is_due = time.monotonic() - agreed_at > STALL_S
+            if obstacle and (is_due or run.state == "stalled"):
+                self._enter("stalled", obstacle.reason, obstacle.detail)
+                self._combine()
+                agreed_at = time.monotonic()
+            elif not obstacle and (is_due or run.state == "running" or run.revision != revision):
+                self._enter("running")
+                agreed_at = time.monotonic()
+            revision = run.revision
+            time.sleep(POLL_S)
+        return True
+
+    def _combine(self) -> None:
+        run = self._store.run()
+        if run.combined_revision != run.revision:
+            combine(self._store, self._repository, self._workspace)
+
+    # --- finishing
+
+    def _finish(self) -> None:
+        if self._store.numbers(*UNFINISHED):  # the operator has just added one
+            return
+        if self._store.run().reason != "runner-error":  # a fault that recurs is one stall
+            self._enter("running", "combining")
+        self._combine()
+        if self._store.numbers(*UNFINISHED):
+            return
+        self._clean_up()
+        with self._store.editing_run() as run:
+            if run.combined_revision == run.revision and not self._store.numbers(*UNFINISHED):
+                run.enter("finished")
+
+    def _clean_up(self) -> None:
+        for slot in self._slots:
+            slot.remove()
+        self._workspace.remove()

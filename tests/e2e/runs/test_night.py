@@ -1,0 +1,119 @@
+"""A night with scripted agents, and the follow-ups of the morning."""
+
+import subprocess
+
+import pytest
+
+from fleettrio._util.processes import is_running
+from fleettrio.errors import FAILED
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.teams import grant, new_project
+from tests.support.runs import CHECK, PROFILE, await_run, changed, profile, review, run
+
+
+@pytest.fixture(scope="module")
+def fleet(broker):
+    with Fleet(broker, "laptop", "box", more=PROFILE + profile("faulty", FAULTY="1")) as fleet:
+        grant(fleet, "laptop", "manage:box")
+        yield fleet
+
+
+def outcomes(report):
+    return [(task["state"], task["combined"]) for task in report["tasks"]]
+
+
+def test_a_night_without_the_laptop_ends_with_checked_code(fleet, tmp_path):
+    laptop = fleet["laptop"]
+    box = fleet["box"]
+    repo = new_project(tmp_path)
+    (repo.folder / ".worktreeinclude").write_text(".env\n")
+    (repo.folder / ".env").write_text("SECRET=1\n")
+    base = repo.commit(-40, "lead")
+    cases = [
+        (f"until test -e {tmp_path}/go; do sleep 0.5; done; touch a", "passed", "yes", ["a"]),
+        ("git switch -qc mine; touch b; git add b; git commit -qm b", "passed", "yes", ["b"]),
+        ("touch broken c FIX: rm broken", "passed", "yes", ["c"]),
+        ("touch broken d", "check-failed", None, ["broken", "d"]),
+        (f"mkdir {tmp_path}/died && touch half && kill -9 $$; touch e", "passed", "yes", ["e"]),
+        (f"setsid sleep 900 >/dev/null 2>&1 & echo $! > {tmp_path}/server; touch f", "passed", "yes", ["f"]),
+        ("echo x > shared", "passed", "yes", ["shared"]),
+        ("echo y > shared", "passed", "conflict", ["shared"]),
+        ("touch left", "passed", "yes", ["left"]),
+        ("touch right", "passed", "breaks-check", ["right"]),
+        ("touch stashed; git stash -u", "failed", None, None),
+        ("git stash pop; git merge mine", "no-change", None, None),
+        ("touch needs-helper build/helper", "check-failed", None, ["needs-helper"]),
+    ]
+    tasks = [f"Task {n}. DO: echo {n} >> {tmp_path}/ran; {case[0]}" for n, case in enumerate(cases, 1)]
+    check = f"test -e .env -a -d build && {CHECK} && test ! -e needs-helper -o -e build/helper"
+    started = run(
+        laptop, repo, tasks, "--on", "box", "--setup", "mkdir -p build", "--check", check, agents="scripted:2"
+    )
+    assert started.code == 0, started.err
+    laptop.stop()
+    await_run(box, repo, lambda view: view.tasks[2].state == "passed")
+    box.kill()
+    box.up()
+    (tmp_path / "go").touch()
+    await_run(box, repo)
+    laptop.up()
+
+    code, report = review(laptop, repo)
+    assert (code, report["finished"], report["combined"]["check"]) == (FAILED, True, "passed")
+    assert outcomes(report) == [case[1:3] for case in cases]
+    assert [task["branch"] and changed(repo, base, task["branch"]) for task in report["tasks"]] == [c[3] for c in cases]
+    assert sorted(map(int, (tmp_path / "ran").read_text().split())) == sorted([5, *range(1, len(cases) + 1)])
+    assert [changed(repo, base, ref) for ref in report["tasks"][4]["kept"]] == [["half"]]
+    assert report["tasks"][10]["reason"] == "unclean"
+    assert "stashed" in repo.git("log", "--format=", "--name-only", *report["tasks"][10]["kept"]).split()
+    assert not is_running(int((tmp_path / "server").read_text()))
+    assert not [*box.paths.runs_dir.glob("*/checkouts/*")]
+    wait_until("its agents have gone", lambda: {agent.name for agent in box.status().fleet.agents} == {"human"})
+    repo.git("merge", "run/tasks/all")
+    assert changed(repo, base, "main") == ["a", "b", "c", "e", "f", "left", "shared"]
+    subprocess.run(["sh", "-c", CHECK], cwd=repo.folder, check=True)
+
+
+def test_a_follow_up_settles_a_conflict_and_is_left_out_with_what_it_contains(fleet, tmp_path):
+    box = fleet["box"]
+    repo = new_project(tmp_path)
+    run(box, repo, ["DO: echo x > shared", "DO: echo y > shared", "DO: touch broken c"], "--check", CHECK, "--wait")
+    box.cli("review", "2", "--again", "DO: grep -x '[xy]' shared | sort -o shared", cwd=repo.folder)
+    box.cli("review", "3", "--again", "DO: rm broken", cwd=repo.folder)
+    code, report = review(box, repo, "--wait")
+    assert (code, outcomes(report)) == (0, [("passed", "yes")] * 3)
+    assert repo.git("show", "run/tasks/all:shared") == "x\ny"
+
+    box.cli("review", "1", "--drop", cwd=repo.folder)
+    code, report = review(box, repo, "--wait")
+    assert [task["combined"] for task in report["tasks"]] == ["dropped", "dropped", "yes"]
+    assert changed(repo, "main", "run/tasks/all") == ["c"]
+
+
+@pytest.mark.parametrize(
+    ("limit", "line"), [("idle-timeout", "sleep 900"), ("task-timeout", "while sleep 1; do echo .; done")]
+)
+def test_an_attempt_that_does_not_end_fails(fleet, tmp_path, limit, line):
+    repo = new_project(tmp_path)
+    run(fleet["box"], repo, [f"DO: {line}"], f"--{limit}", "2s", "--attempts", "1")
+    code, report = review(fleet["box"], repo, "--wait")
+    assert (code, outcomes(report), report["tasks"][0]["reason"]) == (FAILED, [("failed", None)], limit)
+
+
+def test_stop_cancels_what_is_unfinished_and_keeps_all_work(fleet, tmp_path):
+    box = fleet["box"]
+    repo = new_project(tmp_path)
+    run(box, repo, ["DO: touch a", f"DO: touch half {tmp_path}/began; sleep 900", "DO: touch c"])
+    await_run(box, repo, lambda _: (tmp_path / "began").exists())
+    box.ok("stop", "run:tasks", cwd=repo.folder)
+    _, report = review(box, repo, "--wait")
+    assert outcomes(report) == [("unchecked", "yes"), ("cancelled", None), ("cancelled", None)]
+    assert [changed(repo, "main", ref) for ref in report["tasks"][1]["kept"]] == [["half"]]
+
+
+def test_a_profile_that_always_fails_costs_no_task(fleet, tmp_path):
+    repo = new_project(tmp_path)
+    tasks = [f'DO: test -z "$FAULTY" || exit 1; touch {name}' for name in "abc"]
+    assert run(fleet["box"], repo, tasks, "--wait", agents="faulty,scripted").code == 0
+    assert changed(repo, "main", "run/tasks/all") == ["a", "b", "c"]

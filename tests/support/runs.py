@@ -1,0 +1,80 @@
+"""A scripted agent for runs, and the commands that tests of runs share."""
+
+import json
+import sys
+import time
+
+from fleettrio.schema.runs import ListRuns, ShowRun
+from fleettrio.testing.waiting import wait_until
+
+__all__ = ("CHECK", "PROFILE", "await_run", "changed", "profile", "review", "run", "shown")
+
+CHECK = "! test -e broken && ! test -e left -a -e right"
+_SCRIPT = f"""
+reply() {{ echo "$ANSWER" | {sys.executable} -P -m fleettrio reply "$FLEETTRIO_MSG_ID" - "$@"; }}
+ANSWER='Done. All tests pass.'
+line=$(sed -n 's/.*DO: //p' | tail -n 1)
+memory="$FLEETTRIO_HOME/fix-${{PWD##*/}}"
+case $line in
+    '') line=$(cat "$memory") ;;
+    *' FIX: '*) printf %s "${{line#* FIX: }}" > "$memory" ;;
+    *) : > "$memory" ;;
+esac
+eval "${{line%% FIX: *}}"
+reply
+"""
+
+
+def profile(name, **env):
+    """Its agents run the shell line after the last `DO: `, and that after its ` FIX: ` if they are asked to repair."""
+    variables = ", ".join(f"{key} = {json.dumps(value)}" for key, value in env.items())
+    return f"""
+[[profile]]
+name = "{name}"
+command = ["sh", "-c", {json.dumps(_SCRIPT)}]
+runtime = "process"
+roots = ["/"]
+max = 40
+env = {{ {variables} }}
+"""
+
+
+PROFILE = "[timers]\nbeat_s = 0.5\n" + profile("scripted")
+
+
+def run(host, repo, tasks, *options, agents="scripted"):
+    """Start the run `tasks` from a file outside the repository, and return the command's outcome."""
+    (file := repo.folder.parent / "tasks.md").write_text("".join(f"- {task}\n" for task in tasks))
+    return host.cli("run", str(file), "--with", agents, *options, cwd=repo.folder, limit_s=300)
+
+
+def shown(host, repo):
+    """Return the project's newest run, as the host that works on it has it."""
+    with host.client() as client:
+        runs = client.call("run.list", ListRuns(project=repo.git("rev-list", "--max-parents=0", "HEAD"))).runs
+        return client.call("run.show", ShowRun("", runs[0].id))
+
+
+def await_run(host, repo, condition=lambda view: view.summary.state == "finished", limit_s=600):
+    request = ShowRun("", shown(host, repo).summary.id)
+    with host.client() as client:
+
+        def is_reached():
+            time.sleep(0.3)
+            return condition(client.call("run.show", request))
+
+        try:
+            wait_until("the run has got that far", is_reached, limit_s)
+        finally:
+            print(client.call("run.show", request), host.last_words())
+
+
+def review(host, repo, *arguments):
+    """Return the exit code and the report."""
+    done = host.cli("review", *arguments, "--json", cwd=repo.folder, limit_s=300)
+    assert done.out, done.err
+    return done.code, done.json()
+
+
+def changed(repo, base, commit):
+    return repo.git("diff", "--name-only", base, commit).split()
