@@ -100,7 +100,7 @@ def _download(
     """Add the run's commits to the repository. Return its refs, and notes on what stays on the host."""
     if not re.fullmatch(r"\w[\w-]*", run.name) or not re.fullmatch(r"[0-9a-f]+", run.base):
         raise _malformed(run.host, "an invalid name or base")
-    tips = [*dict.fromkeys(list_refs(repo, last, _KEPT).values())]
+    tips = [*dict.fromkeys(list_refs(repo, last, _KEPT + run.name).values())]
     history = present(repo, [run.base]) or sample_history(repo, [repo.head] if repo.head else [])
     request = PackRun(run.host, run.id, transfer.transfer, history + tips[:_MAX_TIPS], repo.is_partial)
     packed: PackedRun = persist(call, "run.pack", request)
@@ -121,7 +121,7 @@ def _download(
         index = msgspec.json.decode(head, type=dict[str, Commit])
     except ValueError:
         raise _malformed(run.host, "an invalid list of refs") from None
-    own = re.compile(rf"{_HEADS}run/{run.name}/{_PART}|{_KEPT}{_PART}(?:/{_PART})*")
+    own = re.compile(rf"{_HEADS}run/{run.name}/{_PART}|{_KEPT}{run.name}(?:/{_PART})+")
     if foreign := [ref for ref in index if not own.fullmatch(ref)]:
         raise _malformed(run.host, f"a ref that is not the run's: {foreign[0][:200]!r}")
     if new := set(index.values()).difference(tips):

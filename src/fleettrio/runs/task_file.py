@@ -23,7 +23,7 @@ __all__ = ("TaskFile", "TaskFileError", "read_tasks")
 _LIST_FORM = 'start each task with "- ", as in "- Fix the parser.", and indent its other lines'
 _JSON_FORM = 'give each task as {"text": "..."}, or as {"title": "...", "body": "..."}'
 _MAX_TITLE = 200
-_BOX = r"(?:\[ ?[xX✓✔-]? ?\](?![(\[])|[☐☑☒✅]\ufe0f?)"
+_BOX = r"(?:\[\s?[xX✓✔-]?\s?\](?![(\[])|[☐☑☒✅]\ufe0f?)"
 _ITEM = re.compile(rf" *(?:(?:[-*+•◦▪–—]|\(?\d{{1,9}}[.)])(?:\s+|$|(?={_BOX}))|(?={_BOX}))({_BOX})?\s*")
 _HEADING = re.compile(r"(#+)(?:\s+|$)")
 _LABEL = re.compile(r"(?:\S+ ){0,2}\S+:\**|\*\*(?:\S+ ){0,2}\w+\*\*")
@@ -120,6 +120,7 @@ def _decode(data: bytes) -> str:
         raise TaskFileError(0, str(error), "") from None
     if "\0" in text or text.startswith("{\\rtf"):
         raise TaskFileError(0, "it is not plain text", "save the file as UTF-8 text")
+    text = re.sub(r"\x1b\[[0-9;]*[mK]", "", text)  # colours
     return re.sub(r"(?m)^[\ufeff\u200b]+", "", re.sub(r"\r*\n|\r", "\n", text)).removesuffix("\x1a")
 
 
@@ -168,7 +169,7 @@ def _list_items(lines: list[_Line], unused: list[int]) -> Iterator[_Item]:
             body = textwrap.dedent("\n".join(line.text for line in rest))
             title = first.text[marker.end() :]
             struck = re.fullmatch(r"~~(.+)~~", title)
-            is_ticked = bool(struck or (marker[1] or "").strip("[ ]☐\ufe0f"))
+            is_ticked = bool(struck or (marker[1] or "").strip("[]☐\ufe0f").strip())
             for section in sections:
                 section.has_items = True
             if text := f"{struck[1] if struck else title}\n{body}".strip():

@@ -66,7 +66,11 @@ class Offered(msgspec.Struct):
 
 
 class UploadProject(msgspec.Struct, forbid_unknown_fields=True):
-    """Send a piece of the pack."""
+    """Send a piece of a transfer.
+
+    - `project.upload`: Send a piece of the pack.
+    - `run.upload`: Send a piece of a `RunRequest`.
+    """
 
     host: Line
     transfer: Line

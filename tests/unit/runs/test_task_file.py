@@ -71,6 +71,7 @@ def test_an_editor_does_not_change_the_tasks(encoding, end):
         ("---\ntags:\n  - night\n---\n- A", ["A"]),
         ('[{"number": 1, "title": "A", "body": null},\n {"title": "B", "body": "- b"}]', ["A", "B"]),
         ('{"text": "A\\nmore"}\n\n{\n"text": "B"\n}', ["A", "B"]),
+        ("-\u00a0[\u00a0]\u00a0A\n\x1b[32m- B\x1b[0m", ["A", "B"]),
         ("[]", []),
         ("", []),
     ],

@@ -17,6 +17,7 @@ from fleettrio.attachments.projects.pieces import persist
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.cli.agents.peek_view import quote
 from fleettrio.cli.agents.spawn import resolve_cwd
+from fleettrio.cli.common.group import SectionedCommand
 from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.options import DURATION, json_option, not_blank
 from fleettrio.cli.common.output import advise, echo, note, print_json, warn
@@ -36,10 +37,18 @@ from fleettrio.schema.runs import MAX_REQUEST_BYTES, OneRun, PreparedRun, RunOpt
 __all__ = ("run",)
 
 _MAX_AGENTS = 64
-_REFUSAL_HINTS = {
-    "setup": "correct --setup; it runs in a new checkout, with only the ignored files that .worktreeinclude names",
-    "check": "install dependencies with --setup, and name ignored files such as .env in .worktreeinclude; "
-    "if the tasks are meant to repair the check, add --no-base-check",
+_REFUSALS = {
+    "setup-error": (
+        "set-up failed on your HEAD",
+        "correct --setup; it runs in a new checkout, with only the ignored files that .worktreeinclude names",
+    ),
+    "check-failed": (
+        "the check failed on your HEAD",
+        "install dependencies with --setup, and name ignored files such as .env in .worktreeinclude; "
+        "if the tasks are meant to repair the check, add --no-base-check",
+    ),
+    "check-error": ("the check did not finish on your HEAD", "correct --check, or raise --idle-timeout"),
+    "no-agent": ("no agent is ready", "correct that, or choose other agents with --with"),
 }
 
 
@@ -63,6 +72,13 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
 
 
 @click.command(
+    cls=SectionedCommand,
+    sections={
+        "Agents": "--on --with --skip-permissions --cwd",
+        "Checks": "--setup --check --no-base-check",
+        "Limits": "--idle-timeout --task-timeout --attempts",
+        "Running again": "--name --new --rerun-failed",
+    },
     epilog="\b\nExamples:\n"
     "  fleettrio run tasks.md --on box --setup 'uv sync' --check 'uv run pytest'\n"
     "  fleettrio run tasks.md --with claude:2,codex --check 'make test' --wait\n"
@@ -242,10 +258,13 @@ def _start(
         raise
     session.line.clear()
     if view.summary.state == "refused":
-        print(*quote(view.detail), sep="\n", file=sys.stderr)
+        for line in quote(view.detail):
+            print(line, file=sys.stderr)
         _remove(session, repo, host, started)
-        hint = _REFUSAL_HINTS.get(view.summary.reason.partition("-")[0], "correct that, and run the command again")
-        raise FleetTrioError(f"the run could not start on {host}", hint=hint)
+        cause, hint = _REFUSALS.get(view.summary.reason, (view.summary.reason, "correct that, and try again"))
+        raise FleetTrioError(f"the run did not start on {host}: {cause}", hint=hint)
+    if view.summary.state == "stalled":
+        warn(f"the run has stalled: {view.detail or view.summary.reason}")
     return started, read_run(session.call, host, started.id)
 
 
