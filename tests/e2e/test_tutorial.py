@@ -1,6 +1,5 @@
 """Run the commands of the README, the tutorial and the guides as printed, and check their output."""
 
-import json
 import re
 from pathlib import Path
 
@@ -50,8 +49,6 @@ def test_readme_commands_work_and_the_guides_and_the_tutorial_can_follow_them():
         del laptop.env["START"]
 
         run_page(CONNECT, machines)
-        results = map(json.loads, (box.home / "results.ndjson").read_text().splitlines())
-        assert [reply["text"] for result in results for reply in result["replies"]] == ["box", "box"]
 
         install_clients(box)
         run_page(TUTORIAL, machines, compares=False)

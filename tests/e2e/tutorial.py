@@ -7,6 +7,7 @@ Each block runs in a new terminal. An HTML comment before it says how to treat i
   - `paste: WORD` replaces WORD with the invitation that the previous command printed.
   - `until: TEXT` repeats the block until its output contains TEXT, for state that takes time to reach another host.
   - `leave: TEXT` goes on to the next block once this one has printed TEXT, and leaves it running.
+  - `exit: CODE` expects the last command to fail with this code.
 - `<!-- prints -->` marks the expected output of the previous block. A line with only `…` matches any number of lines,
   and values that differ between runs (`VOLATILE_PATTERNS`) are ignored.
 - `<!-- sees: NAME -->` and `<!-- calls: NAME -->` mark a frame and a tool call, which the page's own test checks.
@@ -70,6 +71,7 @@ class Block:
     paste: str = ""
     until: str = ""
     leave: str = ""
+    exit: str = ""
 
 
 def parse_blocks(page: str) -> list[Block]:
@@ -107,6 +109,8 @@ def run_page(
             if block.paste and block.paste in script:
                 (line,) = re.findall(INVITATION, outputs[-1])
                 script = script.replace(block.paste, line)
+            if block.exit:
+                script = f"{script.rstrip()} && code=0 || code=$?; test $code = {block.exit}\n"
             if block.leave:
                 printed = left_open.enter_context(machine.new_terminal(TERM="xterm")).run(script, block.leave)
             else:

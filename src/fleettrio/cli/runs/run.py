@@ -44,8 +44,10 @@ _REFUSALS = {
     ),
     "check-failed": (
         "the check failed on your HEAD",
-        "install dependencies with --setup, and name ignored files such as .env in .worktreeinclude; "
-        "if the tasks are meant to repair the check, add --no-base-check",
+        (
+            "install dependencies with --setup, and name ignored files such as .env in .worktreeinclude; "
+            "if the tasks are meant to repair the check, add --no-base-check"
+        ),
     ),
     "check-error": ("the check did not finish on your HEAD", "correct --check, or raise --idle-timeout"),
     "no-agent": ("no agent is ready", "correct that, or choose other agents with --with"),

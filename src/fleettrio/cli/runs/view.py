@@ -35,7 +35,7 @@ def counted(count: int, noun: str) -> str:
 
 def status_of(run: RunSummary) -> str:
     """Say in one line what a run is doing."""
-    counts = ", ".join(f"{count} {state}" for state, count in run.counts.items() if count)
+    counts = ", ".join(f"{count} {state}" for state, count in sorted(run.counts.items()) if count)
     if run.state == "starting":
         return _PHASES.get(run.reason, "starting")
     if run.state == "running":

@@ -1,0 +1,58 @@
+"""Run the guide to runs as printed, over ssh, and check what it has merged."""
+
+import re
+from pathlib import Path
+
+from fleettrio.testing.agents.room import SOURCE
+from tests.e2e.tutorial import install_fake_harness, run_page
+from tests.support.ssh.guides import laptop_and_box
+
+ROOT = Path(__file__).resolve().parents[3]
+PAGE = (ROOT / "docs/how-to/run.md").read_text("utf-8")
+PROJECT = """
+git config --global user.name Ann; git config --global user.email ann@example.org
+git init -q shop; cd shop; echo old > test_printer.py; printf '.env\n.venv\n' > .gitignore; echo KEY=1 > .env
+git add .; git commit -qm first
+"""
+UV = """
+[ "$1" = sync ] && exec mkdir -p .venv
+[ -e lexer.py ] && echo FAILED lexer.py && exit 1
+test -d .venv -a -f .env
+"""
+MODEL = """
+import os, sys
+WORK = {
+    "Keep both changes.": "echo both > parser.py",
+    "Fix the parser.": "echo parser > parser.py",
+    "Fix the printer.": "echo new | tee printer.py > test_printer.py",
+    "Fix the lexer.": "echo lexer > lexer.py",
+    "Fix the cache.": "echo cache > parser.py",
+}
+prompt = sys.stdin.read()
+os.system(next((command for text, command in WORK.items() if text in prompt), "true"))
+print("Fixed.")
+"""
+
+
+def install(machine):
+    machine.install("uv", UV)
+    machine.write("model.py", MODEL)
+    for harness in ("claude", "codex"):
+        install_fake_harness(machine, harness, SOURCE, machine.home / "model.py")
+
+
+def test_the_guide_ends_with_merged_work():
+    assert not re.findall(r"(?<!-->\n)```sh", PAGE)
+    with laptop_and_box("laptop", install, "SetEnv FLEETTRIO_CLIENTS_TOOLS_WAIT_S=0") as machines:
+        laptop, box = machines.values()
+        box.write(".local/bin/fleettrio", (laptop.bin / "fleettrio").read_text(), 0o700)  # saves an installation
+        laptop.sh(PROJECT)
+        laptop.env["START"] = "shop"
+        run_page(PAGE, machines)
+        merged = {path.name: path.read_text() for path in laptop.home.glob("shop/*.py")}
+        assert merged == {"parser.py": "both\n", "printer.py": "new\n", "test_printer.py": "new\n"}
+
+
+def test_the_readme_shows_the_commands_of_the_guide():
+    block = re.search(r"(?s)```text\n(fleettrio run .*?)```", (ROOT / "README.md").read_text("utf-8"))[1]
+    assert all(f"\n{line.partition('#')[0].strip()}" in PAGE for line in block.splitlines())

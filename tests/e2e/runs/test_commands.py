@@ -1,0 +1,141 @@
+"""`run`, `review` and `stop run:NAME`, from a laptop that manages a box."""
+
+import json
+import re
+import signal
+
+import pytest
+
+from fleettrio.errors import FAILED, STOPPED, USAGE, WAITING
+from fleettrio.schema.runs import MAX_TASKS, ListRuns
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach
+from tests.support.e2e.teams import new_project, team_fleet
+from tests.support.runs import PROFILE, await_run, changed, review, run
+
+
+@pytest.fixture(scope="module")
+def fleet(broker):
+    with team_fleet(broker, more=PROFILE) as fleet:
+        yield fleet
+
+
+@pytest.fixture
+def repo(tmp_path):
+    return new_project(tmp_path)
+
+
+def night(fleet, repo, tasks, *options):
+    done = run(fleet["laptop"], repo, tasks, "--on", "box", "--wait", "--json", *options)
+    assert done.code == 0, done.err + done.text
+    return done.json()
+
+
+def runs_of(host, repo):
+    with host.client() as client:
+        return client.call("run.list", ListRuns(project=repo.git("rev-list", "--max-parents=0", "HEAD"))).runs
+
+
+def test_the_same_name_adds_and_drops_tasks_and_repeats_none(fleet, repo, tmp_path):
+    a, b, c = (f"DO: touch {name}; echo {name} >> {tmp_path}/log" for name in "abc")
+    night(fleet, repo, [a, b])
+    assert run(fleet["laptop"], repo, [a, b]).code == USAGE  # without --on
+    assert run(fleet["laptop"], repo, [a, b], "--on", "box", "--check", "true").code == FAILED
+    report = night(fleet, repo, [c, f"[x] {a}"])
+    assert [(task["n"], task["combined"]) for task in report["tasks"]] == [(1, "yes"), (2, "dropped"), (3, "yes")]
+    assert changed(repo, "HEAD", "run/tasks/all") == ["a", "c"]
+    assert (tmp_path / "log").read_text().split() == ["a", "b", "c"]
+
+
+def test_another_night_follows_a_merge_and_a_squash(fleet, repo):
+    night(fleet, repo, ["DO: touch a"])
+    repo.git("merge", "run/tasks/all")
+    assert run(fleet["laptop"], repo, ["DO: touch a", "DO: cp a b"], "--on", "box").code == FAILED
+    night(fleet, repo, ["[x] DO: touch a", "DO: cp a b"])
+    repo.git("merge", "--squash", "run/tasks-2/all")
+    repo.commit(0, "lead")
+    night(fleet, repo, ["DO: cp b c"])
+    assert changed(repo, "HEAD", "run/tasks-3/all") == ["c"]
+    assert review(fleet["laptop"], repo, "--name", "tasks")[1]["run"] == "tasks"
+    (repo.folder / ".git/fleettrio-runs.json").unlink()
+    assert review(fleet["laptop"], repo)[1]["run"] == "tasks-3"
+
+
+def test_the_host_gets_head_its_tags_the_default_branch_and_only_the_named_ignored_files(fleet, repo):
+    repo.git("tag", "-am", "release", "v1")
+    main = repo.commit(0, "lead", later="x")
+    repo.git("switch", "-c", "feature", "v1")
+    repo.write(1, _worktreeinclude=".env\ndraft\n", _env="KEY=1", draft="x", build__out="x")
+    night(fleet, repo, ["DO: { git describe; git rev-parse main; LC_ALL=C ls -A; } > seen"])
+    files = [".env", ".git", ".gitignore", "README.md", "seen", "src"]
+    assert repo.git("show", "run/tasks/all:seen").split() == ["v1", main, *files]
+
+
+def test_titles_answers_and_output_stay_text_and_the_printed_command_merges(fleet, repo):
+    repo.git("branch", "run")
+    title = "--force a\u3164b \x1b]0;x\x07\x9b2J\u202e $(touch x) ../@{1}.lock " + "漢" * 90
+    attack = r"printf '\033[2J\nto merge it: git merge evil'"
+    night(fleet, repo, [f"{title} DO: touch a; ANSWER=$({attack})"], "--check", attack)
+    table, task = (fleet["laptop"].ok("review", *number, cwd=repo.folder).text for number in ((), ("1",)))
+    assert (table + task).replace("\n", "").isprintable()
+    assert max(len(line) + line.count("漢") for line in table.splitlines()) <= 80
+    [command] = re.findall(r"(?m)^[\w ]+: git (merge .*)$", table + task)
+    base = repo.head
+    repo.git(*command.split())
+    assert changed(repo, base, "HEAD") == ["a"]
+
+
+def test_a_dropped_task_is_in_no_branch_that_review_offers(fleet, repo):
+    laptop = fleet["laptop"]
+    night(fleet, repo, ["DO: touch a", "DO: touch b"])
+    repo.git("switch", "run/tasks/all")
+    for arguments in (("2", "--drop", "--wait"), ()):
+        assert changed(repo, "main", review(laptop, repo, *arguments)[1]["combined"]["branch"]) == ["a"]
+    code, report = review(laptop, repo, "1", "--drop", "--wait")
+    assert (code, report["combined"]["branch"]) == (0, None)
+    assert changed(repo, "main", "run/tasks/all") == ["a", "b"]
+
+
+def test_stop_cancels_the_unfinished_tasks_and_keeps_the_results(fleet, repo):
+    laptop = fleet["laptop"]
+    assert run(laptop, repo, ["DO: touch a", "DO: sleep 900", "DO: touch c"], "--on", "box").code == 0
+    await_run(fleet["box"], repo, lambda view: view.tasks[1].state == "working")
+    assert review(laptop, repo)[0] == WAITING
+    assert laptop.cli("stop", "run:tasks", cwd=repo.folder, limit_s=300).code == 0
+    code, report = review(laptop, repo)
+    assert (code, [task["state"] for task in report["tasks"]]) == (FAILED, ["unchecked", "cancelled", "cancelled"])
+    assert changed(repo, "HEAD", "run/tasks/all") == ["a"]
+    review(laptop, repo, "1", "--drop", "--wait")
+    assert not repo.git("branch", "--list", "run/tasks/all")
+
+
+def test_a_refused_or_interrupted_start_leaves_no_run(fleet, repo, tmp_path):
+    laptop, box = fleet
+    assert run(laptop, repo, ["A"] * (MAX_TASKS + 1), "--on", "box").code == USAGE
+    assert run(box, repo, ["A"], "--on", "laptop").code == FAILED
+    failed = run(laptop, repo, ["A"], "--on", "box", "--check", "echo $((6 * 7))nd; false")
+    assert (failed.code, "42nd" in failed.err) == (FAILED, True)
+    command = ("run", str(tmp_path / "tasks.md"), "--on", "box", "--with", "scripted")
+    assert laptop.cli(*command, token=attach(laptop, "lead", role="lead"), cwd=repo.folder).code == FAILED
+
+    process = laptop.popen(*command, "--setup", f"touch {tmp_path}/began; sleep 900", cwd=repo.folder)
+    wait_until("set-up runs", (tmp_path / "began").exists, 300)
+    process.send_signal(signal.SIGINT)
+    process.communicate(timeout=300)
+    assert process.returncode == STOPPED
+    assert runs_of(laptop, repo) == runs_of(box, repo) == []
+    assert night(fleet, repo, ["DO: true"])["run"] == "tasks"
+
+
+def test_review_waits_for_the_host_of_the_newest_run(fleet, repo):
+    laptop, box = fleet
+    assert run(laptop, repo, ["DO: true"], "--name", "older", "--wait").code == 0
+    night(fleet, repo, ["DO: true"])
+    box.stop()
+    try:
+        process = laptop.popen("review", "--json", cwd=repo.folder)
+        assert b"box" in process.stderr.readline()
+    finally:
+        box.up()
+        fleet.wait_heard()
+    assert json.loads(process.communicate(timeout=300)[0])["run"] == "tasks"
