@@ -4,7 +4,6 @@ import contextlib
 import os
 import random
 import subprocess
-import time
 import typing
 from pathlib import Path
 
@@ -97,6 +96,7 @@ def test_the_disk_fills_up(tmp_path, seed):
         repo = start(box, tmp_path, cases, before_answer=fill, in_command=in_command)
         for _ in range(5):
             await_run(box, repo, lambda view: (view.summary.state, view.summary.reason) == ("stalled", "disk-full"))
-            time.sleep(chance.uniform(1, 3))
+            seen = box.log.count("runner error")
+            await_run(box, repo, lambda _, seen=seen: box.log.count("runner error") > seen)
             filler.unlink()
         check_results(box, repo, tmp_path, cases)

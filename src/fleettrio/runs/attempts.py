@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 
@@ -15,7 +16,7 @@ from fleettrio.runs.combining import merge_in_order, parts_of
 from fleettrio.runs.prompts import first_prompt
 from fleettrio.runs.records import Attempt, Step, Task, now_ms
 from fleettrio.runs.repository import Repository
-from fleettrio.runs.store import RunStore
+from fleettrio.runs.store import RunStore, is_disk_full
 from fleettrio.runs.views import bounded
 from fleettrio.runs.workspace import Workspace
 from fleettrio.schema.runs import MAX_TEXT, RunAgent
@@ -28,6 +29,8 @@ _RECORD_S = 30.0
 _BRIEF_S = 120.0
 """A task does not move, and so start again, for an outage that is shorter."""
 _MAX_DETAIL = 2_000
+_STARTING = threading.Lock()
+"""Simultaneous starts can invalidate a shared login."""
 _UNSENDABLE = {
     "no-such-recipient": "session-ended",
     "recipient-gone": "session-ended",
@@ -50,6 +53,8 @@ class Slot:
         self.checker = Workspace(paths, store, repository, f"{agent.name}-check", agent.profile)
         self.agent = Agent(paths.socket, token, agent.name, agent.profile, self.worktree.cwd, self._run.options)
         self._reset_at = 0.0
+        self._lacked_space = False
+        """Whether the disk was full while the agent worked, so that only a check can vouch for its files."""
 
     def advance(self, availability: Availability) -> bool:
         """Carry out one step, and return False if there is none."""
@@ -83,13 +88,15 @@ class Slot:
         if not (availability.is_usable(self.profile) and self._store.numbers("queued")):
             return None
         with self._store.transaction():
-            for task in self._store.tasks("queued"):
-                if availability.suits(self.profile, task.failures):
-                    availability.report(self.name)
-                    states.begin(task, Attempt(agent=self.name, profile=self.profile, started_at=now_ms()))
-                    self._store.put(task)
-                    return task
-        return None
+            # Second attempts come last, since the cause of a failure may pass.
+            untried = (task for task in self._store.tasks("queued") if not task.failures)
+            others = (task for task in self._store.tasks("queued") if availability.suits(self.profile, task.failures))
+            if task := next(untried, None) or next(others, None):
+                availability.report(self.name)
+                self._lacked_space = False
+                states.begin(task, Attempt(agent=self.name, profile=self.profile, started_at=now_ms()))
+                self._store.put(task)
+        return task
 
     def _conclude(self, n: int, outcome: str, detail: str = "", output: str | None = None) -> None:
         with self._store.editing(n) as task:
@@ -107,7 +114,8 @@ class Slot:
             return self._conclude(task.n, verdict.outcome, output=verdict.output)
         self.worktree.checkout.prepared()
         try:
-            self.agent.start()
+            with _STARTING:
+                self.agent.start()
             problem = self.agent.question()
         except AgentError as error:
             problem = str(error)
@@ -161,6 +169,7 @@ class Slot:
             idle_s = 0.0 if progress.outage or progress.active_at > active_at else idle_s + elapsed_s
             active_at = max(active_at, progress.active_at)
             availability.report(self.name, Obstacle(progress.outage, progress.detail) if progress.outage else None)
+            self._lacked_space |= is_disk_full(self._store.folder)
             task = self._record(task.n, progress, worked_s)
             if progress.answer is not None or progress.failure:
                 return progress
@@ -215,15 +224,18 @@ class Slot:
         if attempt.boot:  # before that, the worktree may still be another task's
             last = self.worktree.checkout.snapshot(task.title)
             work = {"answered": attempt.commit, "unfinished": last.commit, **last.side}
+        if self._lacked_space and attempt.outcome not in ("passed", "cancelled"):
+            attempt.outcome = "disk-full"
+        elif attempt.outcome == "no-change" and work["unfinished"] != attempt.commit:
+            attempt.outcome = "unclean"
+            attempt.detail = "it changed files after its answer"
         origin = task.merge or self._run.base
         has_result = states.has_result(attempt)
         commit = attempt.commit if has_result else origin
         comparison = self._repository.compare(origin, commit, self._run.options.check, self._run.folder)
         with self._store.editing_run() as run, self._store.editing(task.n) as stored:
-            if attempt.outcome == "no-change" and work["unfinished"] != attempt.commit:
-                stored.attempt.outcome = "unclean"
-                stored.attempt.detail = "it changed files after its answer"
-            elif has_result or attempt.outcome == "no-change":
+            stored.history[-1] = attempt
+            if has_result or attempt.outcome == "no-change":
                 if not has_result or task.commit != task.start:
                     _keep(stored, "replaced", task.commit)
                 stored.commit = commit if has_result else ""

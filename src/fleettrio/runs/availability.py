@@ -13,6 +13,8 @@ __all__ = ("Availability", "Obstacle")
 
 FIRST_REST_S = 15.0
 MAX_REST_S = 900.0
+_MAX_PAUSE_S = 45.0
+"""The longest rest of the last usable profile, so that a run whose tasks all fail still ends."""
 _FAILURES_IN_A_ROW = 3
 
 
@@ -48,7 +50,11 @@ class Availability:
         self._failures[profile] = count
         if is_outage or (count >= _FAILURES_IN_A_ROW and self._usable() - {profile}):
             rest_s = min(FIRST_REST_S * 2 ** min(count - 1, 16), MAX_REST_S)
-            self._rests[profile] = outcome._replace(until=max(outcome.until, time.time() + rest_s))
+        elif count >= _FAILURES_IN_A_ROW and outcome.reason in ("setup-error", "error"):  # as without a network
+            rest_s = min(2 ** (count - _FAILURES_IN_A_ROW), _MAX_PAUSE_S)
+        else:
+            return
+        self._rests[profile] = outcome._replace(until=max(outcome.until, time.time() + rest_s))
 
     def is_usable(self, profile: str) -> bool:
         return profile in self._usable()

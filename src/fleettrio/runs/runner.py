@@ -6,6 +6,7 @@ It may be killed at any point. A step that fails because of the machine is repea
 from __future__ import annotations
 
 import os
+import sys
 import threading
 import time
 
@@ -158,6 +159,7 @@ class Runner:
     def _obstacle(self, error: Exception) -> Obstacle:
         if isinstance(error, ClientError):  # the daemon has gone; the next runner connects again
             raise error
+        print(error, file=sys.stderr)
         return Obstacle("disk-full" if is_disk_full(self._store.folder) else "runner-error", str(error))
 
     def _await_tasks(self, availability: Availability) -> bool:

@@ -302,7 +302,7 @@ class AttemptView(msgspec.Struct, kw_only=True):
     """The state that it led to, or the reason for which it failed."""
     detail: str = ""
     is_counted: bool = True
-    """False if an outage or a reboot ended it."""
+    """False if an outage, a reboot or a full disk ended it."""
 
 
 class TaskDetail(msgspec.Struct, kw_only=True):

@@ -1,11 +1,14 @@
 """A night with scripted agents, and the follow-ups of the morning."""
 
+import shutil
 import subprocess
 
 import pytest
 
 from fleettrio._util.processes import is_running
+from fleettrio.daemon.api.runs.runners import KEEP_MS
 from fleettrio.errors import FAILED
+from fleettrio.runs.store import RunStore, run_folders
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.teams import grant, new_project
@@ -117,3 +120,24 @@ def test_a_profile_that_always_fails_costs_no_task(fleet, tmp_path):
     tasks = [f'DO: test -z "$FAULTY" || exit 1; touch {name}' for name in "abc"]
     assert run(fleet["box"], repo, tasks, "--wait", agents="faulty,scripted").code == 0
     assert changed(repo, "main", "run/tasks/all") == ["a", "b", "c"]
+
+
+def test_a_restricted_host_needs_a_profile_for_runs_and_keeps_a_run_until_it_was_fetched_long_ago(tmp_path):
+    repo = new_project(tmp_path)
+    settings = "[clients]\nbuiltin_profiles = false\n" + PROFILE + profile("open") + "runs = true\n"
+    with Fleet(None, "box", more=settings) as fleet:
+        box = fleet["box"]
+        assert (run(box, repo, ["DO: touch a"]).code, run_folders(box.paths.runs_dir)) == (FAILED, [])
+        assert run(box, repo, ["DO: touch a"], "--wait", agents="open").code == 0
+        box.stop()
+        [folder] = run_folders(box.paths.runs_dir)
+        unfetched = shutil.copytree(folder, folder.with_name("unfetched"))
+        with RunStore(folder).editing_run() as old, RunStore(unfetched).editing_run() as other:
+            old.fetched_at -= KEEP_MS
+            other.id = unfetched.name
+            other.created_at += 1  # so it is looked at first
+            other.since = 1
+            other.fetched_at = 0
+        box.up()
+        wait_until("the fetched run has expired", lambda: not folder.exists())
+        assert unfetched.exists()

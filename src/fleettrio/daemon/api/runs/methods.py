@@ -181,9 +181,10 @@ class RunMethods:
         async with transfer.lock:
             if results.packed is None:
                 piece = min(origin.room - _FIELDS, PIECE_BYTES)
-                results.packed, results.revision = await self._on_disk(
+                packed, results.revision = await self._on_disk(
                     packing.pack, store, params, transfer.file, self._limit, piece
                 )
+                results.packed = packed
         return results.packed
 
     async def _download(self, params: runs.DownloadRun, origin: Origin) -> Downloaded:

@@ -26,7 +26,7 @@ __all__ = ("Runners",)
 
 KEEP_MS = 14 * 86_400_000
 """How long a run stays after its results were fetched."""
-_SCAN_S = 3_600.0
+_SCAN_S = 300.0
 _MAX_RETRY_S = 30.0
 _STALL_FAILURES = 5
 _STEADY_S = 600.0
@@ -121,13 +121,13 @@ class Runners:
             failures = failures + 1 if trio.current_time() - started < _STEADY_S else 1
             log.warning("runner failed", run=run.name, problem=problem)
             if failures >= _STALL_FAILURES:
-                await trio.to_thread.run_sync(self._stall, run, problem.splitlines()[-1])
+                await trio.to_thread.run_sync(self._stall, run, problem)
             await trio.sleep(min(failures / 2, _MAX_RETRY_S))
         self._supervised.remove(run.id)
         self.wake()
 
     async def _run_once(self, run: Run) -> str:
-        """Start a runner and wait for it. Return the end of its errors if it fails."""
+        """Start a runner and wait for it. Return its last error if it fails."""
         folder = self.folder / run.id
         profiles = {agent.profile for agent in run.agents}
         token = await self._delegates.enrol(run.runner_name, profiles, folder / "checkouts", HostId(run.operator_host))
@@ -147,12 +147,15 @@ class Runners:
                 await process.stdin.send_all(f"{token}\n".encode())
                 async for data in process.stderr:
                     errors = (errors + data)[-_ERROR_BYTES:]
+                    if text := data[-_ERROR_BYTES:].decode(errors="replace").strip():
+                        log.warning("runner error", run=run.name, text=text)
         finally:
             with trio.move_on_after(_END_S, shield=True):
                 await process.wait()
             process.kill()
         code = await process.wait()
-        return (errors.decode(errors="replace").strip() or f"the runner exited with code {code}") if code else ""
+        last_line = errors.decode(errors="replace").strip().rpartition("\n")[2]
+        return (last_line or f"the runner exited with code {code}") if code else ""
 
     def _stall(self, run: Run, problem: str) -> None:
         with contextlib.suppress(RunError), self.store(run.id).editing_run() as stored:

@@ -1,0 +1,186 @@
+"""The runner's steps with real git and checks, and an agent whose progress the test dictates."""
+
+import json
+import os
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from fleettrio.config.paths import resolve_paths
+from fleettrio.errors import FAILED
+from fleettrio.runs import attempts, edits, packing, runner, views
+from fleettrio.runs.agents import Progress
+from fleettrio.runs.availability import Availability
+from fleettrio.runs.records import now_ms
+from fleettrio.runs.repository import Repository
+from fleettrio.runs.store import RunStore
+from fleettrio.schema.runs import NewTask, PackRun, RunOptions, RunProfile, RunRequest
+from fleettrio.testing.waiting import wait_until
+from tests.support.repositories import Repo
+
+DONE = Progress(answer="Done.")
+
+
+class Night:
+    """A run. Each poll takes the next entry of `script`: the files that the agent writes, and its progress."""
+
+    def __init__(self, folder, monkeypatch, script, *, tasks=1, profiles=("claude",), **options):
+        self.prompts = []
+        night = self
+
+        class Agent:
+            def __init__(self, _socket, _token, _name, _profile, cwd, _options):
+                self.cwd = cwd
+
+            def question(self):
+                return ""
+
+            start = end = question
+
+            def send(self, text, key):
+                night.prompts.append(text)
+                return key
+
+            def poll(self, *_):
+                files, progress = script.pop(0)
+                for name, data in files.items():
+                    (self.cwd / name).write_bytes(data)
+                return progress
+
+        monkeypatch.setattr(attempts, "Agent", Agent)
+        self.paths = resolve_paths({"FLEETTRIO_HOME": str(folder / "home")})
+        repo = Repo.new(folder / "shop", README_md="shop")
+        items = [NewTask(f"Task {n}", "Do it.", str(n)) for n in range(tasks)]
+        request = RunRequest(
+            name="tasks",
+            project=repo.head,
+            project_name="shop",
+            base=repo.head,
+            tasks=items,
+            options=RunOptions(**options),
+        )
+        started = edits.start(
+            self.paths.runs_dir, repo.folder, request, [RunProfile(name, True, False) for name in profiles], "box"
+        )
+        self.store = RunStore(self.paths.runs_dir / started.id)
+        agents = self.store.run().agents
+        self.availability = Availability({agent.name: agent.profile for agent in agents})
+        self.slots = [attempts.Slot(self.paths, "", self.store, Repository(self.store.folder), each) for each in agents]
+
+    def work(self, slot=0):
+        while self.slots[slot].advance(self.availability):
+            pass
+
+    def finish(self):
+        runner.Runner(self.paths, "", self.store).run()
+        return views.page(self.store, "box", 1, 2**20)
+
+    def task(self, n=1):
+        return views.detail(self.store, n).task
+
+
+@pytest.fixture
+def night(tmp_path, monkeypatch):
+    return lambda *script, **options: Night(tmp_path, monkeypatch, [*script], **options)
+
+
+def test_a_task_moves_to_a_free_agent_at_a_usage_limit_and_uses_no_attempt(night):
+    limit = Progress(outage="usage-limit", until=now_ms() + 3_600_000)
+    run = night(({"half": b""}, limit), ({"a": b""}, DONE), profiles=("claude", "codex"), attempts=1)
+    run.availability.report(run.slots[1].name, is_idle=True)
+    run.work(0)
+    assert (run.task().state, run.task().attempts, len(run.task().kept)) == ("queued", 0, 1)
+    run.work(1)
+    assert (run.task().state, run.task().attempts, run.store.task(1).files) == ("unchecked", 1, ["a"])
+
+
+def test_an_outage_uses_no_time_and_an_agent_of_the_same_profile_is_no_help(night):
+    script = [({}, Progress(outage="usage-limit"))] * 3 + [({"a": b""}, DONE)]
+    run = night(*script, profiles=("claude", "claude"), idle_timeout_s=1e-9, task_timeout_s=1e-9)
+    run.availability.report(run.slots[1].name, is_idle=True)
+    run.work()
+    assert (run.task().state, len(run.prompts)) == ("unchecked", 1)
+
+
+def test_a_reboot_uses_no_attempt(night, monkeypatch):
+    run = night(({"half": b""}, Progress(failure="session-ended")), ({"a": b""}, DONE), attempts=1)
+    run.slots[0].advance(run.availability)
+    monkeypatch.setattr(attempts, "boot_id", lambda: "next")
+    run.work()
+    assert (run.task().state, run.task().attempts, len(run.task().kept)) == ("unchecked", 1, 1)
+
+
+def test_an_answer_on_a_full_disk_is_not_believed(night, monkeypatch):
+    run = night(({}, DONE), ({"a": b""}, DONE), attempts=1)
+    monkeypatch.setattr(attempts, "is_disk_full", lambda _: len(run.prompts) == 1)
+    run.work()
+    assert [each.outcome for each in run.store.task(1).history] == ["disk-full", "unchecked"]
+
+
+@pytest.mark.parametrize(("denials", "state"), [(3, "unchecked"), (4, "failed")])
+def test_a_turn_that_a_denial_ends_is_continued_a_few_times(night, denials, state):
+    script = [({}, Progress(denied=["rm -r"])), ({}, Progress(failure="no answer"))] * denials
+    run = night(*script, ({"a": b""}, DONE), attempts=1)
+    run.work()
+    assert (run.task().state, run.task().denied) == (state, ["rm -r"] * denials)
+
+
+def test_work_that_a_repair_undoes_is_kept(night):
+    run = night(({"README.md": b"x"}, DONE), ({"README.md": b"shop"}, DONE), check="grep shop README.md")
+    run.work()
+    assert (run.task().state, run.task().commit, len(run.task().kept)) == ("no-change", None, 1)
+
+
+def test_a_passing_fault_of_the_machine_does_not_use_up_the_attempts(night, monkeypatch):
+    now = time.time()
+    monkeypatch.setattr(time, "time", lambda: now)
+    run = night(tasks=5, setup="false")
+    run.work()
+    assert [(task.state, len(task.history)) for task in run.store.tasks()] == [("queued", n) for n in (1, 1, 1, 0, 0)]
+
+
+def test_a_stalled_run_combines_what_it_has(night, monkeypatch):
+    monkeypatch.setattr(runner, "STALL_S", 0)
+    run = night(({"a": b""}, DONE), ({}, Progress(failure="login", until=now_ms() + 3_600_000)), tasks=2)
+    with ThreadPoolExecutor() as pool:
+        finished = pool.submit(run.finish)
+        try:
+            wait_until("it has combined", lambda: run.store.run().combined.commit, 120)
+            assert (run.store.run().state, run.task(2).state, run.task(2).reason) == ("stalled", "queued", "login")
+        finally:
+            edits.stop(run.store)
+    assert [task.state for task in finished.result().tasks] == ["unchecked", "cancelled"]
+
+
+def test_only_the_tasks_that_break_the_combined_check_are_left_out(night):
+    script = [({name: b""}, DONE) for name in "abcde"]
+    view = night(*script, tasks=5, check="! test -e a -a -e b && ! test -e c -a -e d").finish()
+    assert [task.combined for task in view.tasks] == ["yes", "breaks-check", "yes", "breaks-check", "yes"]
+
+
+def test_a_check_that_has_come_to_fail_on_the_base_blames_no_task_and_is_no_success(night, tmp_path):
+    check = f"echo >> {tmp_path}/count; test $(wc -l < {tmp_path}/count) -le 2"
+    view = night(({"a": b""}, DONE), check=check).finish()
+    assert (view.tasks[0].combined, view.summary.combined.check, view.summary.exit_code) == ("yes", "failed", FAILED)
+
+
+def test_large_work_does_not_hold_back_the_rest_and_does_not_count_as_fetched(night, tmp_path):
+    run = night(({"dump": os.urandom(50_000)}, Progress(failure="error")), ({"a": b""}, DONE))
+    run.finish()
+    packed, revision = packing.pack(run.store, PackRun("", "", "", []), tmp_path / "pack", 20_000, 1)
+    index = json.loads((tmp_path / "pack").read_bytes()[: packed.index_size])
+    assert (sorted(index), len(packed.omitted), revision) == (
+        ["refs/heads/run/tasks/1-task-0", "refs/heads/run/tasks/all"],
+        1,
+        None,
+    )
+
+
+def test_pages_hold_every_task_once(night):
+    store = night(tasks=20).store
+    pages = [views.page(store, "box", 1, 2_000)]
+    while pages[-1].next:
+        pages.append(views.page(store, "box", pages[-1].next, 2_000))
+    assert len(pages) > 1
+    assert [task.n for page in pages for task in page.tasks] == [*range(1, 21)]
