@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import contextlib
 import functools
+import re
 import time
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,8 @@ DIALOG_S = 20.0
 """How long a dialog that cannot be denied may stay, since it may be a question that is on its way to the runner."""
 _PEEK_S = 1.0
 _LIFETIME_S = 14 * 86_400
+_NO_AUTO_MODE = "Auto mode can't check actions in this session"
+"""Claude Code's dialog behind a gateway that lacks the check. No hook can decide the requests that follow it."""
 _NOBODY = "0" * 32
 _SESSION_ENDED = "session-ended"
 _UNKNOWN_AGENT = ("no-such-agent", "no-such-recipient", "recipient-gone", "not-a-person", "not-yours")
@@ -49,7 +52,7 @@ class Progress(msgspec.Struct, kw_only=True):
 
     answer: str | None = None
     failure: str = ""
-    """The bus's reason, if the task has ended without an answer."""
+    """The bus's reason, if the task has ended without an answer. With `mode-change`, start the agent again."""
     detail: str = ""
     outage: str = ""
     """Why the open task cannot proceed: `usage-limit`, `overloaded`, `login`, `credit` or `paused`."""
@@ -68,8 +71,8 @@ class Agent:
         self._connect = functools.partial(Client.connect, socket, token)
         self._client: Client | None = None
         commands = [command for command in (options.setup, options.check) if command]
-        permit = Permit(commands, options.skip_permissions)
-        self._spawn = Spawn(profile=profile, name=name, cwd=str(cwd), permit=permit)
+        self._permit = Permit(commands, options.skip_permissions)
+        self._spawn = Spawn(profile=profile, name=name, cwd=str(cwd), permit=self._permit)
         self._undecidable: DialogView | None = None
         self._undecidable_at = 0.0
 
@@ -151,8 +154,17 @@ class Agent:
             progress.detail = outage.text
         elif peeked.paused and not peeked.turn:
             progress.outage = "paused"
+        elif self._permit.automatic and peeked.dialog and not peeked.dialog.text and self._shows(_NO_AUTO_MODE):
+            self._permit.automatic = False
+            progress.failure = "mode-change"
+            progress.detail = "its client's automatic mode does not work with this provider"
+            return
         with contextlib.suppress(AgentError):  # the dialog has closed meanwhile, or the next call tries again
             progress.denied += self._refuse(None if outage else peeked.dialog)
+
+    def _shows(self, text: str) -> bool:
+        peeked = self._peek(lines=100)
+        return peeked is not None and text in peeked.output
 
     def _refuse(self, dialog: DialogView | None) -> list[str]:
         """Deny a request, or interrupt the turn if its dialog stays. Return what was refused."""
@@ -228,7 +240,11 @@ def _is_running(peeked: Peeked | None) -> bool:
 
 
 def _describe(peeked: Peeked) -> str:
-    return (peeked.dialog.text if peeked.dialog else "") or peeked.output or "a dialog in its terminal"
+    return (
+        (peeked.dialog.text if peeked.dialog else "")
+        or re.sub(r"[\s─│╌]+", " ", peeked.output).strip()
+        or "a dialog in its terminal"
+    )
 
 
 def _read_outcome(waited: Waited, progress: Progress) -> None:

@@ -46,7 +46,7 @@ _OUTCOMES = {
     "setup-error": _Rule("failed", is_repairable=True, is_retried=True),
     "unclean": _Rule("failed", is_repairable=True),
     "cancelled": _Rule("cancelled"),
-    **dict.fromkeys((*OUTAGES, "reboot", "disk-full"), _Rule("queued")),
+    **dict.fromkeys((*OUTAGES, "reboot", "disk-full", "mode-change"), _Rule("queued")),
 }
 _OTHER = _Rule("failed", is_retried=True)
 """A timeout, or a reason of the bus."""

@@ -43,6 +43,8 @@ class Permit(msgspec.Struct, forbid_unknown_fields=True):
     commands: Annotated[list[Path], Meta(max_length=16)] = []
     """Exact shell commands."""
     everything: bool = False
+    automatic: bool = True
+    """Whether the client may use a mode in which its provider reviews requests."""
 
 
 class Spawn(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

@@ -79,6 +79,7 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     offer: list[str] = []
     first_run: list[str] = []
     first_run_yes: list[str] = []
+    loading: list[str] = []
     busy_title: str = ""
     idle_title: str = ""
     dialog_title: str = ""
@@ -166,6 +167,8 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     """Matches the whole of a question that comes before the first prompt, and that `approve` may answer."""
     first_run_yes: re.Pattern[str] | None = None
     """Matches that question while its approving answer is selected. Down selects the next answer."""
+    loading: re.Pattern[str] | None = None
+    """Matches a starting program that already shows its composer, but may yet ask such a question."""
 
     def alters(self, text: str) -> bool:
         """Return whether the program would change `text` if it were pasted."""
@@ -271,6 +274,7 @@ def parse_harness(name: str, data: bytes) -> Harness:
         busy=_compile(name, "busy", file.busy),
         first_run=_compile(name, "first_run", file.first_run),
         first_run_yes=_compile(name, "first_run_yes", file.first_run_yes),
+        loading=_compile(name, "loading", file.loading),
         dialog=_compile(name, "dialog", [*file.dialog, *file.first_run]),
         busy_title=_compile(name, "busy_title", [file.busy_title] if file.busy_title else []),
         idle_title=_compile(name, "idle_title", [file.idle_title] if file.idle_title else []),

@@ -293,6 +293,11 @@ class TerminalTransport:
             except TerminalError as error:
                 raise SteeringError("not-decidable", str(error)) from error
 
+    async def is_loading(self) -> bool:
+        with contextlib.suppress(TerminalError, SteeringError):
+            return self._harness.loading is not None and (await self.view()).shows(self._harness.loading)
+        return False
+
     async def view(self) -> View:
         snapshot = await self._snapshot()
         found = self._check_ready(snapshot, "now")

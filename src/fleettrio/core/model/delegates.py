@@ -39,6 +39,7 @@ class Permit(msgspec.Struct, frozen=True):
 
     commands: tuple[str, ...] = ()
     everything: bool = False
+    automatic: bool = True
 
 
 class Delegation(msgspec.Struct, frozen=True, kw_only=True):

@@ -212,11 +212,10 @@ class Launcher:
             for problem in integration.requirements.check(program, arguments, env, None if profile.sandbox else cwd):
                 log.warning("starting an agent without hooks", agent=spec.name, problem=problem)
             launch = integration.launch(program, arguments, env)
-            if spec.permit and integration.permit:
+            if (permit := spec.permit) and integration.permit:
                 top = _worktree_top(cwd, profile.roots)
-                launch = integration.permit(
-                    launch, Unattended(spec.permit.commands, spec.permit.everything, top, cwd, env)
-                )
+                session = Unattended(permit.commands, permit.everything, top, cwd, env, permit.automatic)
+                launch = integration.permit(launch, session)
         except ConfigError as error:
             if integration.plan:  # the profile's own options conflict with ours, so it relies on `setup`
                 return spec

@@ -20,6 +20,8 @@ class Unattended(msgspec.Struct, frozen=True):
     worktree: Path
     cwd: Path
     env: Mapping[str, str]
+    automatic: bool = True
+    """Whether it may use a mode in which its provider reviews requests."""
 
     def setting(self, key: str, files: tuple[str, ...]) -> object:
         """Return one of the client's settings, or None. The arguments are as for `Setting`."""

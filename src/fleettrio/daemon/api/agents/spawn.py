@@ -93,7 +93,7 @@ class SpawnMethods:
         permits = {name: permit for name, permit in delegation.permits.items() if name != params.name}
         profile = self._gateway.spawns.profiles.get(params.profile)
         if params.permit and profile and profile.is_builtin:
-            permits[params.name] = Permit(tuple(params.permit.commands), params.permit.everything)
+            permits[params.name] = msgspec.convert(params.permit, Permit, from_attributes=True)
         if permits != delegation.permits:
             await self._executor.handle(DelegationChanged(sender, msgspec.structs.replace(delegation, permits=permits)))
 

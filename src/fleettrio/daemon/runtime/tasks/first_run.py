@@ -21,6 +21,7 @@ from fleettrio.transports.steering import SteeringError
 __all__ = ("decide_first_run", "first_run_question", "settled_state")
 
 NEXT_SCREEN_S, SETTLE_S = 8.0, 2.0
+LOADING_S = 30.0
 
 
 async def first_run_question(gid: Gid, executor: Executor) -> DialogView | None:
@@ -57,6 +58,10 @@ async def decide_first_run(gid: Gid, request: str, executor: Executor, *, allow:
 async def settled_state(transport: Transport) -> AgentState:
     """Return a starting client's state. Claude Code shows its composer briefly before some of its questions."""
     deadline = trio.current_time() + SETTLE_S
+    terminal = unwrap(transport)
+    with trio.move_on_after(LOADING_S):
+        while isinstance(terminal, Pasting) and await terminal.is_loading():  # noqa: ASYNC110 - no event to wait for
+            await trio.sleep(0.2)
     while (state := await transport.state()) is AgentState.IDLE and trio.current_time() < deadline:  # noqa: ASYNC110
         await trio.sleep(0.2)
     return state

@@ -82,11 +82,12 @@ def permit(plan: Launch, session: Unattended) -> Launch:
     arguments = [*plan.arguments]
     position = arguments.index("--settings") + 1
     settings = json.loads(arguments[position])
+    mode = session.setting("permissions.defaultMode", _SETTINGS)
     if session.everything:
         settings["skipDangerousModePermissionPrompt"] = True
         arguments.append("--dangerously-skip-permissions")
-    elif mode := session.setting("permissions.defaultMode", _SETTINGS):
-        arguments += [] if mode in ("auto", "bypassPermissions") else ["--permission-mode=acceptEdits"]
+    elif not session.automatic or mode not in (None, "auto", "bypassPermissions"):
+        arguments.append("--permission-mode=acceptEdits")
     commands = (re.sub(r"[\\()*]", r"\\\g<0>", command) for command in session.commands)
     settings["permissions"]["allow"] += [f"Edit(/{session.worktree}/**)", *(f"Bash({each})" for each in commands)]
     arguments[position] = json.dumps(settings)
