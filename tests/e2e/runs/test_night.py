@@ -12,7 +12,7 @@ from fleettrio.runs.store import RunStore, run_folders
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.teams import grant, new_project
-from tests.support.runs import CHECK, PROFILE, await_run, changed, profile, review, run
+from tests.support.runs import CHECK, PROFILE, await_run, changed, profile, review, run, shown
 
 
 @pytest.fixture(scope="module")
@@ -109,6 +109,9 @@ def test_stop_cancels_what_is_unfinished_and_keeps_all_work(fleet, tmp_path):
     repo = new_project(tmp_path)
     run(box, repo, ["DO: touch a", f"DO: touch half {tmp_path}/began; sleep 900", "DO: touch c"])
     await_run(box, repo, lambda _: (tmp_path / "began").exists())
+    runner = f"run-{shown(box, repo).summary.id[:8]}"
+    for command in (("stop",), ("detach", "--forget"), ("token", "create", "--name")):
+        assert box.cli(*command, runner).code == FAILED
     box.ok("stop", "run:tasks", cwd=repo.folder)
     _, report = review(box, repo, "--wait")
     assert outcomes(report) == [("unchecked", "yes"), ("cancelled", None), ("cancelled", None)]

@@ -30,6 +30,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import Action, CloseInbox, DropEntity, EndAgent, RecordEntity, WatchEntity
+from fleettrio.core.model.delegates import PROTECTED
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import AgentEnded
 from fleettrio.core.model.handlers import Handlers, Refused
@@ -121,6 +122,8 @@ class Stops:
             raise Refused("not-an-agent", "")
         if not self.is_authorised(host, gid):
             raise Refused("not-authorised", f"{host} has no stop grant and did not spawn this agent")
+        if gid in self._spawns.delegations.by_gid:
+            return self._control_server.finish(row, now, InboxState.FAILED, reason="not-an-agent", detail=PROTECTED)
         if body.as_member and (why := self.why_skipped(gid, host, by, body.project)):
             return self._control_server.finish(row, now, InboxState.FAILED, reason=why[0], detail=why[1])
         spawn = self._spawns.rows.get(gid)

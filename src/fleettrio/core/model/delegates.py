@@ -1,7 +1,7 @@
 """Delegates: local programs that start and supervise agents for an operator who is away.
 
 Rules:
-1. Only the daemon enrols one. It is a pull client.
+1. Only the daemon enrols, changes or removes one. It is a pull client.
 2. It may spawn its profiles on this host, under its root. It may peek at, interrupt, deny and stop those agents and no
    others, and may approve nothing.
 3. Its messages have depth 0 and are no loop. To its own agents, they have the authority of its operator.
@@ -25,9 +25,10 @@ from fleettrio.core.model.rows import SpawnRow
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.gids import derive_gid
 
-__all__ = ("ROLE", "SETTING", "WORKER_ROLES", "Delegation", "DelegationChanged", "Delegations", "Permit")
+__all__ = ("PROTECTED", "ROLE", "SETTING", "WORKER_ROLES", "Delegation", "DelegationChanged", "Delegations", "Permit")
 
 SETTING = "delegates"
+PROTECTED = "it supervises other agents, and ends with their work"
 ROLE = "supervised"
 """The role of a delegate's agents, which keeps them out of the pool `role:worker`."""
 WORKER_ROLES = ("worker", ROLE)

@@ -16,6 +16,7 @@ import trio
 from fleettrio import schema
 from fleettrio._util.processes import is_running
 from fleettrio.core.fleet.roster import UnknownRecipient
+from fleettrio.core.model.delegates import PROTECTED
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import NOT_FRESH, Entity
 from fleettrio.core.model.topology import ALL_GROUP
@@ -102,6 +103,7 @@ class AttachMethods:
         entity = self._named(params.name)
         if entity.gid == self._gateway.settings.me.human:
             raise CallError(USAGE, "bad-name", "the operator cannot be detached")
+        self._protect_delegate(entity)
         is_spawned = self._gateway.spawns.active_row(entity.gid) is not None
         if entity.status in ("starting", "stopping") or (params.forget and is_spawned):
             text = f"{entity.name} was spawned by this host and must be stopped instead of detached"
@@ -139,7 +141,15 @@ class AttachMethods:
 
     # --- helpers
 
+    def _protect_delegate(self, entity: Entity) -> None:
+        if entity.gid in self._gateway.delegations.by_gid:
+            hint = "to end a run: fleettrio stop run:NAME"
+            raise CallError(
+                FAILED, "not-an-agent", f"cannot change {entity.name}: {PROTECTED}", hint, "ask the operator"
+            )
+
     async def _register(self, entity: Entity, known: Entity | None) -> None:
+        self._protect_delegate(entity)
         if known is not None and (known.target, known.pid) != (entity.target, entity.pid):
             self._executor.permissions.forget(entity.gid)
             self._executor.agent_states.forget(entity.gid)  # those reports came from its previous session
