@@ -7,6 +7,7 @@ imports nothing.
 
 __all__ = (
     "ANNOUNCEMENT",
+    "ERASED_TEXT",
     "LINK_NEEDS_OPERATOR",
     "LINK_STATES",
     "OUTAGE_FIXES",
@@ -51,6 +52,9 @@ WORDS_BY_REASON = {
 
 OUTAGE_FIXES = {"login": "log in to its client", "credit": "add credit to its account"}
 """What a person must do for an unavailable agent. The other reasons end by themselves."""
+
+ERASED_TEXT = "[erased]"
+"""What people see in place of an erased text."""
 
 ANNOUNCEMENT = "Permission needed"
 """The start of a message whose reply decides a request. Every view shows such a message whole and unformatted."""

@@ -6,8 +6,11 @@ import pytest
 
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
+from tests.compat.releases import since
 from tests.support.e2e.calls import attach, send, take_texts
 from tests.support.e2e.machines import free_port, invite, kill_services, machine, stopped
+from tests.support.e2e.teams import new_project
+from tests.support.stored_runs import stored_run
 
 
 @pytest.mark.parametrize("released", ["0.2"], indirect=True)  # the first release with `backup`
@@ -62,3 +65,16 @@ def test_released_managed_broker_is_rebuilt_with_its_logins(release_0_2, current
         wait_until("the member is back", lambda: box.status().broker == "connected")
         sent = send(box, "reader@desk").msg_id
         assert take_texts(new, reader) == {"hello": sent}
+
+
+@since("0.4")
+def test_release_restores_a_backup_that_has_runs(released, tmp_path):
+    file = str(tmp_path / "backup.db")
+    with machine("old") as old, machine("new") as new:
+        new.ok("up")
+        stored_run(new.paths, new_project(tmp_path))
+        new.ok("backup", file)
+        old.env["PYTHONPATH"] = str(released)
+        old.ok("restore", file)
+        assert old.paths.key_file.read_bytes() == new.paths.key_file.read_bytes()
+        assert b"SECRET=1" not in old.paths.store.read_bytes()

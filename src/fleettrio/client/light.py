@@ -29,7 +29,7 @@ RESULTS = {
     "places": "places unanswered",
     "status": "host fleet_id version pid started_at home implementation broker broker_detail broker_since lane waiting "
     "outstanding unanswered refused problems next_step fleet out_of_date checks build files_bytes links",
-    "attention": "items",
+    "attention": "items runs managed",
     "beside": "away_since meanwhile mail waiting",
     "show": "messages journal interrupted attempts",
     "peek": "agent status since paused turn task waiting queued queue dialog output attach may unavailable project "

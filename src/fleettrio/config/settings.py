@@ -69,7 +69,8 @@ class NotifySection(msgspec.Struct, frozen=True):
     """The events to notify about.
 
     `blocked`: an agent is at a dialog or unavailable. `loop`: a message loop was detected. `failed`: a message failed.
-    `reply`: a message arrived for the operator. `host`: a host went offline.
+    `reply`: a message arrived for the operator. `host`: a host went offline. A run that has stalled, could not start
+    or has finished counts as `blocked`, `failed` or `reply`.
     """
     command: tuple[str, ...] = ()
     """A program and its arguments, run without a shell for each notification.

@@ -43,16 +43,15 @@ from fleettrio.core.state.outbox import Outbox, may_have_copy
 from fleettrio.core.state.outcomes import OTHER_COPY
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import HostId, MsgId, Now, Seconds, TraceId
+from fleettrio.states import ERASED_TEXT
 from fleettrio.wire.files import contents_of
 from fleettrio.wire.gids import is_msg_id, new_msg_id
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("ERASED_TEXT", "ERASES", "EraseRequested", "Erasures", "ScrubFailed", "Scrubbed", "origin_of", "redacted")
+__all__ = ("ERASES", "EraseRequested", "Erasures", "ScrubFailed", "Scrubbed", "origin_of", "redacted")
 
 ERASES = "ERASE"
 """Listed among a host's kinds."""
-ERASED_TEXT = "[erased]"
-"""What people see in place of the text."""
 PROCEDURE = "erase"
 FIRST_RETRY_S, MAX_RETRY_S = 0.2, 600.0
 MAX_CALLS = 16

@@ -21,7 +21,7 @@ from fleettrio.runs.repository import Repository
 from fleettrio.runs.store import RunStore, stored_runs
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, Combined, RunAgent, RunProfile, RunRequest, StartedRun
 
-__all__ = ("drop", "follow_up", "start", "stop")
+__all__ = ("drop", "erase", "follow_up", "start", "stop")
 
 _NEW = "add --new to start another run"
 
@@ -175,6 +175,13 @@ def stop(store: RunStore) -> int:
             with store.editing(n) as task:
                 _cancel(task)
     return len(numbers)
+
+
+def erase(store: RunStore, n: int) -> None:
+    """Remove a task's texts, without which it cannot continue."""
+    with store.editing(n) as task:
+        task.is_erased = True
+        _cancel(task)
 
 
 def _cancel(task: Task) -> None:

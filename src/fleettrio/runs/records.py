@@ -9,6 +9,7 @@ import msgspec
 
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.schema.runs import AttemptView, Changes, Combined, RunAgent, RunOptions
+from fleettrio.states import ERASED_TEXT
 
 __all__ = ("SUCCEEDED", "UNFINISHED", "Attempt", "Run", "RunError", "Step", "Task", "now_ms")
 
@@ -59,6 +60,8 @@ class Task(msgspec.Struct, kw_only=True):
     reason: str = ""
     is_cancelled: bool = False
     """Asks the runner to end the current attempt."""
+    is_erased: bool = False
+    """Keeps its texts out of the database, including those that an attempt has yet to store."""
     dropped_by: Literal["", "file", "review"] = ""
     history: list[Attempt] = []
     failures: list[str] = []
@@ -95,6 +98,20 @@ class Task(msgspec.Struct, kw_only=True):
     def attempt(self) -> Attempt:
         return self.history[-1]
 
+    def redact(self) -> None:
+        """Remove all that the operator, the agents and the checks have written."""
+        self.title = ERASED_TEXT
+        self.text = ERASED_TEXT
+        self.follow_ups = dict.fromkeys(self.follow_ups, ERASED_TEXT)
+        self.answer = self.answer and ERASED_TEXT
+        self.earlier_answer = ""
+        self.output = ""
+        self.denied = [ERASED_TEXT] * len(self.denied)
+        self.questions = [ERASED_TEXT] * len(self.questions)
+        for attempt in self.history:
+            attempt.prompt = ""
+            attempt.detail = ""
+
 
 class Run(msgspec.Struct, kw_only=True):
     """A run, without its tasks. `schema.runs.RunSummary` describes the fields that it shares."""
@@ -129,6 +146,11 @@ class Run(msgspec.Struct, kw_only=True):
     @property
     def is_over(self) -> bool:
         return self.state in ("finished", "refused")
+
+    @property
+    def is_disposable(self) -> bool:
+        """Whether it has no work that exists only here."""
+        return self.state == "refused" or (self.is_over and self.fetched_at > 0)
 
     @property
     def runner_name(self) -> str:

@@ -118,5 +118,6 @@ def requeue(task: Task) -> None:
     task.reason = ""
     task.failures = []
     task.is_cancelled = False
+    task.is_erased = False
     task.dropped_by = ""
     task.combined = None

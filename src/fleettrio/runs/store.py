@@ -116,6 +116,8 @@ class RunStore:
             self._query("REPLACE INTO run VALUES (1, ?)", msgspec.json.encode(run))
 
     def put(self, task: Task) -> None:
+        if task.is_erased:
+            task.redact()
         with self.transaction():
             self._query(
                 "REPLACE INTO tasks VALUES (?, ?, ?, ?)", task.n, task.state, task.combined, msgspec.json.encode(task)

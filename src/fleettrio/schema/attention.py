@@ -50,6 +50,7 @@ class AttentionItem(msgspec.Struct, kw_only=True):
     - `held`: messages wait for `resume`, because of a `loop` or because they are `paused`.
     - `stalled`: tasks wait for a pool or an agent that cannot work.
     - `inactive`: an agent has a task, and has shown no activity for 30 minutes.
+    - `run`: a run has stalled, could not start, or has finished and was not fetched. `id` begins with its id.
     - `task`: a task ended without an answer.
     - `message`: the operator has an unread message.
     - `more`: a host has `count` older items of the kind `reason`, beyond the 100 that it lists.
@@ -65,17 +66,17 @@ class AttentionItem(msgspec.Struct, kw_only=True):
     target: str = ""
     """For `held` and `unavailable`, the value to pass to `resume`. Empty if everything is paused.
 
-    For `stalled`, an agent to relaunch, if any.
+    For `stalled`, an agent to relaunch, if any. For `run`, its name.
     """
     state: str = ""
-    """A task's outcome: `ended`, `failed`, `expired` or `unconfirmed`."""
+    """A task's outcome: `ended`, `failed`, `expired` or `unconfirmed`. For `run`, its state."""
     reason: str = ""
     """A code for the cause. For `unreached`, it is `offline`, `host-silent`, `not-granted`, `unknown-kind` (its release
-    is too old) or that of another error."""
+    is too old) or that of another error. A finished run is `incomplete` unless `fleettrio review` would succeed."""
     until: int = 0
     """When a question expires or a limit is reset; 0 if unknown."""
     count: int = 1
-    """For `held`, the number of messages."""
+    """For `held`, the number of messages, and for `run`, that of tasks."""
     preview: str = ""
     """The start of the message or task, or the text of the error. Notifications leave it out."""
     text: str = ""
@@ -88,6 +89,10 @@ class Attention(msgspec.Struct):
     """What needs the operator."""
 
     items: list[AttentionItem]
+    runs: list[AttentionItem] = []
+    """The unfinished runs, whether or not they need the operator."""
+    managed: list[str] = []
+    """The other hosts that the list covers, including the unreached ones."""
 
 
 class Dismiss(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):

@@ -101,7 +101,7 @@ class ControlResult(msgspec.Struct):
 
 
 class Prune(msgspec.Struct, forbid_unknown_fields=True):
-    """List or remove the panes, worktrees, projects and inboxes of agents that no longer exist."""
+    """List or remove the panes, worktrees, projects and inboxes of agents that no longer exist, and runs."""
 
     take: bool = False
     """Remove them instead of only listing them."""
@@ -111,7 +111,7 @@ class Orphan(msgspec.Struct):
     """A resource left behind by an agent that no longer exists."""
 
     kind: str
-    """`pane`, `worktree`, `project` or `inbox`."""
+    """`pane`, `worktree`, `project`, `inbox` or `run`."""
     what: str
     """The resource's name or path."""
     detail: str

@@ -333,7 +333,7 @@ def varied_results(role):
             checks=[Check("clock", False, role)],
             links=[LinkView("beta", "box", "retrying", "")],
         ),
-        "attention": Attention([item] * 7),
+        "attention": Attention([item] * 7, [AttentionItem(id="2@beta", kind="run", host="beta", text="it runs")]),
         "show": Shown(
             [canned.view(preview=text, progress=role, via="rewake"), canned.view(gid="g", to="all")],
             [canned.journal(detail=text)],

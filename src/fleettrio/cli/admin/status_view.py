@@ -30,7 +30,9 @@ __all__ = ("show_status",)
 def show_status(connect: Callable[..., Link], *, check: bool = False, as_json: bool = False) -> int:
     """Print the daemon's status and what needs the operator. Without `check`, return 0 even if there are problems."""
     with connect(warns=False) as client:
-        found, items = fetch_status(client), fetch_attention(client)
+        found = fetch_status(client)
+        attention = fetch_attention(client)
+    items = attention.items if attention else None
     if as_json:
         print_json(as_dict(found) | {"attention": items})
     else:

@@ -16,6 +16,7 @@ from fleettrio._util.locks import lock_holder
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.admin.lifecycle import keep_down
 from fleettrio.cli.common.connect import try_connect
+from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, warn
 from fleettrio.cli.common.pipes import input_pipe, output_pipe
@@ -27,6 +28,7 @@ from fleettrio.daemon.store.repair import repair
 from fleettrio.daemon.store.snapshot import pending_work
 from fleettrio.deploy.backup.contents import decode_contents
 from fleettrio.deploy.backup.restoring import Restorer
+from fleettrio.deploy.backup.runs import restore_runs, save_runs
 from fleettrio.deploy.backup.saving import Collector
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.deploy.broker.settings import files_of
@@ -34,6 +36,8 @@ from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import HostKeyFile, read_host_key
 from fleettrio.ids import short_id
+from fleettrio.runs.store import run_folders
+from fleettrio.runs.upkeep import end_agents
 
 __all__ = ("backup", "fix_store", "restore")
 
@@ -48,10 +52,10 @@ _IN_DOUBT = "older messages to agents may have been delivered already, so they e
 @click.argument("file", type=click.Path(dir_okay=False, readable=False, allow_dash=True))
 @click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
 @click.option(
-    "--store-only", is_flag=True, help="Leave out the keys and settings. Such a file cannot rebuild the host."
+    "--store-only", is_flag=True, help="Leave out the keys, settings and runs. Such a file cannot rebuild the host."
 )
 def backup(file: str, force: bool, store_only: bool) -> int:
-    """Save this host's keys, settings and store to FILE.
+    """Save this host's keys, settings, store and runs to FILE.
 
     The daemon can keep running. `fleettrio restore` rebuilds the host from FILE on any machine, including its managed
     broker. Attached files are left out. FILE is not encrypted, and anyone who can read it can act as this host, so
@@ -80,6 +84,7 @@ def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) ->
         raise FleetTrioError(f"there is no store at {paths.store}", hint="the first `fleettrio up` creates it")
     collected = None if store_only else Collector(paths)
     files = collected.contents.encode() if collected else b""
+    pieces = save_runs(paths.runs_dir, collected.warnings) if collected else ()
     if isinstance(file, pathlib.Path):
         target = file.resolve()
         if _is_reserved(paths, target) or (collected and target in collected.sources):
@@ -87,11 +92,11 @@ def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) ->
         if target.exists() and not (force and target.is_file()):
             hint = "choose another name, or overwrite a regular file with --force"
             raise FleetTrioError(f"{file} exists", hint=hint)
-        backups.back_up(paths.store, target, key.host, files)
+        backups.back_up(paths.store, target, key.host, files, pieces)
         found = target.stat()
         place, size = str(target), found.st_size
     else:
-        with backups.open_unnamed_backup(paths.store, key.host, files) as source:
+        with backups.open_unnamed_backup(paths.store, key.host, files, pieces) as source:
             _write_stream(source, file)
             place, size = file.name if isinstance(file.name, str) else "standard output", source.tell()
         found = os.fstat(file.fileno())
@@ -103,6 +108,8 @@ def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) ->
         mode = " (mode 0600)" if is_file else ""
         echo(f"  keep it private{mode}: it is not encrypted, and a reader can {power}", indent="  ")
         echo("  attached files are not included")
+        if run_folders(paths.runs_dir):
+            echo("  runs are included, without the work in progress in their checkouts")
         for warning in collected.warnings:
             warn(warning)
     if is_file and found.st_mode & 0o077:
@@ -131,7 +138,7 @@ def _write_stream(source: BinaryIO, stream: BinaryIO) -> None:
 def _is_reserved(paths: Paths, target: pathlib.Path) -> bool:
     own = (paths.config_file, paths.fleet_file, paths.of_coordinator.fleet_file, paths.keys_dir, files_of(paths).folder)
     is_store = target.parent == paths.store.parent.resolve() and target.name.startswith(paths.store.name)
-    return is_store or any(target.is_relative_to(path.resolve()) for path in (*own, paths.ssh_dir))
+    return is_store or any(target.is_relative_to(path.resolve()) for path in (*own, paths.ssh_dir, paths.runs_dir))
 
 
 @click.command(
@@ -148,6 +155,8 @@ def restore(file: str) -> int:
     restore may have been delivered already, so they are never injected: they end as unconfirmed, and pull clients get
     them marked as repeats. To downgrade, restore the copy store.db.vN and then install the older release. If
     FILE is -, the backup is read from standard input.
+
+    Runs that the home lacks are added. The agents of its own runs are ended, and their tasks start again.
     """
     with input_pipe(file) as pipe:
         paths = resolve_paths(os.environ)
@@ -167,17 +176,26 @@ def restore(file: str) -> int:
 
 def _restore(paths: Paths, source: pathlib.Path, name: pathlib.Path) -> None:
     """Restore the file `source`, which the user knows as `name`."""
+
+    def prepare() -> None:
+        end_agents(paths.runs_dir)  # an older store does not know them, so they would write into later attempts
+        keep_down(paths)  # the output may ask for steps before the start
+
     if files := backups.read_files(source, name):
         restorer = Restorer(paths, decode_contents(files, name), name, backups.stored_host(paths.store))
+        runs: list[str] = []
 
         def write() -> None:
+            runs.extend(restore_runs(paths.runs_dir, backups.read_pieces(source, name)))
             restorer.write()
-            keep_down(paths)  # the output may ask for steps before the start
+            prepare()
 
         kept = backups.restore(paths.store, source, restorer.key.host, restorer.key.solo, write, name=name)
         _print_files(paths, restorer, name)
+        for line in runs:
+            echo(f"  {one_line(line, 500)}", indent="  ")
     elif key := read_host_key(paths):
-        kept = backups.restore(paths.store, source, key.host, key.solo, lambda: keep_down(paths), name=name)
+        kept = backups.restore(paths.store, source, key.host, key.solo, prepare, name=name)
         echo(f"restored the store of {key.host} from {name}")
     else:
         raise FleetTrioError(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
-import shutil
 import sys
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from fleettrio.cli.admin.leftovers import find_programs, print_installation
 from fleettrio.cli.admin.lifecycle import keep_down, stop_daemon, stop_managed_broker
 from fleettrio.cli.admin.service import remove_services
 from fleettrio.cli.admin.setup import confirm, display_path, undo_setup
+from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, note
 from fleettrio.config.paths import Paths, resolve_paths
@@ -26,12 +26,15 @@ from fleettrio.daemon.store.rollback import counter_path
 from fleettrio.daemon.store.snapshot import pending_work
 from fleettrio.deploy.broker.settings import files_of
 from fleettrio.deploy.services.catalogue import log_file
-from fleettrio.errors import FAILED, ConfigError, StoreError
+from fleettrio.errors import FAILED, ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import read_host_key
 from fleettrio.integrations import reply_spool
 from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
+from fleettrio.runs.store import RunStore, run_folders, stored_runs
+from fleettrio.runs.upkeep import describe, end_agents, leave_behind
+from fleettrio.runs.worktree_files import delete
 from fleettrio.ssh.links import read_links
 from fleettrio.ssh.shell import Login
 
@@ -57,12 +60,15 @@ def uninstall(purge: bool, end_programs: bool, yes: bool) -> int:
 
     Agents keep running. With --purge, you are asked whether to end those that fleettrio started, in the background or
     on its tmux server. --yes alone leaves them running. Your own programs, and agents in herdr, are never ended.
+
+    The agents of runs are always ended. --purge cancels unfinished runs, and keeps results that were not fetched.
     """
     paths = resolve_paths(os.environ)
     require_operator(paths)
     if purge:
         _warn_of_data_loss(paths)
         _warn_of_bridge(paths)
+    _warn_of_runs(paths)
     confirm("Undo all harness setups and stop the daemon?", yes=yes)
     problems = sum(not _try_undo(harness, paths) for harness in harnesses_with_setup())
     echo(stop_daemon() or "the daemon is not running")
@@ -71,6 +77,7 @@ def uninstall(purge: bool, end_programs: bool, yes: bool) -> int:
     if stop_managed_broker(paths):
         echo("the broker has stopped")
     remove_services(paths)
+    end_agents(paths.runs_dir)
     if problems:
         note("nothing else was removed, because the setup records are needed to try again")
         return FAILED
@@ -85,6 +92,8 @@ def uninstall(purge: bool, end_programs: bool, yes: bool) -> int:
     if doomed:
         echo("deleted")
     _print_remaining(paths)
+    if purge:
+        _leave_runs(paths)
     for step in steps:
         print(step)
     print_installation(Path(sys.prefix))
@@ -154,6 +163,29 @@ def _warn_of_data_loss(paths: Paths) -> None:
         echo("the managed broker would be lost, with its logins and the messages queued for other hosts", indent="  ")
 
 
+def _warn_of_runs(paths: Paths) -> None:
+    for run in stored_runs(paths.runs_dir):
+        if not run.is_disposable:
+            fate = "they will be kept" if run.is_over else "its agents will be ended, and its work kept"
+            echo(f"{one_line(describe(run), 300)}; {fate}", indent="  ")
+
+
+def _leave_runs(paths: Paths) -> None:
+    """Say how to get at the work of the runs that a purge has kept."""
+    for folder in run_folders(paths.runs_dir):
+        store = RunStore(folder)
+        try:
+            leave_behind(store)
+            echo(f"{one_line(describe(store.run()), 300)}; to get its work, run in that project:", indent="  ")
+        except (OSError, FleetTrioError) as problem:
+            note(f"the work in {display_path(folder)} has no branch names: {problem}")
+            continue
+        refspecs = (f"{refs}:{refs}" for refs in ("refs/heads/run/*", "refs/fleettrio/runs/*"))
+        print(f"  git fetch {shlex.join([str(folder / 'repo.git'), *refspecs])}")
+        if any(folder.glob("checkouts/*")):
+            echo(f"  work in progress is in {display_path(folder / 'checkouts')}", indent="  ")
+
+
 def _warn_of_bridge(paths: Paths) -> None:
     root = Root(paths.default_bridge_root)
     with contextlib.suppress(OSError, ConfigError):
@@ -195,6 +227,8 @@ def _owned_paths(paths: Paths) -> list[Path]:
         paths.default_bridge_root,
         paths.files_dir,
         paths.packs_dir,
+        *(paths.runs_dir / run.id for run in stored_runs(paths.runs_dir) if run.is_disposable),
+        *paths.runs_dir.glob(".*"),
         paths.ssh_dir,
         paths.down_marker,
         state / "setup",
@@ -211,11 +245,8 @@ def _owned_paths(paths: Paths) -> list[Path]:
 
 def _purge(paths: Paths) -> None:
     for path in _owned_paths(paths):
-        if path.is_dir() and not path.is_symlink():
-            shutil.rmtree(path)
-        else:
-            path.unlink()
-    work = (paths.state_dir / "worktrees", paths.state_dir / "worktrees-git", paths.projects_dir)
+        delete(path)
+    work = (paths.state_dir / "worktrees", paths.state_dir / "worktrees-git", paths.projects_dir, paths.runs_dir)
     for folder in dict.fromkeys((*work, paths.state_dir, paths.config_dir)):
         if folder.is_dir() and not any(folder.iterdir()):
             folder.rmdir()
@@ -227,9 +258,10 @@ def _print_remaining(paths: Paths) -> None:
     for path in remaining:
         if path.parent not in remaining:
             echo(f"kept: {display_path(path)}", indent="  ")
+    work = (paths.state_dir / "worktrees", paths.projects_dir, paths.runs_dir)
     if _owned_paths(paths):
         echo("  to delete keys, messages, settings and logs, run `fleettrio uninstall --purge`", indent="  ")
-    elif worktrees := [*sorted(paths.state_dir.glob("worktrees/*")), *sorted(paths.projects_dir.glob("*"))]:
+    elif worktrees := [path for folder in work for path in sorted(folder.glob("*"))]:
         for worktree in worktrees:
             echo(f"kept: {display_path(worktree)}", indent="  ")
         echo("  agents may have left work there; review each, then use `git worktree remove` or delete it", indent="  ")

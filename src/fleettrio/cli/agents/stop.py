@@ -155,6 +155,8 @@ def prune(yes: bool, as_json: bool) -> int:
 
     Lists their panes, worktrees, projects and inboxes, and removes them with --yes. Unsaved or unfetched work is always
     kept. Messages in a removed inbox are rejected, and their senders are notified.
+
+    Also lists this host's runs, and removes those that could not start, or have finished and were fetched.
     """
     with connect() as client:
         pruned: Pruned = client.call("prune", Prune(yes), 300.0)

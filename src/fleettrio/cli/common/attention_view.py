@@ -8,25 +8,34 @@ from fleettrio.client.errors import CallFailed
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from fleettrio.client.link import Link
-    from fleettrio.schema.attention import AttentionItem
+    from fleettrio.schema.attention import Attention, AttentionItem
 
-__all__ = ("fetch_attention", "print_attention")
+__all__ = ("fetch_attention", "print_attention", "print_runs")
 
 _SHOWN_PER_KIND = 5
 _INDENT = " " * 4
 
 
-def fetch_attention(client: Link) -> list[AttentionItem] | None:
+def fetch_attention(client: Link) -> Attention | None:
     """Return the list, or None if the caller is not the operator or the daemon is of an earlier release."""
     if not client.welcome.is_person:
         return None
     try:
-        items: list[AttentionItem] = client.call("attention", {}).items
+        attention: Attention = client.call("attention", {})
     except CallFailed as error:
         if error.reason not in ("no-such-method", "token-socket", "store"):  # `status` reports these as problems
             raise
         return None
-    return items
+    return attention
+
+
+def print_runs(attention: Attention) -> None:
+    """Print a line for each unfinished run that is not among the items."""
+    listed = {item.id for item in attention.items}
+    if runs := [run for run in attention.runs if run.id not in listed]:
+        for run in runs:
+            echo(f"{run.text} in {run.preview}", indent="  ")
+        print()
 
 
 def print_attention(items: list[AttentionItem], *, is_brief: bool = False) -> None:

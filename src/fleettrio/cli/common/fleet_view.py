@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from fleettrio._util.sizes import format_size
-from fleettrio.cli.common.attention_view import fetch_attention, print_attention
+from fleettrio.cli.common.attention_view import fetch_attention, print_attention, print_runs
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import advise, echo, format_time, print_table
@@ -44,12 +44,16 @@ def show_fleet(connect: Callable[..., Link]) -> int:
     """Print the fleet overview. Return 0 even if there are problems; `status --check` tests for those."""
     with connect(warns=False) as client:
         activity: ActivitySummary = client.call("beside", {})
-        status, items = fetch_status(client), fetch_attention(client)
+        status = fetch_status(client)
+        attention = fetch_attention(client)
+    items = attention.items if attention else None
     _print_absence(activity)
     if items:
         print_attention(items, is_brief=True)
         print()
-    elif items is None:
+    if attention:
+        print_runs(attention)
+    else:
         _print_mail(activity)
     print_header(status)
     fleet = status.fleet

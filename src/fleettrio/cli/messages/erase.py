@@ -14,6 +14,7 @@ __all__ = ("erase",)
 
 _BEYOND_REACH = (
     "clients' transcripts and terminals, saved attachments, replies that quote it, notifications, backups, "
+    "the commit messages and fetched branches of runs, "
     "and copies in the broker's queues, which are encrypted unless they are for an earlier release"
 )
 
@@ -28,7 +29,8 @@ def erase(message_id: str, as_json: bool) -> int:
     they reconnect. The record of who sent it, and when, stays. This cannot be undone.
 
     An agent can erase what it sent, and the operator any message on this host. @last is the last one that you sent.
-    The recorded output of the command and stream agents that had the message is cleared too.
+    The recorded output of the command and stream agents that had the message is cleared too. If it belongs to a
+    run's task, that task loses its title, text, answer and output, and is cancelled if it is unfinished.
 
     Exits with 0 if every host that was asked has confirmed, 6 if one has not yet (check later with `fleettrio show
     ID`), and 3 if one has failed or cannot be asked.

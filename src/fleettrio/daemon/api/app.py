@@ -48,6 +48,7 @@ from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.messages.work import WorkMethods
 from fleettrio.daemon.api.runs.methods import RunMethods
+from fleettrio.daemon.api.runs.pruning import prune_runs
 from fleettrio.daemon.api.runs.runners import Runners
 from fleettrio.daemon.api.server import token_socket
 from fleettrio.daemon.api.server.admission import Admission
@@ -97,7 +98,7 @@ async def run_local_socket(
     host_calls = HostCalls(executor)
     methods: dict[str, Handler] = {}
     runners = Runners(config.paths, executor.gateway.settings.me.host, Delegates(executor), launches.env)
-    attention = AttentionMethods(executor, ManagedHosts(executor, host_calls, methods))
+    attention = AttentionMethods(executor, ManagedHosts(executor, host_calls, methods), notifier, runners.summaries)
     heads = Heads(executor, host_calls)
     messages = InspectMethods(executor, heads)
     operator = OperatorMethods(executor, notifier)
@@ -133,7 +134,7 @@ async def run_local_socket(
         AskMethods(executor, messages),
         SpawnMethods(executor, host_calls, launches.refresh_profiles),
         messages.steering,
-        PruneMethods(executor, launches.launcher),
+        PruneMethods(executor, launches.launcher, functools.partial(prune_runs, runners)),
         relaunch,
         RunMethods(config.paths, executor, host_calls, launches, runners),
         DeadLetterMethods(executor, trust),

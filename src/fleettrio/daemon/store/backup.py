@@ -5,6 +5,7 @@ Invariants:
 2. A store that is replaced is renamed, never deleted.
 3. A backup carries a mark, so that a daemon that opens it makes it safe first (`store.rollback`).
 4. A backup is a valid store. The host's keys and settings are in one extra table, which a store in use never has.
+   Any further rows there are *pieces* of larger files, which releases up to 0.4.0 ignore.
 5. While a backup waits for a pipe, its file has no name, so a killed command leaves no keys behind.
 """
 
@@ -14,13 +15,14 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import itertools
 import os
 import secrets
 import shutil
 import sqlite3
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
@@ -42,6 +44,7 @@ __all__ = (
     "drafted",
     "open_unnamed_backup",
     "read_files",
+    "read_pieces",
     "replace_store",
     "restore",
     "spooled",
@@ -49,28 +52,32 @@ __all__ = (
 )
 
 _NOT_A_BACKUP = "name a file that `fleettrio backup` wrote"
+_SPARE_PAGES = 256
 
 
-def back_up(store: Path, target: Path, host: str, files: bytes = b"") -> None:
+def back_up(store: Path, target: Path, host: str, files: bytes = b"", pieces: Iterable[bytes] = ()) -> None:
     """Write a consistent, compact copy of the store and `files` to `target`, replacing it. May raise `StoreError`."""
     with drafted(target, f"backing up {store} to {target}") as draft:
-        _write_backup(store, draft, host, files)
+        _write_backup(store, draft, host, files, pieces)
         os.replace(draft, target)
         sync_folder(target.parent)
 
 
-def open_unnamed_backup(store: Path, host: str, files: bytes = b"") -> BinaryIO:
+def open_unnamed_backup(store: Path, host: str, files: bytes = b"", pieces: Iterable[bytes] = ()) -> BinaryIO:
     """Return what `back_up` would write, as an open file that is already deleted. May raise `StoreError`."""
     with drafted(store, f"backing up {store} in its folder") as draft:
-        _write_backup(store, draft, host, files)
+        _write_backup(store, draft, host, files, pieces)
         return draft.open("rb")
 
 
-def _write_backup(store: Path, draft: Path, host: str, files: bytes) -> None:
+def _write_backup(store: Path, draft: Path, host: str, files: bytes, pieces: Iterable[bytes]) -> None:
     with open_read_only(store) as source, _copy(source, store, draft, host) as copy:
         if files:
             copy.execute(f"CREATE TABLE {FILES_TABLE}(data BLOB NOT NULL, sha256 BLOB NOT NULL)")
-            copy.execute(f"INSERT INTO {FILES_TABLE} VALUES (?, ?)", (files, hashlib.sha256(files).digest()))
+            rows = ((data, hashlib.sha256(data).digest()) for data in itertools.chain([files], pieces))
+            copy.execute("BEGIN")
+            copy.executemany(f"INSERT INTO {FILES_TABLE} VALUES (?, ?)", rows)
+            copy.execute("COMMIT")
 
 
 @contextlib.contextmanager
@@ -100,6 +107,15 @@ def read_files(backup: Path, name: Path | None = None) -> bytes:
         return files
 
 
+def read_pieces(backup: Path, name: Path) -> Iterator[bytes]:
+    """Yield the `pieces` of a backup that has `files`. May raise `StoreError`, which calls the backup `name`."""
+    with _open_backup(backup, name) as source:
+        for data, digest in source.execute(f"SELECT data, sha256 FROM {FILES_TABLE} ORDER BY rowid LIMIT -1 OFFSET 1"):
+            if not isinstance(data, bytes) or hashlib.sha256(data).digest() != digest:
+                raise damaged(f"{name} is damaged: its files no longer match their hash")
+            yield data
+
+
 def stored_host(store: Path) -> str:
     """Return the id of the host that last used the store, or an empty string if that is unknown."""
     with contextlib.suppress(*STATEMENT_ERRORS, ValueError), open_read_only(store) as connection:
@@ -127,6 +143,8 @@ def restore(
     make_private_folder(store.parent)
     with hold_lock(store), drafted(store, f"restoring {name}") as draft:
         with _open_backup(backup, name) as source, _copy(source, name, draft, host, solo) as copy:
+            if copy.execute("PRAGMA freelist_count").fetchone()[0] > _SPARE_PAGES:  # where the pieces were
+                copy.execute("VACUUM")
             clear_index(copy)  # VACUUM may renumber rows
             secure_restored(copy, len(MIGRATIONS), SystemClock().wall())
         write_files()

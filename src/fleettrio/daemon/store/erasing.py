@@ -23,7 +23,7 @@ import msgspec
 from fleettrio.core.agents.spawn_client import PROMPT
 from fleettrio.core.erasure import origin_of, redacted
 from fleettrio.core.model.actions import DropBody, KeepBody, RecordInbox, RecordSent, StoreAction, StoreMessage
-from fleettrio.core.model.rows import Erasure
+from fleettrio.core.model.rows import Erasure, InboxRow
 from fleettrio.core.outbound import resting
 from fleettrio.core.outbound.stored_send import load_request
 from fleettrio.daemon.store.journal import STEPS, without_details
@@ -36,7 +36,7 @@ from fleettrio.wire.files import Content, contents_of
 from fleettrio.wire.kinds import MESSAGE_KINDS
 from fleettrio.wire.plain import dump_plain
 
-__all__ = ("TOO_LARGE", "listed_files", "parties", "redact", "redact_action", "rewrite")
+__all__ = ("TOO_LARGE", "listed_files", "parties", "received", "redact", "redact_action", "rewrite")
 
 TOO_LARGE = "too-large"
 
@@ -133,6 +133,12 @@ def rewrite(connection: sqlite3.Connection, path: Path, limit_s: float = math.in
 def listed_files(connection: sqlite3.Connection, me: HostId) -> set[tuple[HostId, Content]]:
     """Return the attachments of the messages that are not erased, each with the host that it came from."""
     return {(host, content) for host, files in connection.execute(_LISTED, (me,)) for content in contents_of(files)}
+
+
+def received(connection: sqlite3.Connection, erasure: Erasure) -> list[InboxRow]:
+    """Return the rows of a message's recipients on this host."""
+    query = f"SELECT {LEDGER.columns} FROM ledger WHERE {_RECEIVED}"
+    return [*map(LEDGER.row, connection.execute(query, {"id": erasure.msg_id, "origin": erasure.origin}))]
 
 
 def parties(connection: sqlite3.Connection, erasure: Erasure, me: HostId) -> list[Gid]:

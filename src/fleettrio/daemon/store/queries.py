@@ -15,13 +15,13 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from fleettrio._accel import leaf_of
-from fleettrio.core.erasure import ERASED_TEXT
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.daemon.store.errors import is_corrupt
 from fleettrio.daemon.store.outcome import OUTCOME
 from fleettrio.daemon.store.schema import DELIVERED, OF_AGENT, OF_SENDER, OPEN, REPLY_TEXT, SENT_TEXT, UNANSWERED
 from fleettrio.daemon.store.tables import BUS, ENTITY, LEDGER, OUTBOX, StoredMessage
 from fleettrio.ids import Gid, MsgId, TraceId, WallMs
+from fleettrio.states import ERASED_TEXT
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_msg_id
 

@@ -3,6 +3,7 @@
 import contextlib
 import hashlib
 import itertools
+import os
 import shutil
 import sqlite3
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from fleettrio._util.files import list_names
 from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.keys import PublicKey, create_identity, read_identity, read_trusted, write_trusted
 from fleettrio.config.paths import Paths, resolve_paths
@@ -19,14 +21,18 @@ from fleettrio.daemon.store.rollback import FILES_TABLE
 from fleettrio.daemon.store.schema import MIGRATIONS, migrate
 from fleettrio.deploy.backup import restoring
 from fleettrio.deploy.backup.contents import decode_contents
+from fleettrio.deploy.backup.runs import PIECE_BYTES
 from fleettrio.errors import FAILED, ConfigError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import make_host_key, make_operator_token, read_host_key, write_host_key
 from fleettrio.identity.owner import add_host, create_fleet, remove_host
 from fleettrio.identity.private_files import write_private
 from fleettrio.identity.rotation import next_key
+from fleettrio.runs.store import RunStore
 from fleettrio.wire.fleet import DEFAULT_GRANTS, HostKey
+from tests.support.e2e.teams import new_project
 from tests.support.store_damage import PAGE_BYTES, alter, zero_page
+from tests.support.stored_runs import stored_run
 
 NOW = 1_800_000_000_000
 
@@ -295,3 +301,43 @@ def test_interrupted_restore_can_be_repeated(desk, new, file, monkeypatch, writt
         assert new.run("restore", file).code == FAILED
     new.ok("restore", file)
     assert new.without_store() == desk.without_store()
+
+
+def test_runs_are_restored_with_shared_objects_once_and_leave_nothing_in_the_store(desk, new, file, tmp_path):
+    repo = new_project(tmp_path)
+    (repo.folder / "large").write_bytes(os.urandom(2 * PIECE_BYTES))
+    repo.commit(0, "lead")
+    stores = [stored_run(desk.paths, repo, name=name) for name in ("one", "two", "damaged")]
+    (stores.pop().folder / "run.db").write_text("damaged" * 100)
+    assert "run.db" in desk.ok("backup", file).err
+    new.ok("restore", file)
+    assert list_names(new.paths.runs_dir) == sorted(store.folder.name for store in stores)
+    for store in stores:
+        folder = new.paths.runs_dir / store.folder.name
+        assert RunStore(folder).task(1) == store.task(1)
+        assert repo.git("-C", str(folder / "repo.git"), "fsck", store.task(1).commit) == ""
+        assert os.access(folder / "include/.env", os.X_OK)
+    assert file.stat().st_size < 4 * PIECE_BYTES
+    assert new.paths.store.stat().st_size < PIECE_BYTES
+
+
+def test_restore_keeps_the_newer_run_of_the_home(desk, file, tmp_path):
+    store = stored_run(desk.paths, new_project(tmp_path))
+    desk.ok("backup", file)
+    with store.editing(1) as task:
+        task.answer = "newer"
+    desk.ok("restore", file)
+    assert store.task(1) == task
+
+
+@pytest.mark.parametrize("name", [None, b"a/include/../../../escaped", b"../include/escaped", b"a/checkouts/b"])
+def test_backup_with_a_damaged_or_misnamed_piece_is_refused(desk, new, file, tmp_path, name):
+    stored_run(desk.paths, new_project(tmp_path))
+    desk.ok("backup", file)
+    if name:
+        piece = msgspec.msgpack.encode({"name": name, "mode": 0o600})
+        with contextlib.closing(sqlite3.connect(file, isolation_level=None)) as connection:
+            connection.execute("INSERT INTO backup_files VALUES (?, ?)", (piece, hashlib.sha256(piece).digest()))
+    else:
+        alter(file, b"SECRET=1")
+    assert (new.run("restore", file).code, new.files()) == (FAILED, {})

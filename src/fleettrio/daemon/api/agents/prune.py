@@ -6,6 +6,8 @@ worktree had unsaved work. By default, `prune` only lists them.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 import trio
 
 from fleettrio import schema
@@ -31,7 +33,10 @@ POLL_S = 0.1
 class PruneMethods:
     """The handler for `prune`."""
 
-    def __init__(self, executor: Executor, launcher: Launcher) -> None:
+    def __init__(
+        self, executor: Executor, launcher: Launcher, prune_runs: Callable[[bool], Awaitable[list[schema.Orphan]]]
+    ) -> None:
+        self._prune_runs = prune_runs
         self._executor = executor
         self._gateway = executor.gateway
         self._launcher = launcher
@@ -42,6 +47,7 @@ class PruneMethods:
 
     async def prune(self, params: schema.Prune, _caller: Caller, _connection: Connection) -> schema.Pruned:
         orphans = [*await self._panes(params.take), *await self._worktrees(params.take)]
+        orphans += await self._prune_runs(params.take)
         orphans += await self._launcher.prune_projects(remove=params.take)
         if session := self._executor.session:
             orphans += await self._inboxes(session, params.take)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import itertools
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from operator import attrgetter
 
@@ -21,19 +21,24 @@ from fleettrio.core.model.endings import end_reason
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.rows import CALL, SIZE_SEPARATOR, AgentStatus, InboxRow, InboxState
 from fleettrio.core.tasks.availability import needs_person
+from fleettrio.daemon.api.attention.runs import is_unfinished, needs_operator, run_items
 from fleettrio.daemon.api.attention.wording import PREVIEW
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.api.views.outages import unavailable_view
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store import attention as stored
 from fleettrio.ids import Gid, HostId, MsgId, short_id
-from fleettrio.schema.attention import AttentionItem
+from fleettrio.schema.attention import Attention, AttentionItem
+from fleettrio.schema.runs import RunSummary
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.kinds import Kind
 
 __all__ = ("KINDS", "LocalItems", "rank")
 
-KINDS = ("unreached", "question", "blocked", "unavailable", "held", "stalled", INACTIVE, "task", "message", "more")
+KINDS = (
+    *("unreached", "question", "blocked", "unavailable", "held", "stalled", INACTIVE),
+    *("run", "task", "message", "more"),
+)
 MAX_PER_KIND = 100
 _QUICK_SCAN_S, _REST_FACTOR = 0.05, 20
 """A slower scan of the outbox is reused for this many times as long as it took, which bounds the cost of polling."""
@@ -45,9 +50,10 @@ def rank(item: AttentionItem) -> tuple[int, int]:
 
 
 class LocalItems:
-    """This host's items, without their wording."""
+    """This host's items, without their wording. `summaries` describes its runs, and blocks."""
 
-    def __init__(self, executor: Executor) -> None:
+    def __init__(self, executor: Executor, summaries: Callable[[], list[RunSummary]]) -> None:
+        self._summaries = summaries
         self._executor = executor
         self._gateway = executor.gateway
         self._store = executor.store
@@ -56,10 +62,14 @@ class LocalItems:
         self._former_names: dict[Gid, str] = {}
         self._scanned_commits, self._next_scan = -1, 0.0
 
-    async def listed(self) -> list[AttentionItem]:
+    async def runs(self) -> list[AttentionItem]:
+        return run_items(await trio.to_thread.run_sync(self._summaries))
+
+    async def listed(self) -> Attention:
         """Return the newest items of each kind, and one that counts the others."""
         items = list[AttentionItem]()
-        for kind, group in itertools.groupby(sorted(await self._all(), key=rank), attrgetter("kind")):
+        runs = await self.runs()
+        for kind, group in itertools.groupby(sorted(await self._all(runs), key=rank), attrgetter("kind")):
             found = [*group]
             items += found[-MAX_PER_KIND:]
             if (count := len(found) - MAX_PER_KIND) > 0:
@@ -68,18 +78,20 @@ class LocalItems:
         bodies = await self._store.messages([(MsgId(item.msg_id), self._me.human) for item in unread])
         for item, message in zip(unread, bodies, strict=True):
             item.preview = one_line(message.body, PREVIEW) if message else ""
-        return items
+        return Attention(items, [*filter(is_unfinished, runs)])
 
     async def dismiss(self, names: Collection[str]) -> tuple[int, list[str]]:
         """Dismiss the items with these ids or kinds. Return their number, and the ids that name nothing."""
-        items = [item for item in await self._all() if item.id in names or item.kind in names or "all" in names]
+        items = await self._all(await self.runs())
+        items = [item for item in items if item.id in names or item.kind in names or "all" in names]
         await self._store.dismiss({item.id: item.since for item in items}, self._executor.clock.now().wall)
         return len(items), sorted(set(names) - {"all", *KINDS, *(item.id for item in items)})
 
-    async def _all(self) -> list[AttentionItem]:
+    async def _all(self, runs: list[AttentionItem]) -> list[AttentionItem]:
         dismissed = await self._store.dismissed()
         tasks = [self._task(task) for task in await self._unanswered_tasks() if task.msg_id not in dismissed]
         items = [*self._agents(), *self._held(), *self._stalls(), *self._inactive(), *self._unread(), *tasks]
+        items += filter(needs_operator, runs)
         return [item for item in items if dismissed.get(item.id) != item.since]
 
     def _agents(self) -> Iterator[AttentionItem]:

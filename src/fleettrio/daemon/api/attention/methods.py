@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Container
+from collections.abc import Callable, Container
 
 import trio
 
@@ -14,12 +14,14 @@ from fleettrio.daemon.api.attention.agent_state import agent_state
 from fleettrio.daemon.api.attention.items import KINDS, LocalItems, rank
 from fleettrio.daemon.api.attention.managed import LIMIT_S, ManagedHosts
 from fleettrio.daemon.api.attention.report import Reports
+from fleettrio.daemon.api.attention.runs import RunAlerts, needs_operator
 from fleettrio.daemon.api.attention.wording import worded
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.errors import StoreError
 from fleettrio.ids import HostId
 from fleettrio.schema.attention import (
@@ -31,6 +33,7 @@ from fleettrio.schema.attention import (
     ShowAgentState,
     ShowAttention,
 )
+from fleettrio.schema.runs import RunSummary
 
 __all__ = ("AttentionMethods",)
 
@@ -42,11 +45,14 @@ POLL_S, IDLE_POLL_S = 5.0, 30.0
 class AttentionMethods:
     """The handlers of this package."""
 
-    def __init__(self, executor: Executor, managed: ManagedHosts) -> None:
+    def __init__(
+        self, executor: Executor, managed: ManagedHosts, notifier: Notifier, summaries: Callable[[], list[RunSummary]]
+    ) -> None:
         self._executor = executor
         self._here = executor.gateway.settings.me.host
         self._managed = managed
-        self._local = LocalItems(executor)
+        self._local = LocalItems(executor, summaries)
+        self._run_alerts = RunAlerts(executor, notifier)
 
     def methods(self) -> dict[str, Handler]:
         return {
@@ -58,11 +64,11 @@ class AttentionMethods:
         }
 
     async def attention(self, params: ShowAttention, _caller: Caller, _connection: Connection) -> Attention:
-        items = await self._items([] if params.local else self._managed.hosts(), OVERVIEW_S)
-        if any(item.kind == "unreached" for item in items):
+        found = await self._gather([] if params.local else self._managed.hosts(), OVERVIEW_S)
+        if any(item.kind == "unreached" for item in found.items):
             dismissed = await self._executor.store.dismissed()
-            items = [item for item in items if not self._absence(item).items() & dismissed.items()]
-        return Attention(items)
+            found.items = [item for item in found.items if not self._absence(item).items() & dismissed.items()]
+        return found
 
     async def agent_state(self, params: ShowAgentState, _caller: Caller, _connection: Connection) -> AgentState:
         return agent_state(params.agent, self._executor.gateway, self._executor.clock.now().wall)
@@ -90,7 +96,7 @@ class AttentionMethods:
         """Dismiss the `unreached` items that are named by id or kind. Return their number for each such name."""
         counts = {name: 0 for name in names if name == "unreached"}
         if any(name.startswith("unreached") for name in names):
-            for item in await self._items(self._managed.hosts(), OVERVIEW_S):
+            for item in (await self._gather(self._managed.hosts(), OVERVIEW_S)).items:
                 name = item.id if item.id in names else item.kind
                 if name in names and (absence := self._absence(item)):
                     await self._executor.store.dismiss(absence, self._executor.clock.now().wall)
@@ -112,21 +118,26 @@ class AttentionMethods:
         gateway = self._executor.gateway
         while True:
             await trio.sleep(min(POLL_S if self._managed.hosts() else IDLE_POLL_S, gateway.settings.notify_interval_s))
-            if (hosts := self._managed.hosts()) or gateway.components.alerts.limit.deferred:
-                with isolated("attention"), contextlib.suppress(StoreError):
+            with isolated("attention"), contextlib.suppress(StoreError):
+                hosts = self._managed.hosts()
+                deferred = gateway.components.alerts.limit.deferred
+                if hosts or deferred or any(map(needs_operator, await self._local.runs())):
                     began = self._executor.clock.now().mono
-                    items = await self._items(hosts, LIMIT_S)
+                    items = (await self._gather(hosts, LIMIT_S)).items
                     answered = frozenset(hosts).difference(item.host for item in items if item.kind == "unreached")
                     await self._executor.handle(AttentionListed(tuple(map(_listed, items)), answered, began))
+                    await self._run_alerts.notify(items)
 
-    async def _items(self, hosts: list[HostId], limit_s: float) -> list[AttentionItem]:
+    async def _gather(self, hosts: list[HostId], limit_s: float) -> Attention:
         requests = dict.fromkeys(hosts, ShowAttention(local=True))
         results, items = await self._managed.ask(requests, "attention", Attention, limit_s)
-        results[self._here] = Attention(await self._local.listed())
+        results[self._here] = await self._local.listed()
         items += [worded(item, host, self._here) for host, result in results.items() for item in result.items]
         if self._executor.gateway.settings.is_owner:  # this operator gave those rights
             items = [item for item in items if item.host == self._here or not _is_rights_notice(item)]
-        return sorted((item for item in items if not _is_listed_twice(item, results)), key=rank)
+        items = sorted((item for item in items if not _is_listed_twice(item, results)), key=rank)
+        runs = [worded(item, host, self._here) for host, result in results.items() for item in result.runs]
+        return Attention(items, sorted(runs, key=rank), [*hosts])
 
 
 def _is_listed_twice(item: AttentionItem, hosts: Container[str]) -> bool:

@@ -19,6 +19,7 @@ __all__ = ("PREVIEW", "unreached", "worded")
 
 PREVIEW = 200
 _FIELD = 140
+_RUN_STATES = {"finished": "has finished", "stalled": "has stalled", "refused": "could not start"}
 
 
 def unreached(host: str, reason: str, error: str, here: str) -> AttentionItem:
@@ -65,6 +66,11 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
             return f"tasks from {host} are stalled at {agent} ({reason})", fix
         case "inactive":
             return inactive_text(agent), f"peek {quote(agent)}"
+        case "run":
+            name = item.target + f"@{host}" * (host != here)
+            state = _RUN_STATES.get(item.state, f"is {item.state}")
+            cause = ", but not every task succeeded" if reason == "incomplete" else reason and f" ({reason})"
+            return f"the run {name} {state}{cause}", f"review --name {quote(name)}"
         case "task":
             cause = ": ".join(filter(None, (item.state, reason)))
             return f"a task for {agent} got no answer ({cause})", f"show {message}"

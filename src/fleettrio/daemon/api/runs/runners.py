@@ -73,7 +73,7 @@ class Runners:
         async with self.lock:
             store = self.store(run_id)
             run = await trio.to_thread.run_sync(store.run)
-            if run.state != "refused" and not (run.is_over and run.fetched_at):
+            if not run.is_disposable:
                 return False
             await self._delegates.retire(run.runner_name)
             await trio.to_thread.run_sync(remove_tree, store.folder.rename(self.folder / f".{run_id}"))

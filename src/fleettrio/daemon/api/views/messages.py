@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fleettrio.core.erasure import ERASED_TEXT, redacted
+from fleettrio.core.erasure import redacted
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.endings import INTERRUPTED, end_reason
 from fleettrio.core.model.envelopes import claim_of
@@ -31,6 +31,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN
 from fleettrio.ids import HostId, MsgId, WallMs, short_id
 from fleettrio.schema import JournalLine, MessageView, SentStatus
+from fleettrio.states import ERASED_TEXT
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.kinds import MESSAGE_KINDS

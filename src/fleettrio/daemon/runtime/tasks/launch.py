@@ -270,7 +270,7 @@ class LaunchRunner:
             raise LaunchError("no-such-profile", f"profile {row.profile} is no longer in the configuration")
         if delegation := self._executor.gateway.delegations.over(row.spawn_id):
             root = os.fsdecode(delegation.root)
-            env = profile.env | tree_mark(self._started_as(row))
+            env = profile.env | tree_mark(self._started_as(row)) | tree_mark(root)  # the latter needs no store
             return msgspec.structs.replace(profile, cwd=root, roots=(root,), env=env, approver="")
         return profile
 

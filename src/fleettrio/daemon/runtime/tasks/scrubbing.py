@@ -8,9 +8,11 @@ from functools import partial
 from pathlib import Path
 
 import trio
+from msgspec.structs import replace
 
 from fleettrio._util.observe import get_logger
 from fleettrio.config.paths import Paths
+from fleettrio.core.asks.task_questions import task_of
 from fleettrio.core.erasure import Scrubbed, ScrubFailed
 from fleettrio.core.model.rows import Erasure
 from fleettrio.daemon.runtime.executor import Executor
@@ -19,6 +21,8 @@ from fleettrio.daemon.store.files.blobs import BlobId
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid
 from fleettrio.integrations import reply_spool
+from fleettrio.runs.records import RunError
+from fleettrio.runs.upkeep import erase_tasks
 from fleettrio.transports.child_process import ChildProcess
 from fleettrio.transports.process import erase_output
 from fleettrio.wire.files import contents_of
@@ -48,7 +52,7 @@ async def run_scrubbing(executor: Executor, paths: Paths, bridge_root: Path) -> 
             if not timeout.cancelled_caught or trio.current_time() >= retry_at:
                 retry_at = math.inf
                 await _scrub(executor, paths, bridge_root, busy)
-        except (StoreError, OSError) as error:
+        except (StoreError, RunError, OSError) as error:
             log.error("erasing failed", reason=str(error))
             await executor.handle(ScrubFailed(str(error)))
             retry_at = trio.current_time() + RETRY_S
@@ -63,6 +67,8 @@ async def _scrub(executor: Executor, paths: Paths, bridge_root: Path, busy: set[
     for erasure in due:
         gids = await store.history.read(partial(erasing.parties, erasure=erasure, me=me))
         kept = await trio.to_thread.run_sync(_other_files, paths, bridge_root)
+        if erasure.origin == me:  # as are all messages of a run
+            kept += await trio.to_thread.run_sync(erase_tasks, paths.runs_dir, await _with_request(executor, erasure))
         for gid in gids:
             if remaining := await _erase_output(executor, paths, gid):
                 busy.add(gid)
@@ -71,6 +77,17 @@ async def _scrub(executor: Executor, paths: Paths, bridge_root: Path, busy: set[
                 kept += await trio.to_thread.run_sync(_work_folders, paths, Path(spawn.tree))
         shared = sorted(str(blobs.path(blob_id)) for blob_id in _files([erasure]) & listed)
         await executor.handle(Scrubbed(erasure.name, (*map(str, dict.fromkeys(kept)), *shared)))
+
+
+async def _with_request(executor: Executor, erasure: Erasure) -> set[str]:
+    """Return the id of a message, and that of any request to its sender which it answers or asks about."""
+    history = executor.store.history
+    msg_ids: set[str] = {erasure.msg_id}
+    for row in await history.read(partial(erasing.received, erasure=erasure)):
+        if request := row.re or task_of(row):
+            recipients = await history.read(partial(erasing.received, erasure=replace(erasure, msg_id=request)))
+            msg_ids.update(each.msg_id for each in recipients if each.gid == row.sender)
+    return msg_ids
 
 
 def _files(erasures: Iterable[Erasure]) -> set[BlobId]:

@@ -1,0 +1,27 @@
+"""The runs among the results of `prune`."""
+
+from __future__ import annotations
+
+import trio
+
+from fleettrio.daemon.api.runs.runners import Runners
+from fleettrio.errors import FleetTrioError
+from fleettrio.runs.store import RunStore, run_folders
+from fleettrio.runs.upkeep import describe
+from fleettrio.schema import Orphan
+
+__all__ = ("prune_runs",)
+
+
+async def prune_runs(runners: Runners, remove: bool) -> list[Orphan]:
+    """List the runs. With `remove`, delete those that have nothing left to fetch."""
+    found = []
+    for folder in await trio.to_thread.run_sync(run_folders, runners.folder):
+        orphan = Orphan("run", str(folder), "")
+        try:
+            orphan.detail = describe(await trio.to_thread.run_sync(RunStore(folder).run))
+            orphan.gone = remove and await runners.remove(folder.name)
+        except (OSError, FleetTrioError) as error:
+            orphan.detail = str(error)
+        found.append(orphan)
+    return found

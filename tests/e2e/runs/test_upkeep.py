@@ -1,0 +1,72 @@
+"""A run that is under way while its host is backed up, restored or uninstalled, or its task erased."""
+
+import shlex
+import shutil
+
+import pytest
+
+from fleettrio._util.processes import is_running
+from fleettrio.runs.store import RunStore, run_folders
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.teams import new_project
+from tests.support.runs import PROFILE, await_run, changed, review, run
+from tests.support.stored_runs import stored_run
+
+
+@pytest.fixture
+def repo(tmp_path):
+    return new_project(tmp_path)
+
+
+@pytest.fixture
+def host():
+    with Fleet(None, "desk", more=PROFILE) as fleet:
+        yield fleet["desk"]
+
+
+@pytest.fixture
+def server(host, repo, tmp_path):
+    """Start a run, and return the pid of a server that its second task has started. That task's next attempt passes."""
+    file = tmp_path / "server"
+    hang = f"touch half; setsid sleep 600 >/dev/null 2>&1 & echo $! > {file}; sleep 600"
+    tasks = [f"DO: mkdir {tmp_path}/once && touch a", f"hunter2 DO: test -e {file} || {{ {hang}; }}; touch b"]
+    started = run(host, repo, tasks, "--check", "true", "--attempts", "1")
+    assert started.code == 0, started.err
+    return int(wait_until("the second task hangs", lambda: file.exists() and file.read_text(), 300))
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_restored_run_continues(host, repo, server, tmp_path, is_lost):
+    file = str(tmp_path / "backup.db")
+    host.ok("backup", file)
+    host.kill()
+    host.ok("restore", file)
+    assert not is_running(server)
+    if is_lost:
+        shutil.rmtree(host.paths.runs_dir)
+        host.ok("restore", file)
+    host.up()
+    await_run(host, repo)
+    code, report = review(host, repo)
+    assert (code, changed(repo, "HEAD", "run/tasks/all")) == (0, ["a", "b"])
+    assert [changed(repo, "HEAD", ref) for ref in report["tasks"][1]["kept"]] == ([] if is_lost else [["half"]])
+
+
+def test_erased_task_is_cancelled(host, repo, server):
+    (folder,) = run_folders(host.paths.runs_dir)
+    host.ok("erase", *wait_until("the id is stored", lambda: RunStore(folder).task(2).messages))
+    await_run(host, repo)
+    assert [task["state"] for task in review(host, repo)[1]["tasks"]] == ["passed", "cancelled"]
+    assert (is_running(server), b"hunter2" in (folder / "run.db").read_bytes()) == (False, False)
+
+
+def test_purge_ends_the_agents_and_keeps_what_was_not_fetched(host, repo, server):
+    (folder,) = run_folders(host.paths.runs_dir)
+    stored_run(host.paths, repo, name="fetched", fetched_at=2**50)
+    lines = host.ok("uninstall", "--purge", "--yes").out.decode().splitlines()
+    assert (is_running(server), run_folders(host.paths.runs_dir)) == (False, [folder])
+    (command,) = (shlex.split(line) for line in lines if line.startswith("  git fetch"))
+    repo.git(*command[1:])
+    assert changed(repo, "HEAD", repo.git("rev-parse", "--branches=run/tasks")) == ["a"]
+    assert (any(folder.glob("checkouts/*/half")), RunStore(folder).task(2).is_cancelled) == (True, True)

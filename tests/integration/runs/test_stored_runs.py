@@ -1,0 +1,116 @@
+"""Stored runs under "needs you" and in notifications, `prune` and `erase`. The daemons run in the test's process."""
+
+import shlex
+
+import pytest
+
+from fleettrio.daemon.api.attention import methods
+from fleettrio.errors import FAILED
+from fleettrio.runs.records import Task
+from fleettrio.runs.store import run_folders
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.attention import NOTIFYING, items, manage, notified, wait_item
+from tests.support.e2e.calls import attach, call, send, take
+from tests.support.e2e.teams import new_project
+from tests.support.in_process import InProcessFleet, shared_process
+from tests.support.stored_runs import stored_run
+
+SECRET = "hunter2"
+
+
+@pytest.fixture
+def fleet(monkeypatch):
+    monkeypatch.setattr(methods, "OVERVIEW_S", 10.0)  # or a slow box would be listed as silent
+    monkeypatch.setattr(methods, "POLL_S", 0.3)
+    monkeypatch.setattr(methods, "IDLE_POLL_S", 0.3)
+    with shared_process(), InProcessFleet("laptop", "box", more=NOTIFYING) as fleet:
+        manage(fleet, "laptop", "box")
+        yield fleet
+
+
+@pytest.fixture
+def alone():
+    with shared_process(), InProcessFleet("desk", standalone=True) as fleet:
+        yield fleet["desk"]
+
+
+@pytest.fixture
+def repo(tmp_path):
+    return new_project(tmp_path)
+
+
+def await_notified(host, name):
+    """Wait for a notification of this run, and return the event and the run of all so far."""
+
+    def told():
+        return [(line.split()[0], line.split()[-1]) for line in notified(host, "") if "fleettrio review" in line]
+
+    wait_until(f"{host.name} is told of {name}", lambda: name in (run for _, run in told()))
+    return told()
+
+
+def test_finished_run_is_notified_once_and_listed_until_it_is_fetched(fleet, repo):
+    laptop, box = fleet
+    laptop.stop()
+    stored_run(box.paths, repo)
+    assert await_notified(box, "tasks") == [("reply", "tasks")]
+    laptop.up()
+    item = wait_item(laptop, "run")
+    assert (item.state, item.reason, item.count) == ("finished", "", 1)
+    stored_run(box.paths, repo, "refused", name="bad")
+    assert await_notified(laptop, "bad@box") == [("reply", "tasks@box"), ("failed", "bad@box")]
+    laptop.stop()
+    laptop.up()
+    stored_run(box.paths, repo, name="last")
+    assert await_notified(laptop, "last@box").count(("reply", "tasks@box")) == 1
+    laptop.ok(*shlex.split(item.command)[1:], cwd=repo.folder)
+    assert [item.target for item in items(laptop, "run")] == ["bad", "last"]
+
+
+def test_unfinished_run_is_an_item_only_while_it_has_stalled(fleet, repo):
+    laptop, box = fleet
+    store = stored_run(box.paths, repo, "running")
+    assert (items(laptop, "run"), laptop.ok().out.count(b"run tasks@box")) == ([], 1)
+    with store.editing_run() as run:
+        run.enter("stalled", "login", SECRET)
+    assert await_notified(laptop, "tasks@box") == [("blocked", "tasks@box")]
+    assert (laptop.ok().out.count(b"run tasks@box"), SECRET in str(notified(laptop, ""))) == (1, False)
+    laptop.ok("status", "--dismiss", wait_item(laptop, "run").id)
+    assert items(laptop, "run") == []
+    with store.editing_run() as run:
+        store.put(Task(n=2, key="", title="", text="", state="failed"))
+        run.enter("finished")
+    assert wait_item(laptop, "run").reason == "incomplete"
+
+
+def test_prune_removes_only_the_runs_with_nothing_to_fetch(alone, repo):
+    kept = {stored_run(alone.paths, repo, state, name=state).folder for state in ("finished", "running")}
+    kept.add(damaged := stored_run(alone.paths, repo, name="damaged").folder)
+    (damaged / "run.db").write_text("damaged" * 100)
+    stored_run(alone.paths, repo, "refused", name="refused")
+    stored_run(alone.paths, repo, fetched_at=2**50)
+    assert [(orphan.kind, orphan.gone) for orphan in call(alone, "prune").orphans] == [("run", False)] * 5
+    assert alone.cli("prune", "--yes").code == FAILED
+    assert set(run_folders(alone.paths.runs_dir)) == kept
+
+
+@pytest.mark.parametrize(("erased", "state"), [("request", "working"), ("reply", "passed")])
+def test_erasing_a_message_erases_its_task_and_no_other(alone, repo, erased, state):
+    token = attach(alone, "worker")
+    ids = {"request": send(alone, "worker", SECRET).msg_id}
+    take(alone, token)
+    ids["reply"] = call(alone, "reply", token, re=ids["request"], body=b"done").messages[0].msg_id
+    store = stored_run(alone.paths, repo, text=SECRET)
+    store.put(other := Task(n=2, key="", title="other", text="other", messages=["another"]))
+    with store.editing(1) as task:
+        task.state = state
+        task.messages = [ids["request"]]
+        task.earlier_answer = task.attempt.prompt = task.attempt.detail = SECRET * 2_000
+        task.denied = task.questions = [SECRET]
+        task.follow_ups = {"key": SECRET}
+    result = call(alone, "erase", id=ids[erased])
+    assert (result.exit_code, result.hosts[0].kept) == (0, [str(store.folder / "repo.git")])
+    with store.editing(1) as task:
+        task.answer = SECRET  # as by a runner that had already read it
+    assert not [file for file in store.folder.glob("run.db*") if SECRET.encode() in file.read_bytes()]
+    assert (task.state, task.is_cancelled, store.task(2)) == (state, state == "working", other)
