@@ -13,6 +13,7 @@ from fleettrio.dashboard.downloads import unavailable_files
 from fleettrio.dashboard.managed import Call, locate
 from fleettrio.dashboard.messages import format_bodies, format_body, read_source
 from fleettrio.dashboard.resending import read_task, resend
+from fleettrio.dashboard.runs import read_diff
 from fleettrio.errors import FAILED
 from fleettrio.schema.asks import Answer
 from fleettrio.schema.attention import Dismiss, Dismissed
@@ -133,6 +134,7 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "files": lambda client, action: unavailable_files(client, action.target),
         "dead-letter": _dead_letter,
         "task": lambda client, action: read_task(client, action.target),
+        "run-diff": lambda client, action: read_diff(client, action.target),
         "control": lambda client, action: agents.await_control(client, action.target),
         "regions": lambda client, _action: client.call("regions", ShowRegions()),
     },

@@ -12,6 +12,7 @@ import msgspec
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.dashboard.agents import read_history, read_peek
 from fleettrio.dashboard.conversations import filters_of, read_overview
+from fleettrio.dashboard.runs import read_run, read_runs
 from fleettrio.errors import FAILED
 from fleettrio.schema import Empty, Inbox, Status, Trace
 from fleettrio.schema.activity import ShowActivity
@@ -60,6 +61,10 @@ def topics_of(query: Mapping[str, str]) -> list[Topic]:
     if agent:
         topics.append(Topic("peek", lambda client: read_peek(client, agent), 1.0, 15.0))
         topics.append(Topic("agent_history", lambda client: read_history(client, agent), 2.0))
+    if view == "runs":
+        topics.append(Topic("runs", read_runs, 3.0, 60.0))
+    if view == "run":
+        topics.append(Topic("run", lambda client: read_run(client, query.get("run", "")), 3.0, 60.0))
     if view == "regions":
         topics.append(Topic("regions", _read_regions, 10.0, 60.0))  # relays store a record of every call
     if trace_id:

@@ -4,7 +4,7 @@ import { handlers } from "./actions.js";
 import { post } from "./api.js";
 import { h } from "./dom.js";
 import { changed, state } from "./state.js";
-import { age, agentLink, agentUrl, badge, button, conversationUrl, count, empty, linkButton, name, problemText, shorten, time } from "./widgets.js";
+import { age, agentLink, agentUrl, badge, button, conversationUrl, count, empty, linkButton, name, problemText, runUrl, shorten, time } from "./widgets.js";
 
 /** Few enough are shown to leave room for the agents on the first screen. */
 const phone = matchMedia("(max-width: 640px)");
@@ -31,6 +31,7 @@ const KINDS = new Map(Object.entries({
   held: ["paused", "held", resume],
   stalled: ["paused", "stalled", (item) => (item.target ? linkButton("Review", agentUrl(item.target), item.target) : button("Show pool", "show-activity"))],
   inactive: ["paused", "inactive", (item) => linkButton("Review", agentUrl(item.agent), `the task of ${item.agent}`)],
+  run: ["working", "run", (item) => linkButton("Review", runUrl(item.id), `the run ${item.target}`)],
   task: ["failed", "unanswered", (item) => button("Resend", "compose-resend", `${reference(item)} ${item.id}`, `the task for ${item.agent}`)],
   message: ["working", "unread", messageButtons],
   more: ["", "more", (item) => button("Dismiss all of that kind", "dismiss-items", item.id)],

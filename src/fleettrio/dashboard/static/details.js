@@ -3,7 +3,8 @@
 import { agentPage } from "./agent.js";
 import { deadLetters } from "./dead_letters.js";
 import { regions } from "./regions.js";
+import { runList, runPage } from "./runs.js";
 
 export { searchResults } from "./search.js";
 export { timeline } from "./timeline.js";
-export const pages = { agent: agentPage, "dead-letters": deadLetters, regions };
+export const pages = { agent: agentPage, "dead-letters": deadLetters, regions, run: runPage, runs: runList };

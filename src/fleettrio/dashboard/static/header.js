@@ -40,6 +40,7 @@ export function header() {
     h("nav", {},
       tab("fleet", "Fleet"),
       tab("conversations", "Conversations"),
+      tab("runs", "Runs"),
       tab("dead-letters", "Dead letters", readsLetters, !state.dead_letters_error && state.dead_letters?.reported),
       tab("regions", "Regions", Boolean(state.has_regions))),
     h("div", { class: "actions" }, isLive && [

@@ -14,7 +14,7 @@ import "./spawn.js";
 import { changed, forgetLoaded, state } from "./state.js";
 import { conversationUrl } from "./widgets.js";
 
-const DETAIL_VIEWS = new Set(["agent", "dead-letters", "regions"]);
+const DETAIL_VIEWS = new Set(["agent", "dead-letters", "regions", "run", "runs"]);
 const PRELOAD_MS = 500;
 const element = (id) => document.getElementById(id);
 
@@ -75,20 +75,23 @@ function followWhileHidden() {
 
 function subscribe() {
   stopFollowing?.();
-  stopFollowing = document.hidden ? followWhileHidden() : follow({ view: state.view, trace: state.trace, agent: state.agent, ...filterQuery() }, onUpdate);
+  stopFollowing = document.hidden ? followWhileHidden() : follow({ view: state.view, trace: state.trace, agent: state.agent, run: state.runQuery, ...filterQuery() }, onUpdate);
 }
 
 function navigate() {
   takeToken();
   takeFilters();
-  const [, view, id = ""] = location.hash.split("/");
+  const [, view, id = "", task = "0"] = location.hash.split("/");
   // URLSearchParams decodes without throwing on a malformed escape.
   const decoded = new URLSearchParams(`id=${id}`).get("id");
   state.trace = view === "conversation" ? decoded : "";
   state.agent = view === "agent" ? decoded : "";
+  state.runId = view === "run" ? decoded : "";
+  state.runQuery = view === "run" ? `${decoded}/${task}` : "";
   state.view = state.trace ? "conversations" : view === "conversations" || DETAIL_VIEWS.has(view) ? view : "fleet";
   state.conversation = state.conversation_error = state.dead_letters_error = null;
   state.peek = state.peek_error = state.agent_history = state.agent_history_error = null;
+  state.run = state.run_task = state.run_error = null;
   forgetLoaded();
   subscribe();
   changed();

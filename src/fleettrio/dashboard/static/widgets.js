@@ -5,10 +5,10 @@ import { state } from "./state.js";
 import { OUTAGE_FIXES, WORDS, WORDS_BY_REASON } from "./states.js";
 
 const TONES = {
-  good: "up idle connected standalone injected drained answered done ready",
-  busy: "working starting injecting offered bridged",
-  warn: "paused loop away unknown outcome-unknown unconfirmed connecting suspect ended full unsupported resting disconnected retrying",
-  bad: "blocked failed expired down revoked refused-login kept-off stopped rolled-back needs-login host-key broken",
+  good: "up idle connected standalone injected drained answered done ready passed",
+  busy: "working starting injecting offered bridged running checking",
+  warn: "paused loop away unknown outcome-unknown unconfirmed connecting suspect ended full unsupported resting disconnected retrying stalled unchecked",
+  bad: "blocked failed expired down revoked refused-login kept-off stopped rolled-back needs-login host-key broken refused check-failed left-out",
 };
 
 export function badge(value, label = value === "left" ? "shut down" : value) {
@@ -68,6 +68,8 @@ export const agentLink = (address, label = address) =>
 export const route = (message) => h("span", { class: "route" }, name(message.sender), " → ", name(message.recipient));
 
 export const conversationUrl = (id) => `#/conversation/${encodeURIComponent(id)}`;
+
+export const runUrl = (reference) => `#/run/${encodeURIComponent(reference).replace("%40", "@")}`;
 
 /** A button that `actions.js` handles. `about` completes its accessible name. */
 export const button = (label, action, target = "", about = "") =>
