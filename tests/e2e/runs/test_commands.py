@@ -139,3 +139,12 @@ def test_review_waits_for_the_host_of_the_newest_run(fleet, repo):
         box.up()
         fleet.wait_heard()
     assert json.loads(process.communicate(timeout=300)[0])["run"] == "tasks"
+
+
+def test_a_clone_on_the_host_supplies_the_history_and_work_starts_in_the_callers_folder(fleet, repo, tmp_path):
+    repo.git("clone", "-q", ".", clone := str(tmp_path / "clone"))
+    repo.commit(0, "lead", src__new="x")
+    options = ("--on", "box", "--with", "scripted", "--cwd", clone, "--wait")
+    done = fleet["laptop"].cli("run", "-", *options, given=b"- DO: cp new a", cwd=repo.folder / "src", limit_s=300)
+    assert done.code == 0, done.err + done.text
+    assert changed(repo, "HEAD", "run/tasks/all") == ["src/a"]

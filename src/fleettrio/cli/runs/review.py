@@ -100,7 +100,7 @@ def _wait(session: Session, run: RunSummary) -> None:
             if view.summary.state == "stalled" and view.detail not in ("", explained):
                 session.line.clear()
                 warn(explained := view.detail)
-            session.show(status_of(view.summary))
+            session.show(status_of(view))
     except KeyboardInterrupt:
         session.line.clear()
         note(f"the run continues; `fleettrio stop run:{run.name}` ends it")

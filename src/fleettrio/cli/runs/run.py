@@ -252,7 +252,7 @@ def _start(
             blocked = [agent.name for agent in view.agents if agent.state == "blocked"]
             for name in blocked:
                 questions.pass_on(name)
-            session.show(f"waiting at a question: {', '.join(blocked)}" if blocked else status_of(view.summary))
+            session.show(f"waiting at a question: {', '.join(blocked)}" if blocked else status_of(view))
     except (KeyboardInterrupt, click.Abort):
         if started and started.is_new:
             session.reconnect()

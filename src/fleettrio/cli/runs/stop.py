@@ -44,7 +44,7 @@ def _outcome(session: Session, run: RunSummary, deadline: float) -> TeamResult:
             if view.summary.state == "finished":
                 detail = f"`fleettrio review --name {run.name}` shows its results"
                 return TeamResult(agent=address, outcome="stopped", detail=detail)
-            session.line.show(status_of(view.summary))
+            session.line.show(status_of(view))
     except CallFailed as error:
         if error.reason != "no-such-run":
             raise

@@ -11,7 +11,7 @@ from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.agents.peek_view import command_line, quote
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import echo, format_time, print_table
-from fleettrio.schema.runs import RunSummary, RunTask, RunView, TaskDetail
+from fleettrio.schema.runs import RunTask, RunView, TaskDetail
 
 __all__ = ("as_document", "counted", "print_quoted", "print_run", "print_task", "status_of")
 
@@ -33,11 +33,13 @@ def counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'s' * (count != 1)}"
 
 
-def status_of(run: RunSummary) -> str:
+def status_of(view: RunView) -> str:
     """Say in one line what a run is doing."""
+    run = view.summary
     counts = ", ".join(f"{count} {state}" for state, count in sorted(run.counts.items()) if count)
     if run.state == "starting":
-        return _PHASES.get(run.reason, "starting")
+        is_skipped = {"setup": not view.options.setup, "check": not view.options.check}.get(run.reason)
+        return "starting" if is_skipped else _PHASES.get(run.reason, "starting")
     if run.state == "running":
         return f"{_PHASES.get(run.reason, 'running')}: {counts}"
     return run.state + f" ({run.reason})" * bool(run.reason) + f": {counts}"
@@ -69,7 +71,7 @@ def print_quoted(heading: str, text: str) -> None:
 def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
     """Print a line for each task, and the commands that come next. Those repeat the `name` that the caller gave."""
     run = view.summary
-    echo(f"run {run.name} on {run.host}, {status_of(run)}", indent="  ")
+    echo(f"run {run.name} on {run.host}, {status_of(view)}", indent="  ")
     rows = [(str(task.n), task.state, task.title, _size(task), ", ".join(_remarks(task))) for task in view.tasks]
     print_table(("N", "STATE", "TASK", "DIFF", "NOTE"), rows, keep_whole=("N", "STATE", "DIFF"))
     print()
