@@ -172,7 +172,7 @@ def test_operator_commands_exist():
 def test_a_planted_bad_hint_is_found(good, bad, source):
     def found(word):
         [(_, text, is_shown)] = strings(ast.parse(f"hint = {source.format(word)}"))
-        return problems(text, "cli/agents/stop.py", is_shown)
+        return problems(text, "cli/stop.py", is_shown)
 
     assert found(good) == []
     assert len(found(bad)) == 1

@@ -62,7 +62,7 @@ COMMANDS = {
     "cli.runs.run": ("run",),
     "cli.runs.review": ("review",),
     "cli.agents.fetch": ("fetch",),
-    "cli.agents.stop": ("stop", "prune"),
+    "cli.stop": ("stop", "prune"),
     "cli.messages.inbox": ("inbox", "show", "cancel"),
     "cli.messages.erase": ("erase",),
     "cli.messages.files": ("files",),

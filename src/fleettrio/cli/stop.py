@@ -1,4 +1,4 @@
-"""`stop` and `prune`: stop agents on any host, and clean up after them."""
+"""`stop` and `prune`: stop agents and runs on any host, and clean up after them."""
 
 from __future__ import annotations
 
