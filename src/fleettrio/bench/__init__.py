@@ -34,6 +34,7 @@ BENCHMARKS = {
     "pool": "fleettrio.bench.benchmarks.pool",
     "files": "fleettrio.bench.benchmarks.files",
     "spawn": "fleettrio.bench.benchmarks.projects",
+    "runs": "fleettrio.bench.benchmarks.runs",
     "scale": "fleettrio.bench.benchmarks.scale",
     "memory": "fleettrio.bench.benchmarks.scale.memory",
     "monitoring": "fleettrio.bench.benchmarks.monitoring",
