@@ -52,8 +52,6 @@ class Checkout:
         self._private = folder / "indexes" / name
         self._index = self._private / "index"
         self._record = self._private / "start.json"
-        self._unresolved = objects.path / "unresolved"
-        """Lists the conflicts of each unclean snapshot, for an attempt that continues from it."""
 
     def reset(self, commit: str, merge: str = "") -> None:
         """Create the checkout, or discard all but its ignored files. With `merge`, leave that merge in progress."""
@@ -87,11 +85,7 @@ class Checkout:
             start = self._load()
             if not self._is_usable(start):
                 return Snapshot(start.commit, _MISSING)
-            snapshotter = Snapshotter(self._objects, git, start)
-            snapshot = snapshotter.take(message)
-            if snapshotter.conflicts:
-                write_durably(self._unresolved / snapshot.commit, json.dumps(snapshotter.conflicts).encode())
-            return snapshot
+            return Snapshotter(self._objects, git, start).take(message)
 
     def remove(self) -> None:
         if mode_of(self.path) or mode_of(self._private):
@@ -138,14 +132,12 @@ class Checkout:
         self._check_out(git, start.commit)
         self._objects.lend(self.path, start.commit)
         index = shutil.copy2(self._index, self.path / ".git/index")  # git compares its time with those of the files
-        if (unresolved := self._unresolved / start.commit).exists():
-            start.conflicts = dict.fromkeys(json.loads(unresolved.read_bytes()), 0)
         if start.merge:
             conflicts = begin_merge(git.using(GIT_DIR=self.path / ".git", GIT_INDEX_FILE=index), start.merge)
             shutil.copy2(index, self._index)
             stage(git, conflicts)
             present = (name for name in conflicts if mode_of(self.path, name))
-            start.conflicts |= {name: (self.path / name).lstat().st_mtime_ns for name in present}
+            start.conflicts = {name: (self.path / name).lstat().st_mtime_ns for name in present}
         start.tree = git("write-tree")
         with locked(self._include):
             names = files_below(self._include)

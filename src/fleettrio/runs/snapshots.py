@@ -85,7 +85,6 @@ class Snapshotter:
         self._given = [commit for commit in (start.commit, start.merge) if commit]
         self._history = History(objects, git, self._given)
         self._problems = [_REBASING] * self._history.is_rebasing
-        self.conflicts: list[str] = []
 
     def take(self, message: str) -> Snapshot:
         git = self._git
@@ -157,8 +156,8 @@ class Snapshotter:
         self._report(_UNREADABLE, unstored.union(filter(is_work, listing.unreadable)))
         unmerged = {one.path for one in staged if one.status == "U"}
         suspects = {*self._start.conflicts, *unmerged, *resolved} - unstored
-        self.conflicts = [name for name in suspects if self._has_conflict(name, is_unmerged=name in unmerged)]
-        self._report(_CONFLICTS, self.conflicts)
+        conflicts = [name for name in suspects if self._has_conflict(name, is_unmerged=name in unmerged)]
+        self._report(_CONFLICTS, conflicts)
         return {name: folder for name, folder in listing.nested.items() if is_work(name)}
 
     def _has_conflict(self, name: str, *, is_unmerged: bool) -> bool:

@@ -249,11 +249,6 @@ def test_an_aborted_merge_does_not_claim_the_other_side(run):
     assert snapshot.commit == ours
 
 
-def test_conflicts_stay_unclean_in_a_follow_up(run):
-    assert run.attempt("echo x > new", run.attempt(CONFLICT).commit).unclean
-    assert not run.go_on("echo both > a").unclean
-
-
 def test_submodules_filtered_files_and_tracked_caches_survive(tmp_path, source):
     add = f"git -c protocol.file.allow=always submodule add -q {source} src/sub"
     extra = f"{add}; mkdir node_modules; echo stored | tee old.key node_modules/f; git add -A"
