@@ -83,9 +83,11 @@ def _run(context: Context, project: Path, size: int) -> _Cost:
                     break
                 time.sleep(_POLL_S if peak_mib else _POLL_S / 20)
         [run] = runs
-        if run.exit_code or run.counts.get("passed") != size:
-            raise MeasurementFailed(f"the run is {run.state}, with these tasks: {run.counts} {run.reason}")
-        starts = [client.call("run.task", OneTask("", run.id, n + 1)).history[0].started_at for n in range(size)]
+        attempts = [each for n in range(size) for each in client.call("run.task", OneTask("", run.id, n + 1)).history]
+    problems = {f"{each.outcome} {each.detail}" for each in attempts if each.outcome != "passed"}
+    if run.exit_code or problems:
+        raise MeasurementFailed(f"not every task passed and was combined: {run.reason or '; '.join(problems)}")
+    starts = [each.started_at for each in attempts]
     interval_ms = statistics.median(later - earlier for earlier, later in itertools.pairwise(starts))
     return _Cost((run.since - run.created_at) / size / 1_000, interval_ms / 1_000, peak_mib)
 
