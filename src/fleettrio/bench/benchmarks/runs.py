@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import json
+import shlex
 import statistics
 import time
 from collections.abc import Iterator
@@ -20,13 +22,15 @@ from fleettrio.bench.samples import Samples
 from fleettrio.demo.repository import Repository
 from fleettrio.schema.runs import ListRuns, OneTask
 from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.hosts import COMMAND
 
 __all__ = ("measure",)
 
-_PROFILE = """
+_AGENT = f'cat > $(mktemp task-XXXXXXXX); exec {shlex.join(COMMAND)} reply "$FLEETTRIO_MSG_ID" done'
+_PROFILE = f"""
 [[profile]]
 name = "instant"
-command = ["sh", "-c", "cat > $(mktemp task-XXXXXXXX); echo done"]
+command = ["sh", "-c", {json.dumps(_AGENT)}]
 runtime = "process"
 cwd = "/"
 runs = true
