@@ -120,6 +120,8 @@ class Agent:
                 self._undecidable = None
             if progress.answer is None and (peeked := self._peek()):
                 self._attend(peeked, progress)
+            if waited.messages[0].wait_reason == "paused":  # the task, or its reply
+                progress.outage = "paused"
             has_news = progress.answer is not None or progress.failure or progress.denied or progress.questions
             if has_news or time.monotonic() >= deadline:
                 return progress

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from collections.abc import Callable
@@ -14,7 +15,7 @@ from fleettrio.runs.agents import Agent, AgentError, Progress
 from fleettrio.runs.availability import Availability, Obstacle
 from fleettrio.runs.combining import merge_in_order, parts_of
 from fleettrio.runs.prompts import first_prompt
-from fleettrio.runs.records import Attempt, Step, Task, now_ms
+from fleettrio.runs.records import Attempt, RunError, Step, Task, now_ms
 from fleettrio.runs.repository import Repository
 from fleettrio.runs.store import RunStore, is_disk_full
 from fleettrio.runs.views import bounded
@@ -73,6 +74,14 @@ class Slot:
         else:
             steps[task.attempt.step](task)
         return True
+
+    def note(self, obstacle: Obstacle) -> None:
+        """Show on the current task why its step is being repeated, if that can be stored."""
+        with contextlib.suppress(RunError):
+            if (task := self._current()) and task.reason != obstacle.reason:
+                with self._store.editing(task.n) as stored:
+                    stored.reason = obstacle.reason
+                    stored.attempt.detail = stored.attempt.detail or shorten(obstacle.detail, _MAX_DETAIL)
 
     def remove(self) -> None:
         self.agent.end()
@@ -200,8 +209,11 @@ class Slot:
         snapshot = self.worktree.checkout.snapshot(task.title)
         has_changes = self._has_changes(task.merge or self._run.base, snapshot.commit)
         with self._store.editing(task.n) as stored:
-            if not has_changes and stored.attempt.commit not in ("", snapshot.commit):
-                _keep(stored, "reverted", stored.attempt.commit)
+            for label, commit in snapshot.side.items():  # a repair may delete it
+                _keep(stored, label, commit)
+            if task.attempt.problems and not (has_changes or snapshot.unclean):
+                states.end(stored, task.attempt.problems[-1], "it undid its work when it was asked to repair it")
+                return
             stored.attempt.commit = snapshot.commit
             if snapshot.unclean:
                 states.conclude(stored, "unclean", snapshot.unclean)

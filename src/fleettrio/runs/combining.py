@@ -36,10 +36,10 @@ class _Outdated(Exception):
 
 
 def parts_of(store: RunStore) -> list[Part]:
-    """Return the tasks that succeeded, and neither are dropped nor contain one that is."""
+    """Return the tasks that succeeded, are not dropped, and contain only such tasks."""
     with store.transaction(writes=False):
-        dropped = {task.n for task in store.tasks() if task.dropped_by}
-        tasks = (task for task in store.tasks(*SUCCEEDED) if dropped.isdisjoint((task.n, *task.contains)))
+        wanted = {task.n for task in store.tasks(*SUCCEEDED) if not task.dropped_by}
+        tasks = (task for task in store.tasks(*SUCCEEDED) if wanted.issuperset((task.n, *task.contains)))
         return [Part(task.n, task.title, task.commit, task.contains, task.combined) for task in tasks]
 
 
@@ -80,7 +80,6 @@ def combine(store: RunStore, repository: Repository, workspace: Workspace) -> No
             return
         for task in store.tasks(*SUCCEEDED):
             task.combined = "yes" if task.n in left_out and task.commit in merged else left_out.get(task.n, "dropped")
-            task.reason = "contains-dropped" if task.combined == "dropped" and not task.dropped_by else ""
             task.output = breaking.get(task.n, task.output)
             store.put(task)
         check = None if verdict is None else "passed" if verdict.outcome == "passed" else "failed"

@@ -28,7 +28,7 @@ def pack(store: RunStore, params: PackRun, path: Path, limit: int, piece: int) -
         refs = views.refs(store)
 
     def write(chosen: _Refs) -> bool:
-        with path.open("wb", buffering=0) as file:
+        with path.open("wb") as file:
             file.write(msgspec.json.encode(chosen))
             try:
                 Repository(store.folder).pack([*chosen.values()], params.have, file, limit, thin=not params.is_partial)

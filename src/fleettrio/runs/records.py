@@ -41,7 +41,8 @@ class Attempt(AttemptView, kw_only=True):
     prompt: str = ""
     """The message of the current turn, which a repeated send must not change."""
     worked_s: float = 0.0
-    repairs: int = 0
+    problems: list[str] = msgspec.field(default_factory=list)
+    """The outcomes that the model was asked to repair."""
     continuations: int = 0
     was_refused: bool = False
     """Whether a request was denied, or a question declined, in the current turn."""

@@ -153,7 +153,8 @@ class Runner:
                 has_failed = False
             except (OSError, FleetTrioError) as error:
                 has_failed = True
-                availability.report(slot.name, self._obstacle(error))
+                availability.report(slot.name, obstacle := self._obstacle(error))
+                slot.note(obstacle)
                 self._is_done.wait(RETRY_S)
 
     def _obstacle(self, error: Exception) -> Obstacle:

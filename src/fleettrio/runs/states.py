@@ -13,7 +13,7 @@ from typing import NamedTuple
 from fleettrio.runs.prompts import CONTINUE, repair_prompt
 from fleettrio.runs.records import Attempt, Step, Task
 
-__all__ = ("OUTAGES", "begin", "close", "conclude", "enter", "has_result", "requeue", "tell")
+__all__ = ("OUTAGES", "begin", "close", "conclude", "end", "enter", "has_result", "requeue", "tell")
 
 MAX_REPAIRS = 2
 MAX_CONTINUATIONS = 3
@@ -80,17 +80,21 @@ def conclude(task: Task, outcome: str, detail: str = "") -> None:
     """Give the model another turn if that may help, and otherwise end the attempt."""
     attempt = task.attempt
     is_repairable = _OUTCOMES.get(outcome, _OTHER).is_repairable and attempt.step != "prepare"
-    if is_repairable and attempt.repairs < MAX_REPAIRS:
-        attempt.repairs += 1
+    if is_repairable and len(attempt.problems) < MAX_REPAIRS:
+        attempt.problems.append(outcome)
         tell(task, repair_prompt(outcome, detail or task.output))
     elif outcome in ("no answer", "error") and attempt.was_refused and attempt.continuations < MAX_CONTINUATIONS:
         attempt.continuations += 1
         tell(task, CONTINUE)
     else:
-        attempt.outcome = outcome
-        attempt.detail = detail
-        attempt.prompt = ""
-        enter(task, "end")
+        end(task, outcome, detail)
+
+
+def end(task: Task, outcome: str, detail: str) -> None:
+    task.attempt.outcome = outcome
+    task.attempt.detail = detail
+    task.attempt.prompt = ""
+    enter(task, "end")
 
 
 def close(task: Task, max_attempts: int, now: int) -> None:

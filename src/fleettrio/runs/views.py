@@ -9,7 +9,7 @@ import msgspec
 
 from fleettrio._util.answers import shorten
 from fleettrio.errors import FAILED, WAITING
-from fleettrio.runs.records import Run, Task
+from fleettrio.runs.records import SUCCEEDED, Run, Task
 from fleettrio.runs.store import RunStore, is_disk_full
 from fleettrio.schema.runs import AttemptView, RunSummary, RunTask, RunView, TaskDetail
 
@@ -117,13 +117,20 @@ def detail(store: RunStore, n: int) -> TaskDetail:
     )
 
 
+def _reason(run: Run, task: Task) -> str:
+    if task.state == "queued":
+        return run.reason if run.state == "stalled" else "agent"
+    if task.combined == "dropped" and not task.dropped_by:
+        return "contains-dropped"
+    return "follow-up-unchanged" if task.state in SUCCEEDED and task.commit == task.start else task.reason
+
+
 def _row(run: Run, task: Task) -> RunTask:
-    waits_for = run.reason if run.state == "stalled" else "agent"
     return RunTask(
         n=task.n,
         title=task.title,
         state=task.state,
-        reason=waits_for if task.state == "queued" else task.reason,
+        reason=_reason(run, task),
         agent=task.attempt.agent if task.history and task.state != "queued" else None,
         branch=_branch(run, task) if task.commit else None,
         commit=task.commit or None,

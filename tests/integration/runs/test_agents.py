@@ -237,3 +237,12 @@ def test_a_start_that_a_restart_cuts_short_leaves_one_agent(host, delegate):
     assert outcome(agent, "say hello").answer == "hello"
     agent.end()
     assert not any(map(is_running, [*earlier, *working_in(str(delegate.root))]))
+
+
+def test_a_reply_that_a_pause_holds_is_an_outage(host, delegate):
+    agent = delegate.start("shell")
+    host.ok("pause", delegate.name)
+    msg_id = agent.send("RUN: echo done", "paused")
+    wait_until("the reply is held", lambda: agent.poll(msg_id, 1).outage == "paused")
+    host.ok("resume", delegate.name)
+    assert outcome(agent, "RUN: echo done", "paused").answer.strip() == "done"

@@ -1,7 +1,7 @@
 """The runner's steps with real git and checks, and an agent whose progress the test dictates."""
 
 import json
-import os
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -23,7 +23,7 @@ DONE = Progress(answer="Done.")
 
 
 class Night:
-    """A run. Each poll takes the next entry of `script`: the files that the agent writes, and its progress."""
+    """A run. Each poll takes the next entry of `script`: the shell line that the agent runs, and its progress."""
 
     def __init__(self, folder, monkeypatch, script, *, tasks=1, profiles=("claude",), **options):
         self.prompts = []
@@ -43,9 +43,8 @@ class Night:
                 return key
 
             def poll(self, *_):
-                files, progress = script.pop(0)
-                for name, data in files.items():
-                    (self.cwd / name).write_bytes(data)
+                line, progress = script.pop(0)
+                subprocess.run(["sh", "-c", line], cwd=self.cwd, check=True)
                 return progress
 
         monkeypatch.setattr(attempts, "Agent", Agent)
@@ -87,7 +86,7 @@ def night(tmp_path, monkeypatch):
 
 def test_a_task_moves_to_a_free_agent_at_a_usage_limit_and_uses_no_attempt(night):
     limit = Progress(outage="usage-limit", until=now_ms() + 3_600_000)
-    run = night(({"half": b""}, limit), ({"a": b""}, DONE), profiles=("claude", "codex"), attempts=1)
+    run = night(("touch half", limit), ("touch a", DONE), profiles=("claude", "codex"), attempts=1)
     run.availability.report(run.slots[1].name, is_idle=True)
     run.work(0)
     assert (run.task().state, run.task().attempts, len(run.task().kept)) == ("queued", 0, 1)
@@ -96,7 +95,7 @@ def test_a_task_moves_to_a_free_agent_at_a_usage_limit_and_uses_no_attempt(night
 
 
 def test_an_outage_uses_no_time_and_an_agent_of_the_same_profile_is_no_help(night):
-    script = [({}, Progress(outage="usage-limit"))] * 3 + [({"a": b""}, DONE)]
+    script = [("", Progress(outage="usage-limit"))] * 3 + [("touch a", DONE)]
     run = night(*script, profiles=("claude", "claude"), idle_timeout_s=1e-9, task_timeout_s=1e-9)
     run.availability.report(run.slots[1].name, is_idle=True)
     run.work()
@@ -104,7 +103,7 @@ def test_an_outage_uses_no_time_and_an_agent_of_the_same_profile_is_no_help(nigh
 
 
 def test_a_reboot_uses_no_attempt(night, monkeypatch):
-    run = night(({"half": b""}, Progress(failure="session-ended")), ({"a": b""}, DONE), attempts=1)
+    run = night(("touch half", Progress(failure="session-ended")), ("touch a", DONE), attempts=1)
     run.slots[0].advance(run.availability)
     monkeypatch.setattr(attempts, "boot_id", lambda: "next")
     run.work()
@@ -112,7 +111,7 @@ def test_a_reboot_uses_no_attempt(night, monkeypatch):
 
 
 def test_an_answer_on_a_full_disk_is_not_believed(night, monkeypatch):
-    run = night(({}, DONE), ({"a": b""}, DONE), attempts=1)
+    run = night(("", DONE), ("touch a", DONE), attempts=1)
     monkeypatch.setattr(attempts, "is_disk_full", lambda _: len(run.prompts) == 1)
     run.work()
     assert [each.outcome for each in run.store.task(1).history] == ["disk-full", "unchecked"]
@@ -120,16 +119,43 @@ def test_an_answer_on_a_full_disk_is_not_believed(night, monkeypatch):
 
 @pytest.mark.parametrize(("denials", "state"), [(3, "unchecked"), (4, "failed")])
 def test_a_turn_that_a_denial_ends_is_continued_a_few_times(night, denials, state):
-    script = [({}, Progress(denied=["rm -r"])), ({}, Progress(failure="no answer"))] * denials
-    run = night(*script, ({"a": b""}, DONE), attempts=1)
+    script = [("", Progress(denied=["rm -r"])), ("", Progress(failure="no answer"))] * denials
+    run = night(*script, ("touch a", DONE), attempts=1)
     run.work()
     assert (run.task().state, run.task().denied) == (state, ["rm -r"] * denials)
 
 
-def test_work_that_a_repair_undoes_is_kept(night):
-    run = night(({"README.md": b"x"}, DONE), ({"README.md": b"shop"}, DONE), check="grep shop README.md")
+def test_a_repair_that_undoes_the_work_leaves_the_failure_and_its_branch(night):
+    run = night(("printf x > README.md", DONE), ("printf shop > README.md", DONE), check="grep shop README.md")
     run.work()
-    assert (run.task().state, run.task().commit, len(run.task().kept)) == ("no-change", None, 1)
+    assert (run.task().state, run.store.task(1).files) == ("check-failed", ["README.md"])
+
+
+def test_side_work_that_a_repair_deletes_is_kept(night):
+    run = night(("touch a; git stash -u", DONE), ("git stash drop; touch b", DONE))
+    run.work()
+    assert (run.task().state, len(run.task().kept)) == ("unchecked", 1)
+
+
+def test_a_follow_up_that_changes_nothing_is_marked(night):
+    run = night(("touch a", DONE), ("", DONE))
+    run.work()
+    edits.follow_up(run.store, 1, "More.", "")
+    run.work()
+    assert run.task().reason == "follow-up-unchanged"
+
+
+def test_undone_work_does_not_return_through_a_task_that_contains_it(night):
+    run = night(*((line, DONE) for line in ("echo x > a", "echo y > a", "echo xy > a", "rm a")), tasks=2)
+    for n in (2, 1):
+        run.finish()
+        edits.follow_up(run.store, n, "Again.", "")
+    view = run.finish()
+    assert (view.tasks[0].state, view.tasks[1].reason, view.summary.combined.commit) == (
+        "no-change",
+        "contains-dropped",
+        None,
+    )
 
 
 def test_a_passing_fault_of_the_machine_does_not_use_up_the_attempts(night, monkeypatch):
@@ -142,7 +168,7 @@ def test_a_passing_fault_of_the_machine_does_not_use_up_the_attempts(night, monk
 
 def test_a_stalled_run_combines_what_it_has(night, monkeypatch):
     monkeypatch.setattr(runner, "STALL_S", 0)
-    run = night(({"a": b""}, DONE), ({}, Progress(failure="login", until=now_ms() + 3_600_000)), tasks=2)
+    run = night(("touch a", DONE), ("", Progress(failure="login", until=now_ms() + 3_600_000)), tasks=2)
     with ThreadPoolExecutor() as pool:
         finished = pool.submit(run.finish)
         try:
@@ -154,19 +180,19 @@ def test_a_stalled_run_combines_what_it_has(night, monkeypatch):
 
 
 def test_only_the_tasks_that_break_the_combined_check_are_left_out(night):
-    script = [({name: b""}, DONE) for name in "abcde"]
+    script = [(f"touch {name}", DONE) for name in "abcde"]
     view = night(*script, tasks=5, check="! test -e a -a -e b && ! test -e c -a -e d").finish()
     assert [task.combined for task in view.tasks] == ["yes", "breaks-check", "yes", "breaks-check", "yes"]
 
 
 def test_a_check_that_has_come_to_fail_on_the_base_blames_no_task_and_is_no_success(night, tmp_path):
     check = f"echo >> {tmp_path}/count; test $(wc -l < {tmp_path}/count) -le 2"
-    view = night(({"a": b""}, DONE), check=check).finish()
+    view = night(("touch a", DONE), check=check).finish()
     assert (view.tasks[0].combined, view.summary.combined.check, view.summary.exit_code) == ("yes", "failed", FAILED)
 
 
 def test_large_work_does_not_hold_back_the_rest_and_does_not_count_as_fetched(night, tmp_path):
-    run = night(({"dump": os.urandom(50_000)}, Progress(failure="error")), ({"a": b""}, DONE))
+    run = night(("head -c 50000 /dev/urandom > dump", Progress(failure="error")), ("touch a", DONE))
     run.finish()
     packed, revision = packing.pack(run.store, PackRun("", "", "", []), tmp_path / "pack", 20_000, 1)
     index = json.loads((tmp_path / "pack").read_bytes()[: packed.index_size])
