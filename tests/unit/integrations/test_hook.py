@@ -49,14 +49,17 @@ class Daemon:
         self._listener.bind(str(home / "run" / "fleettrio.sock"))
         self._listener.listen()
         self._clients: list[socket.socket] = []
-        threading.Thread(target=self._serve, daemon=True).start()
+        self._listener.settimeout(0.05)
+        self._closed = threading.Event()
+        self._thread = threading.Thread(target=self._serve, daemon=True)
+        self._thread.start()
 
     def _serve(self) -> None:
-        while True:
+        while not self._closed.is_set():
             try:
                 client, _ = self._listener.accept()
-            except OSError:
-                return
+            except TimeoutError:
+                continue
             self._clients.append(client)
             if self._closes:
                 client.close()
@@ -71,11 +74,14 @@ class Daemon:
         while data.count(b"\n") < 2 and (chunk := client.recv(65_536)):
             data += chunk
         self.received += data.splitlines()
-        threading.Event().wait(self._late_s)
+        self._closed.wait(self._late_s)
         for answer in self._answers:
             client.sendall(answer + b"\n")
 
     def close(self) -> None:
+        """End the thread first, or it could accept from another test's socket that reuses the descriptor."""
+        self._closed.set()
+        self._thread.join()
         for sock in (self._listener, *self._clients):
             sock.close()
 
