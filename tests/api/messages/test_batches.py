@@ -189,6 +189,15 @@ def test_claim_that_someone_else_holds_is_a_failure(alpha, lead):
     assert len(call(alpha, "pull", lead).failed) == 2
 
 
+def test_failure_that_an_unfinished_wait_returns_is_not_reported_again(alpha, lead):
+    name, _ = new_agent(alpha)
+    (expired,) = call(alpha, "send", lead, to=[name], body=b"x", expires_s=1).messages
+    (queued,) = call(alpha, "send", lead, to=[name], body=b"x").messages
+    wait_state(alpha, expired.msg_id, "expired")
+    assert not call(alpha, "wait", lead, ids=[expired.msg_id, queued.msg_id], limit_s=0).done
+    assert call(alpha, "pull", lead).failed == []
+
+
 def test_only_the_operator_sets_a_budget(alpha, lead):
     name, _ = new_agent(alpha)
     assert [alpha.cli("send", name, "x", "--budget", "80", token=token).code for token in (lead, None)] == [3, 0]

@@ -27,7 +27,7 @@ from fleettrio.core.notify.operator import is_new_failure, reported_keys
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, Now, WallMs
 
-__all__ = ("ENDINGS_PREFIX", "MAX_PER_SENDER", "REPORTED_PREFIX", "Failures", "FailuresReported")
+__all__ = ("ENDINGS_PREFIX", "MAX_PER_SENDER", "REPORTED_PREFIX", "Failures", "FailuresReported", "FailuresReturned")
 
 REPORTED_PREFIX = "failures-told."
 """Prefix of the store setting that holds the time of a sender's newest reported failure. The gid follows it."""
@@ -46,6 +46,12 @@ class FailuresReported(Event, frozen=True):
     endings: bool = False
 
 
+class FailuresReturned(Event, frozen=True):
+    """A call has returned these rows to their sender, although the core's result did not contain them."""
+
+    rows: Sequence[SentRow]
+
+
 class Failures:
     """Tracks the failed and expired sends that have not been reported to their senders."""
 
@@ -58,7 +64,7 @@ class Failures:
         for row in sorted(restored, key=lambda row: row.at):
             if has_failed(row) or _is_ending(row):
                 self._track(row)
-        self.handlers: Handlers = {FailuresReported: self._on_reported}
+        self.handlers: Handlers = {FailuresReported: self._on_reported, FailuresReturned: self._on_returned}
 
     def unreported(self, sender: Gid, *, endings: bool = False) -> list[SentRow]:
         """Return a sender's unreported failures, or else its endings, oldest first."""
@@ -67,6 +73,13 @@ class Failures:
             return [*filter(_is_ending, map(self._outbox.latest, tracked.values()))]
         rows = [self._outbox.get(key) or row for key, row in tracked.items()]
         return [row for row in rows if has_failed(row)]
+
+    def unreported_among(self, rows: Iterable[SentRow]) -> list[SentRow]:
+        """Return the rows that show an unreported failure or ending."""
+        if not self._rows:
+            return []
+        over = (row for row in rows if has_failed(row) or _is_ending(row))
+        return [row for row in over if row.key in self._rows.get(_queue_of(row), ())]
 
     def observe(self, records: Sequence[StoreAction], effects: Sequence[Action]) -> list[Action]:
         """Track the failures in a batch of actions, and mark those that the batch returns to a call as reported."""
@@ -111,6 +124,9 @@ class Failures:
 
     def _on_reported(self, event: FailuresReported, _: Now) -> list[Action]:
         return self._mark_reported([*self._rows.get((event.gid, event.endings), {}).values()])
+
+    def _on_returned(self, event: FailuresReturned, _: Now) -> list[Action]:
+        return self._mark_reported(event.rows)
 
 
 def _is_ending(row: SentRow) -> bool:

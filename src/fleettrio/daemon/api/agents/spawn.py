@@ -17,6 +17,7 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.host_calls import HostCalls
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import ASK_OPERATOR, identity_of
+from fleettrio.daemon.api.server.results import mark_returned
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.daemon.runtime.calls import NEW_CALL
@@ -121,6 +122,7 @@ class SpawnMethods:
     ) -> schema.ControlResult:
         accepted = await self._executor.request(request, calls.Accepted)
         row = await self._lookup.refresh(accepted.rows[0])
+        await mark_returned((row,), self._executor)
         view = sent_view(row, self._gateway, self._executor.clock.now().wall, tools=caller.uses_tools)
         return schema.ControlResult(view, gid, request.host)
 

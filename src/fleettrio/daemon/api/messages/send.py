@@ -33,7 +33,7 @@ from fleettrio.daemon.api.messages.projects import ProjectRules
 from fleettrio.daemon.api.server.jsonrpc import failure
 from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
-from fleettrio.daemon.api.server.results import abandon_on_cancel
+from fleettrio.daemon.api.server.results import abandon_on_cancel, mark_returned
 from fleettrio.daemon.api.views.encryption import unencrypted_warning
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_status, sent_view
@@ -193,6 +193,8 @@ class SendMethods:
                     if call in warnings and not isinstance(answer, CallFailed):
                         answer.warnings = warnings[call] + answer.warnings
                     answers[call](answer)
+                returned = (row for _, result in results if type(result) is not Fail for row in self._rows(result))
+                await mark_returned(returned, self._executor)
 
     def _local_push_recipients(self, events: Iterable[_Event]) -> Iterator[Gid]:
         """Yield the local recipients that use push delivery."""
@@ -424,6 +426,7 @@ class SendMethods:
     async def submit(self, request: ask.Request, caller: Caller, connection: Connection) -> schema.SendResult:
         """Pass a request that sends a message to the core, and convert the result to a response for `caller`."""
         rows = self._rows(await self._executor.request(request, calls.Accepted, session=connection.session))
+        await mark_returned(rows, self._executor)
         warnings = await self._attachments.pushed(row.msg_id for row in rows) if rows and rows[0].files else []
         if self._gateway.ssh.down_since:
             warnings += link_warnings(rows, self._gateway, self._now())

@@ -23,7 +23,7 @@ from fleettrio.daemon.api.messages.long_answers import restore_answers
 from fleettrio.daemon.api.messages.watch import CHECK_S, Watcher
 from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
-from fleettrio.daemon.api.server.results import abandon_on_cancel, result_within
+from fleettrio.daemon.api.server.results import abandon_on_cancel, mark_returned, result_within
 from fleettrio.daemon.api.views.awaited import ORDINARY, Awaited, Status
 from fleettrio.daemon.api.views.broadcast import in_order
 from fleettrio.daemon.api.views.digest import Digests
@@ -87,6 +87,7 @@ class WaitMethods:
             if params.questions:
                 await self._executor.handle(ask.CallAgain(connection.session, gid))
             rows = [await self._lookup.refresh(row) for row in rows]
+            await mark_returned(rows, self._executor)
             result = calls.WaitResult(tuple(row for row in rows if not row.is_head), (), 0)
         assert isinstance(result, calls.WaitResult)
         async with abandon_on_cancel(self._executor, (call,), connection):

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 import trio
 
 from fleettrio.core.model.requests import CallTimedOut
+from fleettrio.core.model.rows import SentRow
+from fleettrio.core.notify.failures import FailuresReturned
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.runtime.executor import Executor
 
-__all__ = ("abandon_on_cancel", "result_within")
+__all__ = ("abandon_on_cancel", "mark_returned", "result_within")
 
 
 async def result_within(executor: Executor, call: int, connection: Connection, wait_scope: trio.CancelScope) -> object:
@@ -23,6 +25,12 @@ async def result_within(executor: Executor, call: int, connection: Connection, w
     timed_out = functools.partial(executor.handle, CallTimedOut(call, connection.session))
     async with abandon_on_cancel(executor, (call,), connection):
         return await executor.calls.result(call, wait_scope, timed_out)
+
+
+async def mark_returned(rows: Iterable[SentRow], executor: Executor) -> None:
+    """Count the failures in a response as reported. Call this for rows that are newer than the core's result."""
+    if failed := executor.gateway.components.failures.unreported_among(rows):
+        await executor.handle(FailuresReturned(failed))
 
 
 class abandon_on_cancel:  # noqa: N801 - used like a function; a class is faster than a generator on this hot path
