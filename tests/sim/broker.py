@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from fleettrio.core.model.topology import CONTROL, MSG, OPS, ROSTER
@@ -71,7 +72,7 @@ class Broker(ModelBroker):
         if not (routed and is_accepted) and (header := message.headers.get("fleet")):
             self._world.history.record_fault("rejected", decode_envelope(header).msg_id)
         if routed and is_accepted and faults.fires("duplicate"):
-            self._world.after(self._world.rng.choice(DUPLICATE_DELAYS_S), lambda: self._duplicate(message))
+            self._world.after(self._world.rng.choice(DUPLICATE_DELAYS_S), self._duplicate(message))
         return routed, is_accepted
 
     def _disturb_transfer(self, message: Message) -> bool:
@@ -79,8 +80,17 @@ class Broker(ModelBroker):
         world = self._world
         is_late = world.faults.fires("late-transfer")
         if is_late or world.faults.fires("repeated-transfer"):
-            world.after(world.files_rng.choice(DUPLICATE_DELAYS_S), lambda: self._duplicate(message))
+            world.after(world.files_rng.choice(DUPLICATE_DELAYS_S), self._duplicate(message))
         return is_late or world.faults.fires("lost-transfer")
+
+    def rebuild(self) -> None:
+        """Lose every message, including those that a connection has yet to acknowledge."""
+        for connection in [*self.connections]:
+            connection.lose("closed")
+        for queue in self.queues.values():
+            while entry := queue.take(self.now):
+                self._world.history.record_drop(entry.message.headers.get("fleet"))
+        self.created_at = self._world.wall_ms
 
     def fill_random_queue(self, seconds: float) -> None:
         """Make a random queue reject publishes for `seconds`, as if it were full."""
@@ -96,9 +106,15 @@ class Broker(ModelBroker):
 
         self._world.after(seconds, restore)
 
-    async def _duplicate(self, message: Message) -> None:
-        """Publish an identical copy, as any client with write access to the exchange could."""
-        self.put(message)
+    def _duplicate(self, message: Message) -> Callable[[], Awaitable[None]]:
+        """Return a step that publishes an identical copy, unless a rebuild has lost that too."""
+        created_at = self.created_at
+
+        async def publish() -> None:
+            if self.created_at == created_at:
+                self.put(message)
+
+        return publish
 
     def put(self, message: Message) -> None:
         """Route a message without injecting faults."""

@@ -158,6 +158,11 @@ def _tasks_with(*faults: str) -> Callable[[int], Run]:
     return functools.partial(run_tasks, faults=faults)
 
 
+def _tasks_losing_many_hooks(seed: int) -> Run:
+    with mock.patch.dict("tests.sim.faults._CHANCES", {"lost-report": 0.3}):
+        return run_tasks(seed, ("lost-report",))
+
+
 def _outages_with(*faults: str) -> Callable[[int], Run]:
     """Return the simulation of outages with only these other faults."""
     return functools.partial(run_outages, faults=faults)
@@ -752,19 +757,20 @@ MUTANTS = (
     Mutant(
         "tasks: a missed prompt is not looked for",
         ((turn_evidence, "_is_typed", _returning(False)),),
-        _tasks_with("lost-report"),
+        _tasks_losing_many_hooks,
         check="T1",
     ),
     Mutant(
         "tasks: work of an unreported turn holds no task",
         ((TaskTracker, "may_work_on", _returning([])),),
-        _tasks_with("lost-report"),
+        _tasks_losing_many_hooks,
         check="T1",
     ),
     Mutant(
         "tasks: a late transcript is believed",
         ((Claude, "has_end", _returning(True)),),
         _tasks_with("late-transcript"),
+        seed=1,
         check="T1",
     ),
     Mutant(

@@ -41,10 +41,7 @@ async def simulate(world):
     for host in hosts:
         disconnect(host)
     await world.pass_time(1.0)
-    for queue in world.broker.queues.values():
-        while entry := queue.take(world.broker.now):
-            world.history.record_drop(entry.message.headers.get("fleet"))
-    world.broker.created_at = world.wall_ms
+    world.broker.rebuild()
     for host in hosts:
         host.is_partitioned = False
     await keep_busy(world, sender, hosts)
