@@ -20,6 +20,7 @@ __all__ = (
     "locked",
     "make_folder",
     "publish",
+    "read_backwards",
     "read_regular",
     "read_tail",
     "remove_tree",
@@ -128,6 +129,21 @@ def read_tail(path: Path | str, size: int) -> bytes:
             os.close(fd)
     except (OSError, ValueError):
         return b""
+
+
+def read_backwards(path: Path | str, size: int) -> Iterator[bytes]:
+    """Yield a regular file in blocks of whole lines, of about `size` bytes, the last first. An error ends them."""
+    with contextlib.suppress(OSError, ValueError), contextlib.ExitStack() as stack:
+        fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        stack.callback(os.close, fd)
+        info = os.fstat(fd)
+        cut_line = b""
+        for end in range(info.st_size if stat.S_ISREG(info.st_mode) else 0, 0, -size):
+            start = max(0, end - size)
+            block = os.pread(fd, end - start, start) + cut_line
+            if start:
+                cut_line, _, block = block.partition(b"\n")
+            yield block
 
 
 def list_names(folder: Path) -> list[str]:

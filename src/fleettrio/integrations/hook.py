@@ -15,7 +15,7 @@ Invariants:
    parent does. An intermediate shell may outlive the harness, so it also exits when its standard error has no reader.
 4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
    That is impossible with `FLEETTRIO_SOCKET`. The daemon cannot read the transcript then either, so the hook parses
-   the event that ends a turn, and sends the transcript's end with it.
+   the event that ends a turn, and sends the transcript's end with it, after the earlier lines that may be prompts.
 5. With `FLEETTRIO_HOOK_DECIDES` set, the daemon may ask the hook to wait for the decision on a permission request. The
    hook then writes a newline to its standard error. Without the daemon there is no decision, but if asked to, the hook
    reports the event to the next daemon and waits again.
@@ -29,7 +29,7 @@ from time import monotonic, monotonic_ns, sleep
 
 from fleettrio._util.locations import SOCKET_VARIABLE, connect_client, getenv, socket_path
 
-__all__ = ("SPOOL_LIMIT", "main")
+__all__ = ("EARLIER_LINE_END", "SPOOL_LIMIT", "main")
 
 ALIVE_S = 0.15
 SHARED_ALIVE_S = 2.0
@@ -50,6 +50,11 @@ TAIL_BYTES, TAIL_DELAY_S = 1024 * 1024, 0.2
 """The maximum size of a transcript's tail, and the delay before reading it. Harnesses write about 0.1 s late."""
 TAIL_WAIT_S = 2.5
 """How long to wait for the final output to appear in that tail."""
+EARLIER_BYTES = 256 * 1024 * 1024
+"""How far before that tail to search for prompts."""
+EARLIER_LINE_END = b"\0"
+"""What ends each of those lines. They so become part of the tail's cut first line, which other readers skip."""
+PROMPT_TYPES = rb"user|queued_command|hook_additional_context|UserMessage|user_message|task_started|HookPrompt"
 HEAD_BYTES = 4_096
 """How much of an event is searched for its session."""
 SPOOL_LIMIT = 256
@@ -168,15 +173,40 @@ def _transcript_tail(payload: bytes) -> bytes:
             try:
                 sleep(TAIL_DELAY_S)
                 fd = posix.open(path, posix.O_RDONLY | posix.O_NONBLOCK)
-                deadline = monotonic() + TAIL_WAIT_S
-                while True:
-                    tail = posix.pread(fd, size, max(0, posix.fstat(fd).st_size - size))
-                    if any(end in tail.rpartition(b'"role":"user"')[2] for end in ends) or monotonic() > deadline:
-                        return tail
-                    sleep(TAIL_DELAY_S)
+                try:
+                    return _read_tail(fd, size, ends)
+                finally:
+                    posix.close(fd)
             except OSError:
                 pass
     return b""
+
+
+def _read_tail(fd: int, size: int, ends: list[bytes]) -> bytes:
+    deadline = monotonic() + TAIL_WAIT_S
+    while True:
+        length = posix.fstat(fd).st_size
+        start = 0 if length <= size else length - size * 3 // 4
+        tail = posix.pread(fd, length - start, start)
+        if any(end in tail.rpartition(b'"role":"user"')[2] for end in ends) or monotonic() > deadline:
+            return _prompts_before(fd, start, size - len(tail)) + tail
+        sleep(TAIL_DELAY_S)
+
+
+def _prompts_before(fd: int, offset: int, limit: int) -> bytes:
+    """Return the last `limit` bytes of the lines that begin before `offset` and may be prompts."""
+    import re
+
+    prompt = re.compile(rb'"type": ?"(?:%s)"' % PROMPT_TYPES)
+    result = re.compile(rb'"type": ?"tool_result"')
+    found = bytearray()
+    with open(fd, "rb", closefd=False) as file:
+        file.seek(max(0, offset - EARLIER_BYTES))
+        while file.tell() < offset and (line := file.readline()):
+            if prompt.search(line) and not result.search(line):
+                found += line.rstrip() + EARLIER_LINE_END
+                del found[: max(0, len(found) - limit)]
+    return bytes(found)
 
 
 def _request(method: str, harness: str, payload: bytes, stamp: str, tail: bytes = b"") -> bytes:

@@ -31,11 +31,9 @@ from fleettrio.core.tasks.availability import MAX_TRIES
 from fleettrio.ids import short_id
 from tests.sim.checker import LEDGER_LOST, NOT_DELIVERED
 from tests.sim.silent_waits import TASK_S, requests_of
-from tests.sim.tasks.records import DONE, ERROR, INTERRUPT, SCREEN, TRANSIENT
+from tests.sim.tasks.records import DONE, DOUBT_S, ERROR, INTERRUPT, SCREEN, TRANSIENT
 from tests.sim.tasks.transcript import BEGINNING
 
-DOUBT_S = 15.0
-"""For how long a lost report can leave the daemon in doubt about which turn is running."""
 _DETAIL_CHARS = 60
 _HOWS = {text[:_DETAIL_CHARS]: how for how, text in END_DETAILS.items()}
 """By the beginning of a status's detail, since a receipt may shorten it."""
@@ -196,9 +194,12 @@ class Checker:
             turn.outage.reason
             for turn in failed
             if turn.outage.reason not in TRANSIENT
-            or (turn.is_typed and turn in turns)
+            or (turn in turns and self._may_be_private(model, turn))
             or self._was_last_try(model, turn)
         }
+
+    def _may_be_private(self, model, turn):
+        return turn.is_typed or turn.is_recorded_late or model.client.lost_report(turn.began_at, turn.began_at)
 
     def _was_last_try(self, model, turn):
         """Return whether the daemon may have tried the model often enough, and knows no time at which to try again."""
@@ -215,7 +216,7 @@ class Checker:
         """Return when an interrupt was requested for a message, or for a task that it may have been sent for."""
         parents = self._models[sender].tasks_around(msg_id) if sender in self._models else ()
         sent_at = next((one.sent_at for one in self._history.messages.values() if one.msg_id == msg_id), 0.0)
-        earlier = (task for task in parents if task.at < sent_at)
+        earlier = (task for task in parents if min((task.at, *task.arrival.taken_at[-1:])) < sent_at)
         times = [self.interrupted_at(task.row.msg_id, task.row.sender) for task in earlier]
         times += [turn.ended_at for task in parents for turn in task.turns if turn.how == INTERRUPT]
         withdrawn = (one for one in parents if self._may_be_withdrawn(self._models[sender], one, one.arrival.reason))

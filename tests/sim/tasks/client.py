@@ -170,8 +170,8 @@ class Client:
             await self._listen(process)
 
     def _is_deferred(self, report):
-        may_wait = report.kind is EventType.TURN_ENDED and self._world.now < report.at + LAG_S
-        return may_wait and self._event(report).is_unrecorded
+        may_wait = report.kind is EventType.TURN_ENDED or (report.kind is EventType.FAILED and report.turn.outage)
+        return may_wait and self._world.now < report.at + LAG_S and self._event(report).is_unrecorded
 
     def _event(self, report):
         turn = report.turn

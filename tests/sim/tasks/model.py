@@ -18,7 +18,20 @@ from tests.sim.files.workload import fail_store
 from tests.sim.tasks.attempts import KILL
 from tests.sim.tasks.client import TYPED, Client, ModelTransport
 from tests.sim.tasks.provider import Provider
-from tests.sim.tasks.records import DONE, ERROR, HOOKS, INTERRUPT, KILLED, REWAKE, SCREEN, Request, Task, Turn, Work
+from tests.sim.tasks.records import (
+    DONE,
+    DOUBT_S,
+    ERROR,
+    HOOKS,
+    INTERRUPT,
+    KILLED,
+    REWAKE,
+    SCREEN,
+    Request,
+    Task,
+    Turn,
+    Work,
+)
 
 STEP_S = (0.1, 0.3, 1.2)
 WORK_S = {SUBAGENT: (0.2, 2.0, 4.0, 9.0), COMMAND: (1.0, 8.0, 50.0, math.inf)}
@@ -377,14 +390,19 @@ class Model(Agent):
         sent = (one for one in self._world.history.messages.values() if one.sender == self.party and one.kind == "SEND")
         awaited = (one for one in sent if one.to.is_push or one.is_call)
         unanswered = (one for one in awaited if self._is_open(one) or self._is_reopened(one))
-        return any(self._may_hold(one.msg_id, task) for one in unanswered if one.msg_id not in self.load.notes)
+        return any(self._may_hold(one, task) for one in unanswered if one.msg_id not in self.load.notes)
 
-    def _may_hold(self, msg_id, task):
+    def _may_hold(self, message, task):
         """Return whether a request may keep a task open. One that was being written may have joined its turn.
 
         The daemon also counts a request if it cannot tell whose turn is running.
         """
-        if self._world.now > LAST_REMINDERS_S and (self.style == SCREEN or self.client.gaps):
+        request = self.requests.get(message.msg_id)
+        if task in self.tasks_around(message.msg_id) or (request and task in request.turn.tasks):
             return True
-        request = self.requests.get(msg_id)
-        return task in self.tasks_around(msg_id) or bool(request and task in request.turn.tasks)
+        turns = [turn for turn in self.turns if turn.began_at <= message.sent_at]
+        if not turns or task.at > message.sent_at:
+            return False
+        if self.style == SCREEN:  # polls can miss the pause between two turns
+            return any(task in turn.related and turns[-1].began_at - turn.ended_at < DOUBT_S for turn in turns)
+        return self.client.lost_report(turns[-1].began_at - DOUBT_S, message.sent_at)

@@ -8,6 +8,8 @@ HOOKS, REWAKE, STREAM, SCREEN = "hooked", "rewake", "stream", "terminal"
 DONE, ERROR, INTERRUPT, KILLED = "done", "error", "interrupt", "killed"
 TRANSIENT = ("usage-limit", "overloaded")
 """The outages that a task must outlive."""
+DOUBT_S = 15.0
+"""For how long a lost report can leave the daemon in doubt about which turn is running."""
 
 
 @dataclasses.dataclass(eq=False)

@@ -378,7 +378,7 @@ class TurnEnded(Event, frozen=True):
     has_gap: bool = False
     """Whether hooks may have been missed, and the transcript cannot show whose turn it was."""
     is_unrecorded: bool = False
-    """Whether the transcript lacks the end of the turn. `final_output` says so."""
+    """Whether the transcript lacks a part of the turn, in which the operator may have typed."""
 
 
 class OutageSeen(Event, frozen=True):

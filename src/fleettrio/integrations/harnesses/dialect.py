@@ -106,6 +106,8 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     """The prompts of the turn that has ended, oldest first, as far as the client's own record shows them."""
     is_unrecorded: bool = False
     """Whether the transcript lacks the end of that turn."""
+    lacks_start: bool = False
+    """Whether it lacks the turn's first prompt, or is missing altogether."""
 
 
 class Fields:

@@ -6,7 +6,6 @@ import dataclasses
 import functools
 import hashlib
 import math
-import re
 import time
 from collections.abc import Callable, Collection
 from typing import TypeVar
@@ -32,7 +31,7 @@ from fleettrio.integrations.harnesses.record import Integration
 from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.base import AgentState
 
-__all__ = ("SAVED", "Call", "complete", "has_token_session", "identify", "number_in")
+__all__ = ("SAVED", "Call", "complete", "identify", "number_in")
 
 SAVED = Connection(pid=0, uid=-1)
 """A placeholder connection for spooled events, whose hook has already exited."""
@@ -127,11 +126,13 @@ async def complete(call: Call, states: AgentStateTracker, work: Collection[str])
         call = call.with_event(outage=reset or outage)
     if (end := call.event).kind not in ENDS or dialect.prompts is None:
         return call
+    if not (end.transcript or call.is_token_only):
+        return call.with_event(lacks_start=True)
     if is_done := end.kind is EventType.TURN_ENDED:
         await call.search_transcript(lambda tail, until: dialect.has_end(tail, until, end) or None, TURN_BYTES)
     read = functools.partial(with_transcript, end, dialect, known=work)
-    end = await call.search_transcript(read, TURN_BYTES) or end
-    may_wait = is_done and not call.is_token_only and time.monotonic() < call.at + LAG_S
+    end = await call.search_transcript(read, TURN_BYTES) or read(b"", math.inf)
+    may_wait = (is_done or end.outage) and not call.is_token_only and time.monotonic() < call.at + LAG_S
     return None if end.is_unrecorded and may_wait else dataclasses.replace(call, event=end)
 
 
@@ -151,11 +152,6 @@ async def _with_report(call: Call, states: AgentStateTracker) -> Call:
             call = call.with_event(final_output=report.output, problem=report.problem)
         await states.refresh_file(call.entity.gid)
     return call.with_event(transcript=path)
-
-
-def has_token_session(entity: Entity) -> bool:
-    """Return whether an agent's hooks use the token socket. No client's own session id has this form."""
-    return re.fullmatch(r"[0-9a-f]{32}", entity.session) is not None
 
 
 def _without_references(event: HookEvent, gid: str) -> HookEvent:

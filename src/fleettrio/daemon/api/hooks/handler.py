@@ -51,7 +51,7 @@ from fleettrio.core.model.events import (
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.hooks.background import BackgroundWork
-from fleettrio.daemon.api.hooks.calls import SAVED, Call, complete, has_token_session, identify, number_in
+from fleettrio.daemon.api.hooks.calls import SAVED, Call, complete, identify, number_in
 from fleettrio.daemon.api.hooks.conversations import report_conversation, report_while_starting
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
 from fleettrio.daemon.api.hooks.questions import QuestionRelay
@@ -67,7 +67,7 @@ from fleettrio.daemon.runtime.permissions import DELEGATE_WAIT_S, Request
 from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools, is_client
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.turn_end import outage_seen
-from fleettrio.daemon.runtime.tasks.turn_evidence import end_checked_turn, find_transcript
+from fleettrio.daemon.runtime.tasks.turn_evidence import end_checked_turn, find_transcript, has_token_session
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.integrations.harnesses import find_integration
@@ -292,7 +292,7 @@ class HookMethods:
         if (
             is_client(entity)
             and not states.has_hooks(gid)
-            and (path := await find_transcript(entity, integration.dialect))
+            and (path := await find_transcript(entity, integration.dialect, self._executor))
         ):
             states.set_session_file(gid, entity.session, Path(path), reader)
             states.record_hook(gid, AgentState.WORKING, WallMs(0))
@@ -306,7 +306,7 @@ class HookMethods:
             return
         agent = self._agent_of(entity)
         if not agent.transcript:  # no hook has run since the daemon started
-            agent.transcript = await find_transcript(entity, integration.dialect)
+            agent.transcript = await find_transcript(entity, integration.dialect, self._executor)
         if agent.transcript:
             over = await trio.to_thread.run_sync(find, agent.transcript, gateway.background_work(gid))
             if over and not gateway.current_turn(gid):

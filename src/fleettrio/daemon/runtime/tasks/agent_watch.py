@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 import sys
 
+import msgspec
 import trio
 
 from fleettrio._util.files import read_tail
@@ -22,7 +23,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
-from fleettrio.daemon.runtime.tasks.turn_evidence import TURN_BYTES, end_checked_turn, with_transcript
+from fleettrio.daemon.runtime.tasks.turn_evidence import TURN_BYTES, end_checked_turn, find_transcript, with_transcript
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
@@ -117,18 +118,18 @@ async def _check_session_file(gid: Gid, executor: Executor) -> None:
 async def _end_silent_turn(entity: Entity, report: Report, turn: str, executor: Executor) -> None:
     """End a turn whose last hook was missed. Only a session file that is the transcript has an output."""
     gid = entity.gid
-    end = HookEvent(
-        kind=EventType.TURN_ENDED,
-        name="",
-        turn=turn,
-        final_output=report.output,
-        problem=report.problem,
-        outage=report.outage,
-    )
-    if report.output and (path := executor.agent_states.session_file(gid)):
+    kind = EventType.TURN_ENDED if report.output else EventType.FAILED
+    end = HookEvent(kind=kind, name="", turn=turn, final_output=report.output, outage=report.outage)
+    if report.output or report.outage:
+        integration = integration_of(entity.harness)
+        dialect = integration.dialect
+        path = str(executor.agent_states.session_file(gid) or "")
+        if integration.session_file and integration.session_file.find:
+            path = await find_transcript(entity, dialect, executor)
         tail = await trio.to_thread.run_sync(read_tail, path, TURN_BYTES)
-        dialect = integration_of(entity.harness).dialect
         known = executor.gateway.background_work(gid)
+        end = msgspec.structs.replace(end, transcript=path)
         end = await trio.to_thread.run_sync(with_transcript, end, dialect, tail, report.at / 1000, known)
         await executor.handle(*(end.work.events(gid, turn, starts_turn=False) if end.work else ()))
+    end = msgspec.structs.replace(end, problem=report.problem)  # it comes from the transcript, and needs no check
     await end_checked_turn(gid, end, report.how, turn, executor, AgentSeen(gid, "idle", observed=True))

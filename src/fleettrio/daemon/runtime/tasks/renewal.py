@@ -14,11 +14,11 @@ import functools
 import trio
 
 from fleettrio._util.observe import failpoint
-from fleettrio.core.model.events import ConversationChecked, ConversationReplaced, PromptTyped, WithdrawalsRead
+from fleettrio.core.model.events import ConversationChecked, ConversationReplaced, WithdrawalsRead
 from fleettrio.core.model.rows import Conversation, Entity, InboxRow
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools
-from fleettrio.daemon.runtime.tasks.turn_evidence import has_typed_prompt
+from fleettrio.daemon.runtime.tasks.turn_evidence import check_conversation
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.panes.herdr import HerdrError
@@ -82,8 +82,8 @@ async def _clear(row: InboxRow, terminal: Typable, transport: Transport, executo
     gid = row.gid
     harness = load_harness(executor.gateway.roster.entities[gid].harness)
     known = executor.gateway.roster.entities[gid]
-    if known.conversation in (Conversation.FLEET, Conversation.EMPTY) and await has_typed_prompt(known):
-        await executor.handle(PromptTyped(gid, "unreported"))
+    if known.conversation in (Conversation.FLEET, Conversation.EMPTY):
+        await check_conversation(known, executor)
     view = await terminal.view() if harness.new_screen else None
     if (entity := _entity_for(row, executor)) is None or awaits_tools(gid, executor):
         return NotReady(AgentState.IDLE, "the agent's client is not ready for a new conversation")

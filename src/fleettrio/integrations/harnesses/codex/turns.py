@@ -26,7 +26,7 @@ def has_end(rollout: bytes, until: float, turn: str) -> bool:
                 has_output = True
             case {"item": {"type": "UserMessage"}} | {"type": "user_message" | "function_call"} if not has_output:
                 return False
-    return has_output or not rollout
+    return has_output
 
 
 def prompts(rollout: bytes, until: float) -> Iterator[Prompt]:

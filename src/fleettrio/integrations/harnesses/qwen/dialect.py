@@ -39,7 +39,8 @@ class Qwen(CommandDialect):
     prompts = staticmethod(prompts)
 
     def has_end(self, transcript: bytes, until: float, end: HookEvent) -> bool:
-        return steering_prompts(transcript, until, end.final_output or "") is not None
+        """No message records a failure."""
+        return end.kind is EventType.FAILED or steering_prompts(transcript, until, end.final_output or "") is not None
 
     def event_of(self, fields: Fields) -> HookEvent:
         event = super().event_of(fields)

@@ -3,11 +3,14 @@
 import functools
 import json
 
+import msgspec
 import pytest
 import trio
 
 from fleettrio._util.answers import has_omission
+from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.endings import END_DETAILS
+from fleettrio.core.model.rows import Conversation
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.hooks import calls, handler, transcript
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
@@ -15,6 +18,10 @@ from fleettrio.daemon.api.hooks.spool import Spool
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
+from fleettrio.daemon.runtime.tasks import agent_watch, turn_evidence
+from fleettrio.integrations import hook
+from fleettrio.integrations.harnesses.outages import classify
+from fleettrio.integrations.harnesses.reports import AgentState, Report
 from fleettrio.integrations.hook import SPOOL_LIMIT
 from fleettrio.schema import Hook
 from tests.support import claude_transcripts
@@ -36,6 +43,7 @@ class Turn:
         self.executor = session.host.executor
         self.name = "first"
         self.is_token_only = False
+        self.path = folder / "s.jsonl"
         self.write()
         self.restart()
 
@@ -46,14 +54,17 @@ class Turn:
         self.hooks = handler.HookMethods(executor, Sessions(executor), watcher, Digests(executor), spool)
 
     def write(self, *records):
-        self.tail = transcript_of(one | {"timestamp": "2026-01-01T00:00:00Z"} for one in records)
-        (self.folder / "transcript").write_bytes(self.tail)
+        self.path.write_bytes(transcript_of(one | {"timestamp": "2026-01-01T00:00:00Z"} for one in records))
+
+    @property
+    def entity(self):
+        return self.executor.gateway.roster.entities[self.session.gid]
 
     async def fire(self, name, **fields):
         fields |= {"hook_event_name": name, "session_id": "s", "prompt_id": self.name}
-        data = json.dumps(fields | {"transcript_path": str(self.folder / "transcript")}).encode()
+        data = json.dumps({"transcript_path": str(self.path)} | fields).encode()
         caller = Caller(self.session.gid, "worker", is_token_only=self.is_token_only)
-        await self.hooks.hook(Hook("claude", data, transcript=self.tail), caller, PIPE)
+        await self.hooks.hook(Hook("claude", data, transcript=hook._transcript_tail(data)), caller, PIPE)
 
     async def begin(self):
         self.task = await self.session.send("task", "idle")
@@ -66,6 +77,14 @@ class Turn:
         self.write(*records)
         await self.fire("Stop", last_assistant_message="Tests pass.", background_tasks=running)
         return await self.result()
+
+    async def replay(self):
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self.hooks.run_replay)
+            with trio.fail_after(60):
+                while list(self.folder.glob("hooks/0*")):  # noqa: ASYNC110
+                    await trio.sleep(0.01)
+            nursery.cancel_scope.cancel()
 
     async def result(self):
         """Return the answer, the way in which the task has ended, or None if it is open."""
@@ -82,6 +101,8 @@ async def turn(tmp_path, monkeypatch):
     monkeypatch.setattr(transcript, "RECORD_S", 0.0)
     monkeypatch.setattr(calls, "LAG_S", 600.0)
     monkeypatch.setattr(handler, "REPLAY_S", 0.01)
+    monkeypatch.setattr(hook, "TAIL_DELAY_S", 0.0)
+    monkeypatch.setattr(hook, "TAIL_WAIT_S", 0.0)
     async with recorded_session("claude", {}, tmp_path) as session:
         yield Turn(session, tmp_path)
 
@@ -129,12 +150,7 @@ async def test_an_answer_waits_for_a_late_transcript(turn, written, restarts):
     turn.write(*earlier, *records)
     if restarts:
         turn.restart()
-    async with trio.open_nursery() as nursery:
-        await nursery.start(turn.hooks.run_replay)
-        with trio.fail_after(60):
-            while list(turn.folder.glob("hooks/0*")):  # noqa: ASYNC110
-                await trio.sleep(0.01)
-        nursery.cancel_scope.cancel()
+    await turn.replay()
     assert await turn.result() == WHOLE
 
 
@@ -159,3 +175,77 @@ async def test_a_turn_whose_notification_was_missed_answers_no_task_that_joins_i
     turn.task = await turn.session.send("another", "now")
     await turn.fire("PostToolUse")
     assert (await turn.stop(user(TOLD), REST) == "unverified") != is_reported
+
+
+@pytest.fixture
+def without_peek(monkeypatch):
+    monkeypatch.setattr(Trust, "may_steer", lambda *_: False)
+
+
+@pytest.fixture
+def long_work(monkeypatch):
+    """Return records that fill the part of a transcript that is read at once, several times."""
+    for module, name in ((calls, "TURN_BYTES"), (turn_evidence, "TURN_BYTES"), (hook, "TAIL_BYTES")):
+        monkeypatch.setattr(module, name, 8_000)
+    return [user([{"type": "tool_result", "content": "x" * size}]) for size in (3_000, 20_000, 3_000)]
+
+
+def track_conversation(turn):
+    entity = msgspec.structs.replace(turn.entity, conversation=Conversation.FLEET)
+    turn.executor.gateway.roster.put_unannounced(entity)
+
+
+@pytest.mark.usefixtures("without_peek")
+@pytest.mark.parametrize("is_token_only", [False, True])
+@pytest.mark.parametrize(("during", "result"), [([], "Tests pass."), ([JOINED], "typed")])
+async def test_the_prompts_of_a_long_turn_are_found(turn, long_work, is_token_only, during, result):
+    turn.is_token_only = is_token_only
+    assert await turn.stop(user("earlier"), await turn.begin(), *long_work, *during, *long_work, REST) == result
+
+
+@pytest.mark.usefixtures("without_peek")
+@pytest.mark.parametrize("is_token_only", [False, True])
+@pytest.mark.parametrize("name", ["", "missing", "empty", "s.jsonl"])
+async def test_a_turn_without_its_start_stays_private_and_is_not_cleared(turn, is_token_only, name):
+    turn.is_token_only = is_token_only
+    await turn.begin()
+    track_conversation(turn)
+    turn.write(REST)
+    (turn.folder / "empty").touch()
+    await turn.fire("Stop", last_assistant_message="Tests pass.", transcript_path=name and str(turn.folder / name))
+    assert (await turn.result(), turn.entity.conversation) == ("unverified", Conversation.UNKNOWN)
+
+
+@pytest.mark.parametrize("is_token_only", [False, True])
+async def test_an_answer_without_a_transcript_is_marked(turn, is_token_only):
+    turn.is_token_only = is_token_only
+    await turn.begin()
+    turn.path.unlink()
+    await turn.fire("Stop", last_assistant_message="Tests pass.")
+    assert has_omission((await turn.result()).encode())
+
+
+@pytest.mark.parametrize("state", [Conversation.FLEET, Conversation.TYPED, Conversation.UNKNOWN])
+async def test_a_whole_conversation_is_searched_before_it_is_cleared(turn, long_work, state):
+    turn.write(await turn.begin(), *[JOINED] * (state is Conversation.TYPED), *long_work, REST)
+    track_conversation(turn)
+    entity = msgspec.structs.replace(turn.entity, session="not-saved" if state is Conversation.UNKNOWN else "s")
+    await turn_evidence.check_conversation(entity, turn.executor)
+    assert turn.entity.conversation is state
+
+
+@pytest.mark.usefixtures("without_peek")
+@pytest.mark.parametrize("is_silent", [False, True])
+@pytest.mark.parametrize("during", [[], [JOINED]])
+async def test_a_task_outlasts_an_outage_unless_the_operator_has_typed(turn, during, is_silent):
+    error = "API Error: 529 Overloaded"
+    turn.write(prompt := await turn.begin())
+    if not is_silent:
+        await turn.fire("StopFailure", last_assistant_message=error)
+    turn.write(prompt, *during, said(error, "1"))
+    if is_silent:
+        report = Report(AgentState.IDLE, 2**42, how="error", problem=error, outage=classify(error))
+        await agent_watch._end_silent_turn(turn.entity, report, turn.name, turn.executor)
+    await turn.replay()
+    assert turn.entity.has_outage
+    assert bool(await turn.session.answer(turn.task)) == bool(during)
