@@ -1,7 +1,8 @@
 """Turn each of the daemon's messages into a prompt, and the program's updates into a result.
 
 ACP requires a turn's text to precede the response to its prompt. Once a program has sent text later, nothing shows
-where its answers end, so they are marked. If an answer has already left, its recipient is warned.
+where its answers end, so they are marked. If an answer has already left, its recipient is warned. The first answer
+waits longer, to show whether the program does this.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ MAX_CALL_IDS = 1_024
 QUIET_S = 0.25
 """How long the text must pause after the end of a turn. Some programs send its last chunks after their response."""
 LATE_QUIET_S = 3.0
-"""The same for a program that has done so. After this pause, a new message counts as the output of background work."""
+"""The same for a program that may do so. After this pause, a new message counts as the output of background work."""
 ACTIVE_S = 2.0
 """The minimum interval between two `active` lines."""
 RETRYING_S = 60.0
@@ -123,6 +124,7 @@ class _Adapter:
         self._has_late_text = False
         """Whether text has followed the response in this turn. That is harmless if the turn has failed."""
         self._sends_late = False
+        self._has_answered = False
         self._told: set[str] = set()
         """The senders that have had an answer since the conversation was lost."""
         self._untold = ""
@@ -189,7 +191,7 @@ class _Adapter:
             seen = -1
             while seen != self._chunks:
                 seen = self._chunks
-                await trio.sleep(LATE_QUIET_S if not problem and (self._sends_late or self._has_late_text) else QUIET_S)
+                await trio.sleep(LATE_QUIET_S if not problem and self._may_send_late() else QUIET_S)
                 await trio.lowlevel.checkpoint()  # on a busy machine, the reader may have been woken just now too
         finally:  # the program may exit right after its response
             if reason not in _ORDINARY_STOPS and not self._answer.is_before_call:  # the text may be a provider's error
@@ -197,6 +199,10 @@ class _Adapter:
                 problem = outage.text if outage and reason != "error" else problem
             self._report(problem or self._side.problem, outage or self._side.outage)
             self._sdk.release()
+
+    def _may_send_late(self) -> bool:
+        is_untried = not (self._has_answered or self._is_cancelled or self._side.problem or self._sdk.has_result)
+        return is_untried or self._sends_late or self._has_late_text
 
     def _report(self, problem: str, outage: Outage | None) -> None:
         """Write the turn's result. Text is not an answer if it only announced a call that was refused or failed."""
@@ -218,6 +224,7 @@ class _Adapter:
         self._answered = None
         if not problem:
             self._answered = _Answered(self._task, self._asker, trio.current_time())
+            self._has_answered = True
             self._sends_late |= self._has_late_text
             answer += _MAY_BE_CUT if answer and self._sends_late else ""
         record(f"[turn failed: {problem}]" if problem else "[turn ended]")

@@ -29,6 +29,11 @@ class SdkRecords:
         self.is_in_next_turn = False
         """Whether a turn without a prompt has begun since the latest result within a prompt."""
 
+    @property
+    def has_result(self) -> bool:
+        """Whether a record has shown the end of the prompt's text."""
+        return self._held is not None
+
     def observe(self, record: Json, *, in_turn: bool) -> None:
         """Apply a record. `in_turn` says that the prompt has no response yet."""
         if ends_nothing(record):

@@ -258,7 +258,7 @@ def sdk(**message):
         ([end(), 60.0, say("Built.")], [False, False], 1),
         ([f"{json.dumps(numbered(end(), 1))}\n{json.dumps(say(' not'))}\n".encode()], [True, True], 0),
         ([end(), 0.1, say(" not"), 60.0, say(" merge")], [True, True], 1),
-        ([end(), 1.0, say(" not"), say(" merge")], [False, True], 1),
+        ([end(), 1.0, say(" not"), say(" merge")], [True, True], 0),
         ([end(), 60.0, say(" not", messageId="1")], [False, True], 1),
     ],
 )
@@ -266,6 +266,12 @@ def test_late_text_marks_the_answers_or_warns_the_sender(steps, marks, warnings)
     lines = run([say("Do", messageId="1"), *steps], [say("Next"), end()])
     assert [has_omission(line["text"].encode()) for line in lines if line["type"] == "result"] == marks
     assert [line["to"] for line in lines if line["type"] == "told"] == ["sender-1"] * warnings
+
+
+def test_only_the_first_answer_of_a_punctual_program_waits_longer():
+    lines = run([say("First"), end()], [say("Do"), end(), 1.0, say(" not")], [say("Next"), end()])
+    assert [line["text"] for line in lines if line["type"] == "result"] == ["First", "Do", "Next" + MARK]
+    assert [line["to"] for line in lines if line["type"] == "told"] == ["sender-2"]
 
 
 def test_text_that_arrives_in_the_next_turn_warns_the_earlier_sender():
