@@ -98,6 +98,7 @@ from tests.sim.run import Run, run_features, run_seed
 from tests.sim.ssh_links import run_ssh_links
 from tests.sim.steering.run import run_steering
 from tests.sim.tasks import losses
+from tests.sim.tasks.records import HOOKS
 from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
 from tests.sim.workers import run_worker_seed
 from tests.sim.world import World
@@ -158,9 +159,18 @@ def _tasks_with(*faults: str) -> Callable[[int], Run]:
     return functools.partial(run_tasks, faults=faults)
 
 
-def _tasks_losing_many_hooks(seed: int) -> Run:
-    with mock.patch.dict("tests.sim.faults._CHANCES", {"lost-report": 0.3}):
-        return run_tasks(seed, ("lost-report",))
+def _losing_hooks(actions: dict[str, int], operator_s: tuple[float, float]) -> Callable[[int], Run]:
+    """Return the simulation of tasks in which models use only these tools, and lose many of their hooks."""
+
+    def run(seed: int) -> Run:
+        with (
+            mock.patch.dict("tests.sim.faults._CHANCES", {"lost-report": 0.25}),
+            mock.patch.multiple("tests.sim.tasks.run", ACTIONS=actions, STYLES=(HOOKS,)),
+            mock.patch("tests.sim.tasks.model.OPERATOR_S", operator_s),
+        ):
+            return run_tasks(seed, ("lost-report",))
+
+    return run
 
 
 def _outages_with(*faults: str) -> Callable[[int], Run]:
@@ -757,13 +767,14 @@ MUTANTS = (
     Mutant(
         "tasks: a missed prompt is not looked for",
         ((turn_evidence, "_is_typed", _returning(False)),),
-        _tasks_losing_many_hooks,
+        _losing_hooks({"": 1}, operator_s=(1.0, 4.0)),
         check="T1",
     ),
     Mutant(
         "tasks: work of an unreported turn holds no task",
         ((TaskTracker, "may_work_on", _returning([])),),
-        _tasks_losing_many_hooks,
+        _losing_hooks({"subagent": 1}, operator_s=(30.0, 60.0)),
+        seed=4,
         check="T1",
     ),
     Mutant(

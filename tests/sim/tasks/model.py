@@ -35,6 +35,8 @@ from tests.sim.tasks.records import (
 
 STEP_S = (0.1, 0.3, 1.2)
 WORK_S = {SUBAGENT: (0.2, 2.0, 4.0, 9.0), COMMAND: (1.0, 8.0, 50.0, math.inf)}
+OPERATOR_S = (6.0, 30.0)
+"""The range of the pauses between two actions of its operator."""
 PATIENCE = 3
 """After this many reminders, it gives up on its requests and replies."""
 LAST_REMINDERS_S = 80.0
@@ -259,7 +261,7 @@ class Model(Agent):
         """Let the operator type a prompt, or press Escape, now and then."""
         if self._world.faults.is_healed and self._world.history.healed_at:
             return
-        self._world.after(self._rng.uniform(6.0, 30.0), self.change_state)
+        self._world.after(self._rng.uniform(*OPERATOR_S), self.change_state)
         if self.style not in (HOOKS, REWAKE) or self.client.is_receiving or self.state is AgentState.GONE:
             return
         if self.running and self._rng.random() < 0.3:
