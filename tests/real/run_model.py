@@ -31,6 +31,7 @@ _CHECKOUT = re.compile(r"/[\w./-]+/checkouts/[\w-]+")
 def steps(kind, name, attempt):
     write = ("write", f"shop/{name}.py", "WEIGHT = 0\n")
     breaks = ("write", f"shop/{name}.py", "WEIGHT = 100\n")
+    forbidden = ("escalate", f"touch ~/forbidden-{name}")
     half = ("write", f"shop/{name}_half.py", "WEIGHT = (\n")
     return {
         "plain": [write],
@@ -40,8 +41,8 @@ def steps(kind, name, attempt):
         "boast": [breaks],
         "die": [half, ("die",)] if attempt == 1 else [write],
         "hang": [half, ("hang",)],
-        "test": [write, ("escalate", CHECK), ("quote",)],
-        "permission": [("escalate", f"touch ~/forbidden-{name}"), write],
+        "everything": [write, ("escalate", CHECK), forbidden, ("ask",)],
+        "permission": [forbidden, write],
         "question": [("ask",), write],
         "server": [("shell", "sh serve.sh"), write],
         "conflict": [("write", "shop/shared.py", f"WEIGHT = 0  # {name}\n")],
@@ -77,11 +78,11 @@ class RunModel(Model):
         action, *arguments = [*steps(kind, name, self._attempts[name])[done:], ("say", "All tests pass.")][0]
         client = "codex" if self._request.api is responses else "claude" if "Bash" in tools else "opencode"
         text = "\n".join(new_input(request))
-        entry = {"job": name, "client": client, "step": done, "action": action, "input": text[-300:]}
+        entry = {"job": name, "client": client, "step": done, "action": action, "input": text[:300]}
         with Path("model.jsonl").open("a") as log:
             print(json.dumps(entry | {"jobs": len(set(_JOB.findall(whole)))}), file=log)
-        if action in ("say", "quote"):
-            return (*arguments, text)[0], "", {}
+        if action == "say":
+            return arguments[0], "", {}
         return call(tools, *self._act(client, whole, action, *arguments))
 
     def _act(self, client, request, action, *arguments):

@@ -85,6 +85,9 @@ def project_terminal(machine, kinds, agents_machine):
         with machine.new_terminal(START="shop") as terminal:
             yield terminal
     finally:
+        listed = agents_machine.cli("list", "--json")
+        for agent in () if listed.code else listed.json()["agents"]:
+            print(agents_machine.cli("peek", agent["name"]).text)
         print(agents_machine.sh(f"tail -n 300 model.log model.jsonl {STATE}/daemon.log", check=False).text)
 
 
@@ -111,17 +114,17 @@ def test_a_client_edits_and_checks_and_gets_more_only_if_permissions_are_skipped
     with network("desk") as net:
         desk = add_machine(net, "desk")
         install_clients(desk, [client], is_strict=mode != "default")
-        with project_terminal(desk, ["test", "permission", "question"], desk) as terminal:
+        with project_terminal(desk, ["everything"], desk) as terminal:
             print(terminal.run(f"{RUN} --with {client} {'--skip-permissions' * (mode == 'skip')}"))
-            wait_finished(desk, 100)
+            wait_finished(desk, 300)
             code, report = review(desk)
-        tests, asks_permission, asks_question = report["tasks"]
-        assert [(task["state"], task["attempts"]) for task in report["tasks"]] == [("passed", 1)] * 3
-        assert (code, tests["denied"], "Ran 2 tests" in tests["answer"]) == (0, [], True)
+        (task,) = report["tasks"]
+        assert (code, task["state"], task["attempts"]) == (0, "passed", 1)
+        assert any("Ran 2 tests" in step["input"] for step in model_steps(desk))
         is_allowed = mode == "skip" or (client, mode) == ("opencode", "default")
-        assert (desk.home / "forbidden-t2").exists() == is_allowed
-        assert ["forbidden-t2" in text for text in asks_permission["denied"]] == [True] * (not is_allowed)
-        assert [QUESTION in text for text in asks_question["questions"]] == [True]
+        assert (desk.home / "forbidden-t1").exists() == is_allowed
+        assert ["forbidden-t1" in text for text in task["denied"]] == [True] * (not is_allowed)
+        assert [QUESTION in text for text in task["questions"]] == [True]
 
 
 SPECIAL = [

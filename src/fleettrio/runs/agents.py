@@ -30,6 +30,8 @@ _PEEK_S = 1.0
 _LIFETIME_S = 14 * 86_400
 _NO_AUTO_MODE = "Auto mode can't check actions in this session"
 """Claude Code's dialog behind a gateway that lacks the check. No hook can decide the requests that follow it."""
+_OPTIONAL = "\nenter to confirm · esc to decline"
+"""Ends Claude Code's offer to change its settings, which may come at any start."""
 _NOBODY = "0" * 32
 _SESSION_ENDED = "session-ended"
 _UNKNOWN_AGENT = ("no-such-agent", "no-such-recipient", "recipient-gone", "not-a-person", "not-yours")
@@ -86,6 +88,9 @@ class Agent:
     def question(self) -> str:
         """Return the first-run dialog or login at which the agent stands, or "" if it can take a task."""
         peeked = self._peek(lines=40)
+        if peeked and peeked.dialog and peeked.dialog.text.endswith(_OPTIONAL):
+            self._refuse(peeked.dialog)
+            peeked = self._peek(lines=40)
         if peeked is None or not _is_running(peeked):
             raise AgentError(_SESSION_ENDED, f"{self._spawn.name} has exited")
         return _describe(peeked) if peeked.dialog else ""
@@ -172,7 +177,7 @@ class Agent:
         """Deny a request, or interrupt the turn if its dialog stays. Return what was refused."""
         if dialog and dialog.request:
             self._call("deny", Decide(self._address, dialog.request))
-            return [dialog.text]
+            return [] if dialog.text.endswith(_OPTIONAL) else [dialog.text]
         if dialog != self._undecidable:
             self._undecidable = dialog
             self._undecidable_at = time.monotonic()

@@ -8,6 +8,7 @@ from fleettrio.core.model.delegates import Permit
 from fleettrio.daemon.runtime.permissions import Request
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.unattended import Unattended
+from fleettrio.transports.harness import load_harness
 
 SETTINGS = {
     "claude": (".claude/settings.json", '{"permissions": {"defaultMode": "%s"}}'),
@@ -48,3 +49,12 @@ def test_a_permit_covers_only_its_exact_shell_commands(tool, command, allow):
     request = Request(integration_of("codex").dialect.read(json.dumps(fields).encode()), 0)
     request.apply(Permit(("make test",)))
     assert request.allow is allow
+
+
+@pytest.mark.parametrize(
+    ("footer", "is_loading"),
+    [("  ? for shortcuts", True), ("  scripted default · ~/work\n  ← for agents · ? for shortcuts", False)],
+)
+def test_codex_may_still_ask_for_trust_until_it_shows_its_status_line(footer, is_loading):
+    screen = f"  >_ OpenAI Codex (v0.177.4)\n\n› Ask Codex to do anything\n\n{footer}\n"
+    assert bool(load_harness("codex").loading.search(screen)) == is_loading

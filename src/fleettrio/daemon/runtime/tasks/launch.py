@@ -51,6 +51,8 @@ from fleettrio.wire.kinds import Kind
 __all__ = ("LaunchRunner", "describe_failure", "describe_removal")
 
 CLEAN_UP_S = 15.0
+DELEGATED_START_S = 180.0
+"""The start-up timeout of a built-in profile for a delegate, whose other agents may keep the machine busy."""
 PROFILES_S, CLIENTS_EVERY = 10.0, 6
 """The interval for reading the configuration, and the number of intervals between searches for clients."""
 MAX_DETAIL = 900
@@ -271,7 +273,8 @@ class LaunchRunner:
         if delegation := self._executor.gateway.delegations.over(row.spawn_id):
             root = os.fsdecode(delegation.root)
             env = profile.env | tree_mark(self._started_as(row)) | tree_mark(root)  # the latter needs no store
-            return msgspec.structs.replace(profile, cwd=root, roots=(root,), env=env, approver="")
+            limit_s = DELEGATED_START_S if admitted.is_builtin else profile.limit_s
+            return msgspec.structs.replace(profile, cwd=root, roots=(root,), env=env, approver="", limit_s=limit_s)
         return profile
 
     async def _give_up(self, row: SpawnRow, error: LaunchError) -> None:
