@@ -1,4 +1,4 @@
-"""A run that is under way while its host is backed up, restored or uninstalled, or its task erased."""
+"""A run that is under way while its host is backed up, restored, moved or uninstalled, or its task erased."""
 
 import shlex
 import shutil
@@ -8,6 +8,7 @@ import pytest
 from fleettrio._util.processes import is_running
 from fleettrio.runs.store import RunStore, run_folders
 from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.teams import new_project
 from tests.support.runs import PROFILE, await_run, changed, review, run
@@ -70,3 +71,18 @@ def test_purge_ends_the_agents_and_keeps_what_was_not_fetched(host, repo, server
     repo.git(*command[1:])
     assert changed(repo, "HEAD", repo.git("rev-parse", "--branches=run/tasks")) == ["a"]
     assert (any(folder.glob("checkouts/*/half")), RunStore(folder).task(2).is_cancelled) == (True, True)
+
+
+def test_run_finishes_in_a_moved_home_with_all_its_work(host, repo, server):
+    host.stop()
+    home = host.paths.config_dir
+    moved = Host("desk", home.rename(home.with_name("moved")), host.env)
+    moved.up()
+    try:
+        await_run(moved, repo)
+        first, second = review(moved, repo)[1]["tasks"]
+    finally:
+        moved.stop()
+        moved.paths.config_dir.rename(home)
+    assert [changed(repo, "HEAD", ref) for ref in (first["branch"], *second["kept"])] == [["a"], ["half"]]
+    assert (second["state"], is_running(server)) == ("passed", False)

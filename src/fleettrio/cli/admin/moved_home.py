@@ -96,6 +96,7 @@ def follow_move(paths: Paths) -> None:
                 return
             if old != new:
                 _update_worktrees(old, new, paths.store)
+                _restart_attempts(paths)
                 if not is_occupied:
                     _replace_services(old, paths)
             _write_record(paths)
@@ -105,6 +106,16 @@ def follow_move(paths: Paths) -> None:
     note(f"this host has moved from {before.named.state_dir}; restart any agents that were running there")
     if load_config(os.environ).broker_section.socket and not paths.links_file.exists():
         note("hint: select this home in your login shell, then run `fleettrio connect` on the host that opens the link")
+
+
+def _restart_attempts(paths: Paths) -> None:
+    """Have each runner replace its agents, which can no longer reach the daemon."""
+    from fleettrio.runs.store import RunStore, run_folders
+    from fleettrio.runs.upkeep import excuse_attempts
+
+    for folder in run_folders(paths.runs_dir):
+        with contextlib.suppress(FleetTrioError):  # a damaged run must not keep the daemon from starting
+            excuse_attempts(RunStore(folder))
 
 
 def _solo_id(paths: Paths) -> str:
