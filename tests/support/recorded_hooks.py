@@ -24,7 +24,8 @@ class Session:
         self.hooks = HookMethods(executor, Sessions(executor), transcripts, Digests(executor))
 
     async def fire(self, name, **fields):
-        hook = Hook(self._harness, json.dumps(self._recorded[name] | fields).encode(), b"")
+        recorded = self._recorded[name] | {"transcript_path": ""}  # the daemon would wait for that file
+        hook = Hook(self._harness, json.dumps(recorded | fields).encode(), b"")
         answer = await self.hooks.hook(hook, Caller(self.gid, "worker"), Connection(pid=1, uid=1))
         return json.loads(answer.stdout or b"null")
 

@@ -56,9 +56,7 @@ def with_transcript(
     if end.transcript and not _has_start(prompts):
         prompts = _of_last_turn(_prompts_in(read_backwards(end.transcript, TURN_BYTES), dialect, until))
     lacks_start = dialect.prompts is not None and not _has_start(prompts)
-    end = msgspec.structs.replace(
-        end, prompts=prompts, lacks_start=lacks_start, is_unrecorded=bool(tail) and not recorded_by
-    )
+    end = msgspec.structs.replace(end, prompts=prompts, lacks_start=lacks_start, is_unrecorded=not recorded_by)
     if end.kind is not EventType.TURN_ENDED:
         return end
     output = (dialect.whole_output and dialect.whole_output(tail, until, end.final_output or "")) or end.final_output

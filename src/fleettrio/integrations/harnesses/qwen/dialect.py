@@ -39,7 +39,9 @@ class Qwen(CommandDialect):
     prompts = staticmethod(prompts)
 
     def has_end(self, transcript: bytes, until: float, end: HookEvent) -> bool:
-        """No message records a failure."""
+        """The file may still be empty after a short first turn. No message records a failure."""
+        if b'"parts"' not in transcript:
+            return False
         return end.kind is EventType.FAILED or steering_prompts(transcript, until, end.final_output or "") is not None
 
     def event_of(self, fields: Fields) -> HookEvent:

@@ -20,6 +20,7 @@ from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.runtime.tasks import agent_watch, turn_evidence
 from fleettrio.integrations import hook
+from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.reports import AgentState, Report
 from fleettrio.integrations.hook import SPOOL_LIMIT
@@ -154,6 +155,21 @@ async def test_an_answer_waits_for_a_late_transcript(turn, written, restarts):
     assert await turn.result() == WHOLE
 
 
+async def test_an_answer_waits_for_the_transcript_to_be_created(turn):
+    prompt = await turn.begin()
+    turn.path.unlink()
+    await turn.fire("Stop", last_assistant_message="Tests pass.")
+    turn.write(prompt, REST)
+    await turn.replay()
+    assert await turn.result() == "Tests pass."
+
+
+@pytest.mark.parametrize("harness", ["claude", "codex", "qwen"])
+def test_an_empty_transcript_lacks_the_end_of_a_turn(harness):
+    dialect = integration_of(harness).dialect
+    assert not dialect.has_end(b"", 1.0, dialect.read(b'{"hook_event_name": "Stop", "last_assistant_message": "42"}'))
+
+
 async def test_an_answer_that_the_transcript_never_confirms_is_marked(turn, monkeypatch):
     monkeypatch.setattr(calls, "LAG_S", 0.0)
     answer = await turn.stop(await turn.begin())
@@ -206,7 +222,8 @@ async def test_the_prompts_of_a_long_turn_are_found(turn, long_work, is_token_on
 @pytest.mark.usefixtures("without_peek")
 @pytest.mark.parametrize("is_token_only", [False, True])
 @pytest.mark.parametrize("name", ["", "missing", "empty", "s.jsonl"])
-async def test_a_turn_without_its_start_stays_private_and_is_not_cleared(turn, is_token_only, name):
+async def test_a_turn_without_its_start_stays_private_and_is_not_cleared(turn, monkeypatch, is_token_only, name):
+    monkeypatch.setattr(calls, "LAG_S", 0.0)
     turn.is_token_only = is_token_only
     await turn.begin()
     track_conversation(turn)
@@ -217,7 +234,8 @@ async def test_a_turn_without_its_start_stays_private_and_is_not_cleared(turn, i
 
 
 @pytest.mark.parametrize("is_token_only", [False, True])
-async def test_an_answer_without_a_transcript_is_marked(turn, is_token_only):
+async def test_an_answer_without_a_transcript_is_marked(turn, monkeypatch, is_token_only):
+    monkeypatch.setattr(calls, "LAG_S", 0.0)
     turn.is_token_only = is_token_only
     await turn.begin()
     turn.path.unlink()
