@@ -13,12 +13,11 @@ CHECK = "! test -e broken && ! test -e left -a -e right"
 _SCRIPT = f"""
 reply() {{ echo "$ANSWER" | {sys.executable} -P -m fleettrio reply "$FLEETTRIO_MSG_ID" - "$@"; }}
 ANSWER='Done. All tests pass.'
-line=$(sed -n 's/.*DO: //p' | tail -n 1)
-memory="$FLEETTRIO_HOME/fix-${{PWD##*/}}"
-case $line in
-    '') line=$(cat "$memory") ;;
-    *' FIX: '*) printf %s "${{line#* FIX: }}" > "$memory" ;;
-    *) : > "$memory" ;;
+prompt=$(cat)
+line=$(printf '%s\\n' "$prompt" | sed -n 's/.*DO: //p' | tail -n 1)
+case $prompt in
+    *' FIX: '*'Your work so far'*) line=${{line#* FIX: }} ;;
+    *'Your work so far'*) line= ;;
 esac
 eval "${{line%% FIX: *}}"
 reply

@@ -116,7 +116,7 @@ class Slot:
     def _prepare(self, task: Task) -> None:
         self.agent.end()
         if task.needs_merge:
-            return self._merge_others(task.n)
+            return self._merge_others(task)
         self.worktree.reset(task.start or self._run.base, task.merge)
         verdict = self.worktree.set_up(lambda: self._store.task(task.n).is_cancelled)
         if verdict.outcome != "passed" and not task.start:  # a follow-up may be meant to repair it
@@ -134,18 +134,25 @@ class Slot:
             stored.attempt.boot = boot_id()
             return states.tell(stored, first_prompt(stored, self._run.options))
 
-    def _merge_others(self, n: int) -> None:
-        parts = (part for part in parts_of(self._store) if part.combined == "yes")
+    def _merge_others(self, task: Task) -> None:
+        """For a conflict, take only the tasks that change the same files, so that the others can still be dropped."""
+        parts = [part for part in parts_of(self._store) if part.combined == "yes"]
+        if task.needs_merge == "conflict":
+            own = self._changed(self._run.base, task.commit)
+            parts = [part for part in parts if own & self._changed(self._run.base, part.commit)] or parts
         chain = merge_in_order(self._repository, self._run.base, parts)
-        with self._store.editing(n) as task:
-            task.needs_merge = False
+        with self._store.editing(task.n) as stored:
+            stored.needs_merge = ""
             for part, commit in chain:
-                task.contains |= {**part.contains, part.n: part.commit}
-                task.merge = commit
+                stored.contains |= {**part.contains, part.n: part.commit}
+                stored.merge = commit
 
     def _work(self, task: Task, availability: Availability) -> None:
+        prompt = task.attempt.prompt
+        if self.profile in self._run.stateless and (task.attempt.problems or task.attempt.continuations):
+            prompt = f"{first_prompt(task, self._run.options)}\n\nYour work so far is in your files. {prompt}"
         try:
-            msg_id = self.agent.send(task.attempt.prompt, f"{self._run.id}-{task.n}-{task.turns}")
+            msg_id = self.agent.send(prompt, f"{self._run.id}-{task.n}-{task.turns}")
         except AgentError as error:
             if error.reason not in _UNSENDABLE:
                 raise
@@ -207,7 +214,7 @@ class Slot:
 
     def _snapshot(self, task: Task) -> None:
         snapshot = self.worktree.checkout.snapshot(task.title)
-        has_changes = self._has_changes(task.merge or self._run.base, snapshot.commit)
+        has_changes = bool(self._changed(task.merge or self._run.base, snapshot.commit))
         with self._store.editing(task.n) as stored:
             for label, commit in snapshot.side.items():  # a repair may delete it
                 _keep(stored, label, commit)
@@ -222,8 +229,8 @@ class Slot:
             else:
                 states.conclude(stored, "unchecked" if has_changes else "no-change")
 
-    def _has_changes(self, origin: str, commit: str) -> bool:
-        return commit != origin and self._repository.compare(origin, commit, "", "").changes.files > 0
+    def _changed(self, origin: str, commit: str) -> set[str]:
+        return set(self._repository.compare(origin, commit, "", "").files)
 
     def _check(self, task: Task) -> None:
         verdict = self.checker.verify(task.attempt.commit, lambda: self._store.task(task.n).is_cancelled)
@@ -252,6 +259,7 @@ class Slot:
                     _keep(stored, "replaced", task.commit)
                 stored.commit = commit if has_result else ""
                 stored.origin = origin
+                stored.contains = task.contains if task.merge else {}
                 stored.changes = comparison.changes
                 stored.files = bounded(comparison.files)
                 stored.tests_changed = bounded(comparison.tests_changed)

@@ -54,6 +54,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         options=request.options,
         agents=[RunAgent(f"{each.name[:20]}-{run_id[:6]}-{n}", each.name) for n, each in enumerate(profiles, 1)],
         check_profile=max(profiles, key=lambda each: each.has_sandbox).name,
+        stateless=[each.name for each in profiles if each.is_stateless],
         folder=request.folder,
     )
     return _create(runs_dir, source, request, run)
@@ -65,9 +66,12 @@ def _check_successor(store: RunStore, request: RunRequest) -> None:
     if not run.is_over:
         hint = f"wait with `fleettrio review --wait`, cancel it with `fleettrio stop run:{run.name}`, or {_NEW}"
         raise RunError("head-moved", f"{moved}, and that run has not finished", hint)
-    if repeated := {task.key for task in store.tasks()} & {task.key for task in request.tasks}:
+    keys = {task.key for task in store.tasks()}
+    if repeated := [task.title for task in request.tasks if task.key in keys]:
         hint = f"tick or remove them, check out that commit to continue the run, or {_NEW} with them"
-        raise RunError("head-moved", f"{moved}, and the file still has {len(repeated)} of its tasks", hint)
+        raise RunError(
+            "head-moved", f"{moved}, and the file still has {len(repeated)} of its tasks, such as {repeated[0]!r}", hint
+        )
 
 
 def _create(runs_dir: Path, source: Path, request: RunRequest, run: Run) -> StartedRun:
@@ -154,7 +158,11 @@ def follow_up(store: RunStore, n: int, text: str, key: str) -> None:
         task.follow_ups[key or secrets.token_hex(8)] = text
         task.earlier_answer = task.answer or task.earlier_answer
         task.start = task.commit
-        task.needs_merge |= task.combined in ("conflict", "breaks-check")
+        if task.combined in ("conflict", "breaks-check"):
+            task.needs_merge = task.combined
+        if any(other.dropped_by or not other.commit for other in map(store.task, task.contains)):
+            task.start = ""  # its commit has work that is no longer wanted
+            task.merge = ""
         states.requeue(task)
 
 

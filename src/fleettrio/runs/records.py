@@ -41,8 +41,6 @@ class Attempt(AttemptView, kw_only=True):
     prompt: str = ""
     """The message of the current turn, which a repeated send must not change."""
     worked_s: float = 0.0
-    problems: list[str] = msgspec.field(default_factory=list)
-    """The outcomes that the model was asked to repair."""
     continuations: int = 0
     was_refused: bool = False
     """Whether a request was denied, or a question declined, in the current turn."""
@@ -76,7 +74,8 @@ class Task(msgspec.Struct, kw_only=True):
     earlier_answer: str = ""
     start: str = ""
     """The commit that a follow-up continues from."""
-    needs_merge: bool = False
+    needs_merge: str = ""
+    """Why it was left out, until the merge for its follow-up has been made."""
     merge: str = ""
     """The merge of other tasks that a follow-up builds on. Its changes are measured from there."""
     contains: dict[int, str] = {}
@@ -129,6 +128,8 @@ class Run(msgspec.Struct, kw_only=True):
     agents: list[RunAgent]
     check_profile: str
     """The profile in which the base and the combined branch are checked: one with a sandbox, if any has one."""
+    stateless: list[str] = []
+    """The profiles whose agents remember no earlier turn."""
     folder: str = ""
     created_at: int = msgspec.field(default_factory=now_ms)
     since: int = msgspec.field(default_factory=now_ms)

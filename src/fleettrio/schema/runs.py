@@ -69,6 +69,8 @@ class RunProfile(msgspec.Struct):
     name: str
     is_builtin: bool
     has_sandbox: bool
+    is_stateless: bool = False
+    """Whether its command runs once for each message."""
 
 
 class PreparedRun(msgspec.Struct):
@@ -301,6 +303,8 @@ class AttemptView(msgspec.Struct, kw_only=True):
     outcome: str = ""
     """The state that it led to, or the reason for which it failed."""
     detail: str = ""
+    problems: list[str] = []
+    """The outcomes that the model was asked to repair."""
     is_counted: bool = True
     """False if an outage, a reboot or a full disk ended it."""
 

@@ -147,4 +147,4 @@ def test_a_clone_on_the_host_supplies_the_history_and_work_starts_in_the_callers
     options = ("--on", "box", "--with", "scripted", "--cwd", clone, "--wait")
     done = fleet["laptop"].cli("run", "-", *options, given=b"- DO: cp new a", cwd=repo.folder / "src", limit_s=300)
     assert done.code == 0, done.err + done.text
-    assert changed(repo, "HEAD", "run/tasks/all") == ["src/a"]
+    assert changed(repo, "HEAD", "run/stdin/all") == ["src/a"]

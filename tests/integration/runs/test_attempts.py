@@ -210,3 +210,19 @@ def test_pages_hold_every_task_once(night):
         pages.append(views.page(store, "box", pages[-1].next, 2_000))
     assert len(pages) > 1
     assert [task.n for page in pages for task in page.tasks] == [*range(1, 21)]
+
+
+def test_a_settled_conflict_depends_only_on_the_tasks_with_the_same_files_and_can_start_again(night):
+    run = night(
+        *((line, DONE) for line in ("echo x > a", "echo y > a", "touch b", "echo xy > a", "test ! -e a && touch a")),
+        tasks=3,
+    )
+    run.finish()
+    edits.follow_up(run.store, 2, "Settle it.", "")
+    run.finish()
+    edits.drop(run.store, 3)
+    assert [task.combined for task in run.finish().tasks] == ["yes", "yes", "dropped"]
+    edits.drop(run.store, 1)
+    edits.follow_up(run.store, 2, "Do it alone.", "")
+    assert [task.combined for task in run.finish().tasks] == ["dropped", "yes", "dropped"]
+    assert len(run.task(2).kept) == 1

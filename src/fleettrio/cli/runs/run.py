@@ -45,7 +45,7 @@ _REFUSALS = {
     "check-failed": (
         "the check failed on your HEAD",
         (
-            "install dependencies with --setup, and name ignored files such as .env in .worktreeinclude; "
+            "correct --check, install dependencies with --setup, or name ignored files (.env) in .worktreeinclude; "
             "if the tasks are meant to repair the check, add --no-base-check"
         ),
     ),
@@ -168,7 +168,7 @@ def run(
         attempts=attempts,
     )
     plan = RunPlan(
-        name=name or run_name(Path(file).stem if Path(file).is_file() else ""),
+        name=name or run_name(Path(file).stem if Path(file).is_file() else "stdin"),
         tasks=tasks,
         options=options,
         directory=Path(working_directory()).resolve(),

@@ -23,8 +23,9 @@ _PHASES = {
 }
 _COMBINED = {
     "yes": "it is in the combined branch",
-    "conflict": "it is left out, because it conflicts with another task",
+    "conflict": "it is left out, because it conflicts with another task; --again settles that",
     "breaks-check": "it is left out, because the check fails once it is combined with the others",
+    "contains-dropped": "it is left out with a task that it contains; --again starts it afresh",
     "dropped": "it was dropped",
 }
 
@@ -101,7 +102,8 @@ def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
 def print_task(detail: TaskDetail, base: str) -> None:
     task = detail.task
     outcome = task.state + f" ({task.reason})" * bool(task.reason)
-    echo("; ".join(filter(None, (f"task {task.n}: {outcome}", _COMBINED.get(task.combined or "")))), indent="  ")
+    combined = _COMBINED.get(task.reason) or _COMBINED.get(task.combined or "")
+    echo("; ".join(filter(None, (f"task {task.n}: {outcome}", combined))), indent="  ")
     print_quoted("text", detail.text)
     for text in detail.follow_ups:
         print_quoted("follow-up", text)
@@ -109,6 +111,7 @@ def print_task(detail: TaskDetail, base: str) -> None:
     for attempt in detail.history:
         result = ": ".join(filter(None, (attempt.outcome or "unfinished", one_line(attempt.detail, 600))))
         suffix = " (not counted)" * (not attempt.is_counted)
+        suffix += f", with {counted(len(attempt.problems), 'repair')}" * bool(attempt.problems)
         echo(f"attempt at {format_time(attempt.started_at)} by {attempt.agent}{suffix}: {result}", indent="  ")
     print_quoted("check output", detail.output)
     for text in task.denied:
@@ -129,9 +132,9 @@ def _size(task: RunTask) -> str:
 
 
 def _remarks(task: RunTask) -> Iterator[str]:
-    if task.combined and task.combined != "yes":
+    if task.combined and task.combined != "yes" and task.reason != "contains-dropped":
         yield task.combined
-    if task.reason not in ("", "agent", task.combined):
+    if task.reason not in ("", "agent", "setup", "answer", "snapshot", "check", "agent-end", task.combined):
         yield task.reason
     if task.tests_changed:
         yield "tests changed"

@@ -71,6 +71,8 @@ class Profiles:
     def for_run(self, names: Sequence[str]) -> list[RunProfile]:
         """Return the profile of each agent of a run, by default from the installed clients. Raises `FleetTrioError`."""
         self.refresh()
+        if self._problem:
+            raise RunError("config", f"the host cannot start agents: {self._problem}")
         known = [profile.name for profile in self._all()]
         usable = [profile.name for profile in self._all() if profile.runs or self._config.clients.builtin_profiles]
         if not names:
@@ -87,7 +89,10 @@ class Profiles:
                 raise RunError("not-authorised", text, "on that host, add `runs = true` to the profile")
             if names.count(name) > (limit := self.get(name).max):
                 raise RunError("max", f"the profile {name} allows {limit} agents", "ask for fewer, or raise its `max`")
-        return [RunProfile(name, self.is_builtin(name), bool(self.get(name).sandbox)) for name in names]
+        return [
+            RunProfile(each.name, self.is_builtin(each.name), bool(each.sandbox), each.runtime == "process")
+            for each in map(self.get, names)
+        ]
 
     def is_builtin(self, name: str) -> bool:
         return name in self._builtin
