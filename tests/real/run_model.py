@@ -93,6 +93,8 @@ class RunModel(Model):
                 return _write(client, f"{checkout}/{arguments[0]}", arguments[1])
             case "shell":
                 return _shell(client, *arguments)
+            case "escalate" if "policy is currently never" in request:  # Codex then refuses to escalate
+                return _shell(client, *arguments)
             case "escalate":
                 return CLIENTS[client].shell_call(*arguments)
             case "ask":

@@ -121,7 +121,7 @@ def test_a_client_edits_and_checks_and_gets_more_only_if_permissions_are_skipped
         (task,) = report["tasks"]
         assert (code, task["state"], task["attempts"]) == (0, "passed", 1)
         assert any("Ran 2 tests" in step["input"] for step in model_steps(desk))
-        is_allowed = mode == "skip" or (client, mode) == ("opencode", "default")
+        is_allowed = mode == "skip"
         assert (desk.home / "forbidden-t1").exists() == is_allowed
         assert ["forbidden-t1" in text for text in task["denied"]] == [True] * (not is_allowed)
         assert [QUESTION in text for text in task["questions"]] == [True]
