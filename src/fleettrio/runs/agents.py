@@ -27,6 +27,7 @@ DECIDE = b"Nobody can answer now. Decide by yourself, and state your assumption 
 DIALOG_S = 20.0
 """How long a dialog that cannot be denied may stay, since it may be a question that is on its way to the runner."""
 _PEEK_S = 1.0
+_REPLY_S = 30.0
 _LIFETIME_S = 14 * 86_400
 _NO_AUTO_MODE = "Auto mode can't check actions in this session"
 """Claude Code's dialog behind a gateway that lacks the check. No hook can decide the requests that follow it."""
@@ -97,6 +98,7 @@ class Agent:
 
     def send(self, text: str, key: str) -> str:
         """Send a task in the agent's conversation, once for each key. Return its id."""
+        self._empty_inbox()  # from then on, it listens for questions
         body = text.encode(errors="replace")
         request = Send(to=[self._address], body=body, key=key, wants_reply=True, expires_s=_LIFETIME_S)
         try:
@@ -114,7 +116,7 @@ class Agent:
         progress = Progress()
         while True:
             limit_s = max(0.0, min(_PEEK_S, deadline - time.monotonic()))
-            waited: Waited = self._call("wait", Wait([msg_id], limit_s=limit_s, questions=False))
+            waited = self._wait(msg_id, limit_s)
             _read_outcome(waited, progress)
             if waited.answers:
                 self._call("ack", Ack([reply.msg_id for reply in waited.answers]))
@@ -148,6 +150,16 @@ class Agent:
         if self._client:
             self._client.close()
         self._client = None
+
+    def _wait(self, msg_id: str, limit_s: float) -> Waited:
+        """Wait once. A reply that another thread has just fetched can be missing from the result for a moment."""
+        deadline = time.monotonic() + _REPLY_S
+        while True:
+            waited: Waited = self._call("wait", Wait([msg_id], limit_s=limit_s, questions=False))
+            is_missing = waited.messages[0].answered_by and not (waited.answers or waited.stored)
+            if not (waited.done and is_missing) or time.monotonic() > deadline:  # or else it is damaged
+                return waited
+            time.sleep(0.05)
 
     def _attend(self, peeked: Peeked, progress: Progress) -> None:
         outage = peeked.unavailable

@@ -1,6 +1,7 @@
 """A delegate and its agents, on a daemon in the test's process."""
 
 import concurrent.futures
+import itertools
 import json
 import os
 import secrets
@@ -15,6 +16,7 @@ from fleettrio.client.errors import CallFailed
 from fleettrio.core.notify.attention import NotificationLimit
 from fleettrio.daemon.api import app
 from fleettrio.daemon.api.agents.delegates import Delegates
+from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.runs.agents import DECIDE, Agent, AgentError
 from fleettrio.schema.runs import RunOptions
 from fleettrio.testing.waiting import wait_until
@@ -246,3 +248,24 @@ def test_a_reply_that_a_pause_holds_is_an_outage(host, delegate):
     wait_until("the reply is held", lambda: agent.poll(msg_id, 1).outage == "paused")
     host.ok("resume", delegate.name)
     assert outcome(agent, "RUN: echo done", "paused").answer.strip() == "done"
+
+
+def test_a_reply_that_is_missing_from_one_result_is_still_the_answer(delegate):
+    agent = delegate.start("shell")
+    answer = outcome(agent, "RUN: echo yes", "key").answer
+    replies = WaitMethods._earlier_replies
+    lookups = itertools.count()
+
+    async def late(*arguments):
+        return await replies(*arguments) if next(lookups) else []
+
+    with mock.patch.object(WaitMethods, "_earlier_replies", late):
+        assert outcome(agent, "RUN: echo yes", "key").answer == answer
+
+
+def test_a_question_before_the_first_poll_is_answered(host, delegate):
+    agent = delegate.start("shell")
+    task = f"RUN: {FLEETTRIO} ask {delegate.name} which"
+    agent.send(task, "key")
+    wait_until("it has asked", lambda: call(host, "inbox", delegate.token, all=True).messages)
+    assert outcome(agent, task, "key").questions == ["which"]
