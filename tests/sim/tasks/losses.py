@@ -30,21 +30,11 @@ class Losses:
                 host.process.die()
             make_safe(copy, host.clock.now().wall)
             host.replace_store(copy)
-            self._drop_postdated(host, copied_at)
             self._restored_at[host.name] = world.now
             for model in host.models:
                 model.client.gaps.append((copied_at, world.now))
 
         world.after(world.rng.uniform(0.5, 15.0), restore)
-
-    def _drop_postdated(self, host, copied_at):
-        """Count what a restore loses as lost in transit, if the host's clock dates the restore before it (P2)."""
-        history = self._world.history
-        for message in history.messages.values():
-            arrival = history.arrivals.get((message.msg_id, message.to.gid))
-            is_lost = arrival and message.to.host == host.name and arrival.at >= copied_at
-            if is_lost and arrival.row.ts >= host.clock.now().wall:
-                history.dropped.add(message.number)
 
     async def _rebuild_soon(self, host):
         """Let messages for one host collect at the broker, and then lose them with all others."""
