@@ -14,6 +14,7 @@ OPERATOR_ONLY = {
     *("dlq_list", "dlq_show", "dlq_retry", "dlq_drop", "peek", "approve", "deny", "resume"),
     *("reload_link", "keep", "relaunch.on", "places", "files.prune"),
     *("attention", "dismiss", "report", "requests", "on_host"),
+    *(method for method in METHODS if method.startswith("run.")),
 }
 OPERATOR_ONLY_PARAMETERS = (
     ("attach", {"take": True}),
@@ -40,6 +41,8 @@ def example(kind):
             return [example(kind.item_type)]
         case msgspec.inspect.BytesType():
             return b"hi"
+        case msgspec.inspect.LiteralType():
+            return kind.values[0]
         case msgspec.inspect.IntType():
             return kind.ge or 0
         case msgspec.inspect.StrType(pattern=str(pattern)) if "{40}" in pattern:
