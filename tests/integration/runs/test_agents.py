@@ -202,7 +202,7 @@ def test_a_task_has_the_authority_of_the_operator(delegate, operator, is_foreign
 def test_its_agents_are_in_no_pool(host, delegate):
     delegate.start("shell")
     view = host.agent("a@box")
-    assert (view.role, view.groups, view.fresh) == ("supervised", [], False)
+    assert (view.role, view.groups, view.fresh) == ("(supervised)", [], False)
 
 
 @pytest.mark.parametrize(("profile", "cwd", "reason"), [("other", None, "not-authorised"), ("shell", "/usr", "cwd")])

@@ -29,7 +29,7 @@ __all__ = ("PROTECTED", "ROLE", "SETTING", "WORKER_ROLES", "Delegation", "Delega
 
 SETTING = "delegates"
 PROTECTED = "it supervises other agents, and ends with their work"
-ROLE = "supervised"
+ROLE = "(supervised)"
 """The role of a delegate's agents, which keeps them out of the pool `role:worker`."""
 WORKER_ROLES = ("worker", ROLE)
 """The roles that cannot broadcast, or start or stop agents."""
