@@ -22,14 +22,16 @@ __all__ = ("is_empty", "require_unused")
 
 _RECOUNT_DELAYS_S = (0.0, 0.02, 0.1, 0.4)
 """The waits before each count, which give a consumer that has just stopped time to disappear."""
+_OWN_DELAYS_S = (*_RECOUNT_DELAYS_S, 0.5, 1.0, 2.0, 2.0, 4.0)
+"""The same if that consumer was the caller's. It disappears only once the broker has written to its disk."""
 
 
-async def require_unused(setup: TopologyChannel, queue: str) -> QueueCounts | None:
+async def require_unused(setup: TopologyChannel, queue: str, *, was_released: bool) -> QueueCounts | None:
     """Return the counts of a queue that has no consumer, or raise `ConsumerLocked`.
 
     This only detects a rival. If two consumers pass the check together, the broker still delivers to just one.
     """
-    for delay_s in _RECOUNT_DELAYS_S:
+    for delay_s in _OWN_DELAYS_S if was_released else _RECOUNT_DELAYS_S:
         await trio.sleep(delay_s)
         counts = await setup.counts(queue)
         if counts is None or not counts.consumers:
@@ -37,7 +39,7 @@ async def require_unused(setup: TopologyChannel, queue: str) -> QueueCounts | No
     raise ConsumerLocked(f"queue {queue} already has a consumer", queue=queue, in_use=True)
 
 
-async def is_empty(link: Link, setup: TopologyChannel, queue: str) -> bool:
+async def is_empty(link: Link, setup: TopologyChannel, queue: str, *, was_released: bool) -> bool:
     """Return whether a queue certainly holds no message, whether ready or unacknowledged.
 
     A count of zero is believed only if it includes a temporary consumer, which proves that a leader has answered.
@@ -46,7 +48,7 @@ async def is_empty(link: Link, setup: TopologyChannel, queue: str) -> bool:
     delivered: list[RawDelivery] = []
     channel = None
     try:
-        counts = await require_unused(setup, queue)
+        counts = await require_unused(setup, queue, was_released=was_released)
         if counts is None or counts.ready:
             return counts is None
         channel = await link.open_channel()
@@ -54,7 +56,7 @@ async def is_empty(link: Link, setup: TopologyChannel, queue: str) -> bool:
             tag = await channel.consume(queue, prefetch=1, exclusive=False, deliver=delivered.extend)
             witnessed = await setup.counts(queue)
             await channel.call(what, "basic_cancel", consumer_tag=tag)
-        after = await require_unused(setup, queue)
+        after = await require_unused(setup, queue, was_released=not delivered)
     except ConsumerLocked as locked:
         if not locked.in_use:
             raise

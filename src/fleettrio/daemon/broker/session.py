@@ -91,6 +91,8 @@ class AmqpSession:
         self._running = trio.Lock()
         self._run_scope = trio.CancelScope()
         self._consumers: dict[str, _Consumer] = {}
+        self._released: set[str] = set()
+        """The quorum queues that may still count a consumer of this session."""
         self._browsed: dict[str, AmqpChannel] = {}
         self._browsing = trio.Lock()
         self._channels: dict[int, AmqpChannel] = {}
@@ -194,7 +196,7 @@ class AmqpSession:
                 return False
             await self.release(queue)
             with self._setup() as setup:
-                is_empty = await quorum.is_empty(self._consuming, setup, queue)
+                is_empty = await quorum.is_empty(self._consuming, setup, queue, was_released=self._take_released(queue))
                 return is_empty and await setup.delete_queue(queue, if_empty=False)
         channel = consumer.channel if consumer is not None else None
         if channel is None or channel.is_closed:
@@ -239,7 +241,7 @@ class AmqpSession:
         if consumer.channel is None or consumer.channel.is_closed:
             if exclusive and self._is_quorum:
                 with self._setup() as setup:
-                    await quorum.require_unused(setup, queue)
+                    await quorum.require_unused(setup, queue, was_released=self._take_released(queue))
             consumer.channel = await self._consuming.open_channel(
                 on_closed=functools.partial(self._channel_closed, consumer),
                 on_cancelled=functools.partial(self._on_cancelled, consumer),
@@ -334,7 +336,14 @@ class AmqpSession:
         await close_channel(self._browsed.pop(queue, None), f"channel of {queue}")
         if (consumer := self._consumers.pop(queue, None)) is not None:
             consumer.deliveries, consumer.tag = None, ""
+            if self._is_quorum and consumer.channel is not None:
+                self._released.add(queue)
             await close_channel(consumer.channel, f"channel of {queue}")
+
+    def _take_released(self, queue: str) -> bool:
+        was_released = queue in self._released
+        self._released.discard(queue)
+        return was_released
 
     def _browsing_ended(self, channel: AmqpChannel, _error: str) -> None:
         self._channels.pop(channel.serial, None)

@@ -84,6 +84,21 @@ async def test_released_deliveries_return_in_order_beyond_the_default_delivery_l
     assert session.events.statistics().current_buffer_used == 0
 
 
+@pytest.mark.parametrize("then", ["consume", "delete"])
+async def test_own_consumer_that_a_slow_broker_still_counts_is_no_rival(session, monkeypatch, then):
+    stale = [QueueCounts(0, 1)] * 4
+    real = TopologyChannel.counts
+
+    async def counts(self, queue):
+        return stale.pop() if stale else await real(self, queue)
+
+    await consume(session)
+    await session.release(INBOX.name)
+    monkeypatch.setattr(TopologyChannel, "counts", counts)
+    assert await (consume(session) if then == "consume" else session.delete_queue(INBOX.name))
+    assert not stale
+
+
 async def test_dead_letter_can_be_browsed_beyond_the_default_delivery_limit(session):
     await send(session, message(exchange=OPS, to=REPORTED_KEY))
     for _ in range(25):
