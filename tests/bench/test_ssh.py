@@ -1,6 +1,7 @@
 import psutil
 import pytest
 
+from fleettrio._util.process_list import all_processes
 from fleettrio.bench import sshd
 from fleettrio.bench.benchmarks import ssh
 from fleettrio.bench.context import Context
@@ -12,7 +13,7 @@ def test_ssh_benchmark_has_every_result_and_leaves_no_process(monkeypatch):
     monkeypatch.setattr(ssh, "CALLS", 5)
     with Context(rounds=1) as context:
         here, there, *compared, used = ssh.measure(context, size_mib=1)
-        left = [each for each in psutil.process_iter(["cmdline", "cwd"]) if str(context.folder) in str(each.info)]
+        left = [each for each in all_processes(["cmdline", "cwd"]) if str(context.folder) in str(each.info)]
         assert psutil.wait_procs(left, timeout=60)[1] == []
     assert [row.ratio > 0 for row in compared] == [True] * 3
     assert [here.met, there.met] == [True, True], (here, there)

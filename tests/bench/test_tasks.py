@@ -4,9 +4,9 @@ import os
 import subprocess
 import sys
 
-import psutil
 import pytest
 
+from fleettrio._util.process_list import all_processes
 from fleettrio.bench.benchmarks import tasks
 from fleettrio.bench.host_pair import HostPair
 from tests.support.mirror import mirror_variables
@@ -49,7 +49,7 @@ def test_tasks_are_compared_with_celery_and_its_workers_are_stopped(context, tmp
     assert rate.ratio == pytest.approx(rate.measured / rate.peer)
     assert call.ratio == pytest.approx(call.peer / call.measured)
     assert rate.met == (rate.measured >= rate.peer)
-    environments = [process.info["environ"] or {} for process in psutil.process_iter(["environ"])]
+    environments = [process.info["environ"] or {} for process in all_processes(["environ"])]
     assert not [each for each in environments if each.get("PYTHONPATH", "").endswith(str(tmp_path))]
 
 

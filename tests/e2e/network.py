@@ -23,6 +23,7 @@ from pathlib import Path
 
 import psutil
 
+from fleettrio._util.process_list import all_processes
 from fleettrio.testing.agents.room import SOURCE
 from fleettrio.testing.hosts import Outcome, clean_environment
 from fleettrio.testing.waiting import HostTrouble
@@ -91,7 +92,7 @@ class Node(Machine):
     def processes(self, text: str = "") -> list[psutil.Process]:
         """Return the live processes of the user on this machine that have `text` in their command line."""
         own, found = os.readlink(f"/proc/{self.init}/ns/pid"), []
-        for process in psutil.process_iter():
+        for process in all_processes():
             with contextlib.suppress(OSError, psutil.Error):
                 if os.readlink(f"/proc/{process.pid}/ns/pid") != own:
                     continue

@@ -4,8 +4,7 @@ import contextlib
 import subprocess
 from dataclasses import dataclass
 
-import psutil
-
+from fleettrio._util.process_list import all_processes
 from tests.real.clients import Client, word
 
 
@@ -66,7 +65,7 @@ class AcpClient(Client):
         """Return the adapter, the program and their descendants, which all have this client's home."""
         return [
             process
-            for process in psutil.process_iter(["environ", "cmdline"])
+            for process in all_processes(["environ", "cmdline"])
             if (process.info["environ"] or {}).get("HOME") == str(self.home)
         ]
 

@@ -12,8 +12,7 @@ import threading
 import time
 from pathlib import Path
 
-import psutil
-
+from fleettrio._util.process_list import all_processes
 from fleettrio._util.processes import working_in
 from tests.real.harnesses import CLIENTS
 from tests.real.model import Model, call, new_input, refusal, responses, tool_names
@@ -101,7 +100,7 @@ class RunModel(Model):
                 return _ask(client, request)
             case "die":
                 pids = working_in(checkout)
-                signal_each([each for each in psutil.process_iter() if each.pid in pids], signal.SIGKILL)
+                signal_each([each for each in all_processes() if each.pid in pids], signal.SIGKILL)
             case "hang":
                 threading.Event().wait()
             case "limit":

@@ -6,9 +6,9 @@ import shutil
 import subprocess
 from pathlib import Path
 
-import psutil
 import pytest
 
+from fleettrio._util.process_list import all_processes
 from fleettrio.testing.waiting import wait_until
 from tests.e2e.tutorial import parse_blocks
 from tests.real.clients import Client, fleet, word
@@ -40,7 +40,7 @@ def client():
 def in_container(client):
     """Return the processes that have this test's model and the container's home."""
     wanted = {"ANTHROPIC_BASE_URL": client.model.url, "HOME": "/tmp"}.items()
-    return [each for each in psutil.process_iter(["environ"]) if wanted <= (each.info["environ"] or {}).items()]
+    return [each for each in all_processes(["environ"]) if wanted <= (each.info["environ"] or {}).items()]
 
 
 def assert_has_tools(client):

@@ -2,9 +2,9 @@
 
 import secrets
 
-import psutil
 import pytest
 
+from fleettrio._util.process_list import all_processes
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
 from tests.real.clients import Client, Request, as_stream, fleet, word
@@ -126,7 +126,7 @@ def test_interrupt_ends_a_shell_command(remote):
     client, command = remote.client, ["sleep", str(1_000 + secrets.randbelow(10**6))]
 
     def is_running():
-        return any(process.info["cmdline"] == command for process in psutil.process_iter(["cmdline"]))
+        return any(process.info["cmdline"] == command for process in all_processes(["cmdline"]))
 
     if client.harness == "codex":
         request = remote.send(client.call("exec_command", cmd=" ".join(command), yield_time_ms=30_000))

@@ -5,10 +5,10 @@ import os
 import shlex
 import sys
 
-import psutil
 import pytest
 import tomlkit
 
+from fleettrio._util.process_list import all_processes
 from fleettrio._util.processes import is_running
 from fleettrio.errors import FAILED
 from fleettrio.testing.fleet import Fleet
@@ -43,7 +43,7 @@ def host(tmp_path):
 def stop(host, folder):
     """Stop the daemon, and kill the programs that run in `folder`."""
     host.stop()
-    for process in psutil.process_iter(["cwd"]) if folder else ():
+    for process in all_processes(["cwd"]) if folder else ():
         if process.info["cwd"] == str(folder) and process.pid != os.getpid():
             signal_each([process])
             wait_until("it has exited", lambda pid=process.pid: not is_running(pid))

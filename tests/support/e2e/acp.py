@@ -4,8 +4,7 @@ import secrets
 import sys
 from pathlib import Path
 
-import psutil
-
+from fleettrio._util.process_list import all_processes
 from fleettrio.cli.common.wait import worst_exit
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import call, send
@@ -65,7 +64,7 @@ class AcpAgent:
 
     def processes(self):
         """Return the adapter, the program and their children, which all run in the agent's folder."""
-        return [one for one in psutil.process_iter(["cwd"]) if one.info["cwd"] == str(self.folder)]
+        return [one for one in all_processes(["cwd"]) if one.info["cwd"] == str(self.folder)]
 
     def kill(self):
         signal_each(self.processes())

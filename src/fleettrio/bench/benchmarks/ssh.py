@@ -19,6 +19,7 @@ from pathlib import Path
 import psutil
 
 import fleettrio
+from fleettrio._util.process_list import all_processes
 from fleettrio.bench.benchmarks.files import transfer_s
 from fleettrio.bench.benchmarks.latency import CALLS, round_trips
 from fleettrio.bench.benchmarks.many_agents import rss_mib
@@ -96,9 +97,9 @@ def _host(folder: Path, name: str, *path: Path) -> Host:
 def _link_mib(laptop: Host, sshd: Sshd) -> tuple[float, float]:
     """Return the resident memory of the link's processes on each side."""
     folder = str(laptop.paths.ssh_dir.resolve())
-    clients = [each for each in psutil.process_iter(["cwd"]) if each.info["cwd"] == folder]
+    clients = [each for each in all_processes(["cwd"]) if each.info["cwd"] == folder]
     sessions = sshd.sessions()
-    far_ends = [each for each in psutil.process_iter(["cmdline"]) if each in sessions and _is_far_end(each)]
+    far_ends = [each for each in all_processes(["cmdline"]) if each in sessions and _is_far_end(each)]
     if not clients or len(far_ends) != 1:
         raise MeasurementFailed("the processes of the link were not found")
     servers = [each for each in far_ends[0].parents() if each in sessions]
