@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from fleettrio._util.files import locked, make_folder, sync_files
+from fleettrio.attachments.likely_secrets import secret_values
 from fleettrio.runs.git import Git, GitError, lines
 from fleettrio.runs.history import linked_worktrees
 from fleettrio.runs.objects import Objects, write_durably
@@ -85,7 +86,10 @@ class Checkout:
             start = self._load()
             if not self._is_usable(start):
                 return Snapshot(start.commit, _MISSING)
-            return Snapshotter(self._objects, git, start).take(message)
+            with locked(self._include):
+                files = (self._include / name for name in files_below(self._include))
+                secrets = {value for file in files for value in secret_values(file.read_bytes())}
+            return Snapshotter(self._objects, git, start, secrets).take(message, self._record.stat().st_mtime_ns)
 
     def remove(self) -> None:
         if mode_of(self.path) or mode_of(self._private):

@@ -14,7 +14,8 @@ CONTINUE = (
 )
 _RULES = (
     "Nobody is watching, so requests for permission are denied: decide for yourself, and state your assumptions. "
-    "Work only in the current repository. You need not commit: whatever it holds when you answer is the result. "
+    "Work only in the current repository. You need not commit: whatever it holds when you answer is the result, "
+    "except for ignored files that you have not added with `git add --force`. "
     "If you cannot do the task, report it as failed, and say why."
 )
 _MERGE = "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work."

@@ -6,10 +6,11 @@ no nested repository, even if the work is unclean: those go to side work.
 
 from __future__ import annotations
 
+import itertools
 import re
 import shutil
 import stat
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
@@ -18,17 +19,18 @@ from fleettrio.attachments.scratch_repository import SUBMODULE
 from fleettrio.runs.git import Change, Git, lines, terminated
 from fleettrio.runs.history import History, linked_worktrees
 from fleettrio.runs.objects import Objects
-from fleettrio.runs.worktree_files import Listing, digest, mode_of, stage
+from fleettrio.runs.worktree_files import Listing, digest, ignored_since, mode_of, stage
 
 __all__ = ("Snapshot", "Snapshotter", "Start", "folders_of")
 
 _NEEDED_FILTER = re.compile(r"lfs|(git-?)?age\w*|.*(crypt|gpg|secret|sops|vault).*")
+_MAX_IGNORED_BYTES = 4 * 2**20
 _UNREADABLE = "git cannot read or store these paths: {}. Correct their permissions, names or encoding, or delete them."
 _NESTED = (
     "Files in a nested repository or a submodule cannot be committed: {}. Delete a nested repository's `.git` to keep "
     "its files, or delete the folder. Leave a submodule's folder as you found it."
 )
-_INCLUDED = "These are private files from .worktreeinclude, or copies of them: {}. Keep them out of every commit."
+_INCLUDED = "These are private files from .worktreeinclude, or contain their secrets: {}. No commit may have those."
 _FILTERED = (
     "These files need a git filter, such as Git LFS or git-crypt, which does not run here: {}. Undo your changes to "
     "them, also in your commits, or report that the task cannot be done."
@@ -76,17 +78,18 @@ def folders_of(git: Git, tree: str) -> tuple[list[str], list[str]]:
 class Snapshotter:
     """Takes one snapshot of the worktree of `git`, whose index holds `start.tree` and stays unchanged."""
 
-    def __init__(self, objects: Objects, git: Git, start: Start) -> None:
+    def __init__(self, objects: Objects, git: Git, start: Start, secrets: set[str]) -> None:
         index = git.env["GIT_INDEX_FILE"]
         self._objects = objects
         self._original = git
         self._git = git.using(GIT_INDEX_FILE=shutil.copy2(index, f"{index}.snapshot"))
         self._start = start
+        self._secrets = secrets
         self._given = [commit for commit in (start.commit, start.merge) if commit]
         self._history = History(objects, git, self._given)
         self._problems = [_REBASING] * self._history.is_rebasing
 
-    def take(self, message: str) -> Snapshot:
+    def take(self, message: str, started_ns: int) -> Snapshot:
         git = self._git
         start = self._start
         history = self._history
@@ -114,10 +117,26 @@ class Snapshotter:
         if not changes and not start.merge and commit != start.commit:  # its commits cancel out
             side[commit] = ""
             commit = start.commit
+        if not changes:
+            side |= self._ignored_work(message, started_ns)
         side |= elsewhere
         for tip in {history.head, *side} - {"", start.commit}:
             self._objects.keep(tip)
         return Snapshot(commit, " ".join(self._problems), _labelled(side))
+
+    def _ignored_work(self, message: str, started_ns: int) -> dict[str, str]:
+        """Commit the ignored files that the agent wrote, smallest first. They may be the task's only result."""
+        git = self._git
+        sizes = ignored_since(git, started_ns)
+        names = sorted(sizes.keys() - self._start.included.keys(), key=lambda name: (sizes[name], name))
+        if not names:
+            return {}
+        count = sum(total <= _MAX_IGNORED_BYTES for total in itertools.accumulate(sizes[name] for name in names))
+        omitted = stage(git, names[:count]).union(names[count:])
+        if omitted:
+            message += f"\n\nToo large or unreadable, and not kept: {name_list(omitted)}"
+        commit = self._objects.commit(git("write-tree"), self._given, message)
+        return {commit: "ignored-files-incomplete" if omitted else "ignored-files"}
 
     def _report(self, problem: str, names: Collection[str]) -> None:
         if names:
@@ -189,13 +208,25 @@ class Snapshotter:
         for version in (self._original, git) if names else ():
             found = version.fields("check-attr", "--cached", "--stdin", "filter", data=terminated(names))
             filtered |= {found[at] for at in range(0, len(found), 3) if _NEEDED_FILTER.fullmatch(found[at + 2])}
-        secrets = set(self._start.included.values())
+        secrets = {*self._start.included.values(), *self._with_secrets([one.new for one in files])}
         suspects = [one for one in files if one.path in filtered or one.new in secrets]
         committed = git("ls-tree", "-r", self._start.tree) if suspects else ""
         private = {one.path for one in suspects if one.new not in committed} | names.intersection(self._start.included)
         self._report(_FILTERED, private & filtered)
         self._report(_INCLUDED, private - filtered)
         return private
+
+    def _with_secrets(self, blobs: list[str]) -> Iterator[str]:
+        """Yield the blobs that contain a secret of an included file which the project does not have already."""
+
+        def search(values: Iterable[str], objects: list[str]) -> list[str]:
+            return self._git("grep", "-alF", "-f", "-", *objects, "--", data=lines(values), codes=(0, 1)).split()
+
+        for at in range(0, len(blobs) if self._secrets else 0, 1_000):
+            if found := search(self._secrets, blobs[at : at + 1_000]):
+                for value in self._secrets:
+                    if not search([value], [self._start.tree]):
+                        yield from search([value], found)
 
 
 def _labelled(names: dict[str, str]) -> dict[str, str]:

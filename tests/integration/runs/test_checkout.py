@@ -109,7 +109,8 @@ def attempt_without_trace(run, script):
 def test_clean_work_is_one_commit(run, case):
     script, changed = CLEAN[case]
     snapshot = attempt_without_trace(run, script)
-    assert (snapshot.unclean, snapshot.side, run.changed(snapshot.commit)) == ("", {}, changed)
+    kept = ["side-ignored-files"] if case == "ignored .gitignore" else []
+    assert (snapshot.unclean, list(snapshot.side), run.changed(snapshot.commit)) == ("", kept, changed)
     assert (snapshot.commit == run.base) == (not changed)
 
 
@@ -184,6 +185,40 @@ def test_included_files_are_restored_without_following_symlinks(run, tmp_path):
     run.checkout.reset(commit)
     assert list(outside.iterdir()) == []
     assert sh(run.path, "test -x private/tool; cat .env") == "SECRET=1"
+
+
+@pytest.mark.parametrize(
+    ("setting", "is_secret"),
+    [
+        ("API_KEY={}", True),
+        ("export DB_PASSWORD='{}'", True),
+        ('"authToken": "{}",', True),
+        ("URL=postgres://app:{}@db/shop", True),
+        ("BUCKET={}", False),
+    ],
+)
+def test_a_secret_of_an_included_file_enters_no_result(run, setting, is_secret):
+    value = "q8Zr-41xWm0pLk"
+    run.repository.include({".env": (0o600, f"DEBUG=1\n{setting.format(value)}\n".encode())})
+    snapshot = run.attempt("sed s/DEBUG=1/DEBUG=0/ .env > example; echo WORK > a")
+    assert bool(snapshot.unclean) == is_secret
+    assert run.changed(snapshot.commit) == (["a"] if is_secret else ["a", "example"])
+
+
+def test_a_value_that_the_project_already_has_is_no_secret(run):
+    start = run.attempt("echo KEY=placeholder-123 > example").commit
+    run.repository.include({".env": (0o600, b"KEY=placeholder-123\n")})
+    run.checkout.reset(start)
+    assert not run.go_on("echo use placeholder-123 > a").unclean
+
+
+def test_ignored_files_are_kept_if_they_are_the_only_work(run):
+    run.attempt("", setup="mkdir -p deps/node_modules deps/env; touch deps/env/pyvenv.cfg deps/installed")
+    snapshot = run.go_on("echo WORK | tee .env private/tool deps/report deps/.cache deps/env/f deps/node_modules/f")
+    assert (snapshot.commit, snapshot.unclean) == (run.base, "")
+    assert run.changed(snapshot.side["side-ignored-files"]) == ["deps/report"]
+    assert run.changed(run.go_on("truncate -s 5M deps/big").side["side-ignored-files-incomplete"]) == ["deps/report"]
+    assert run.attempt("").side == {}
 
 
 def test_a_file_that_is_no_longer_included_stays_private_and_then_goes(run):
