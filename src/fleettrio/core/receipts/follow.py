@@ -26,6 +26,7 @@ from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.timers import HostRetries, Timers
 from fleettrio.core.receipts.reconcile import REFUSED_DELAY_S, Reconciler
+from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.ledger import FULL_TIMER
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.open_requests import FOLLOW_MS, awaits_reply
@@ -162,5 +163,8 @@ class Follower:
         return awaits_reply(row) and row.sender in self._roster.entities and now.wall < row.ts + FOLLOW_MS
 
     def _check_local(self, row: SentRow, now: Now) -> list[Action]:
-        reason = "" if row.key in self._inbox.rows else self._inbox.intake.why_no_reply(row.gid, row.at)
+        if row.key in self._inbox.rows:
+            return []
+        is_marked = row.reason == LEDGER_LOST  # by a restore, which a slow clock may date before the request
+        reason = LEDGER_LOST if is_marked else self._inbox.intake.why_no_reply(row.gid, row.at)
         return self._outbox.end_request(row, reason, "", now) if reason else []

@@ -265,6 +265,17 @@ def test_local_task_ends_when_the_store_is_restored(to):
     assert result(beta, task) == ("ended", "ledger-lost")
 
 
+def test_local_task_ends_after_a_restore_that_a_slow_clock_dates_before_it():
+    world, _, beta = reader_pair()
+    task = beta.send("reader")
+    marked = msgspec.structs.replace(beta.sent(task), state=SentState.UNCONFIRMED, reason="ledger-lost")
+    beta.ledger = {}
+    beta.outbox = {marked.key: marked}
+    beta.start()
+    pass_time(world, 3)
+    assert beta.sent(task).answer == "ended"
+
+
 def test_task_that_a_restored_host_still_gets_is_followed_again():
     world, alpha, beta = reader_pair()
     task = alpha.send("reader@beta", any=True)
