@@ -20,6 +20,7 @@ from fleettrio.runs.records import UNFINISHED, Run, RunError, Task
 from fleettrio.runs.repository import Repository
 from fleettrio.runs.store import RunStore, stored_runs
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, Combined, RunAgent, RunProfile, RunRequest, StartedRun
+from fleettrio.states import ERASED_TEXT
 
 __all__ = ("drop", "erase", "follow_up", "start", "stop")
 
@@ -187,7 +188,8 @@ def stop(store: RunStore) -> int:
 
 def erase(store: RunStore, n: int) -> None:
     """Remove a task's texts, without which it cannot continue."""
-    with store.editing(n) as task:
+    with store.editing_run() as run, store.editing(n) as task:
+        run.combined_output = run.combined_output and ERASED_TEXT
         task.is_erased = True
         _cancel(task)
 

@@ -102,7 +102,8 @@ def test_erasing_a_message_erases_its_task_and_no_other(alone, repo, erased, sta
     ids["reply"] = call(alone, "reply", token, re=ids["request"], body=b"done").messages[0].msg_id
     store = stored_run(alone.paths, repo, text=SECRET)
     store.put(other := Task(n=2, key="", title="other", text="other", messages=["another"]))
-    with store.editing(1) as task:
+    with store.editing_run() as run, store.editing(1) as task:
+        run.combined_output = SECRET
         task.state = state
         task.messages = [ids["request"]]
         task.earlier_answer = task.attempt.prompt = task.attempt.detail = SECRET * 2_000
