@@ -52,8 +52,10 @@ def test_another_night_follows_a_merge_and_a_squash(fleet, repo):
     repo.git("merge", "run/tasks/all")
     assert run(fleet["laptop"], repo, ["DO: touch a", "DO: cp a b"], "--on", "box").code == FAILED
     night(fleet, repo, ["[x] DO: touch a", "DO: cp a b"])
+    assert "git merge run/" in fleet["laptop"].ok("review", cwd=repo.folder).text
     repo.git("merge", "--squash", "run/tasks-2/all")
     repo.commit(0, "lead")
+    assert "git merge run/" not in fleet["laptop"].ok("review", cwd=repo.folder).text
     night(fleet, repo, ["DO: cp b c"])
     assert changed(repo, "HEAD", "run/tasks-3/all") == ["c"]
     assert review(fleet["laptop"], repo, "--name", "tasks")[1]["run"] == "tasks"
