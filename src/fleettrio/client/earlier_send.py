@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import os
+from collections.abc import Mapping
 
 import msgspec
 
+from fleettrio import __version__
 from fleettrio._util.versions import predates
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED
 from fleettrio.schema import Send
+from fleettrio.send_options import SEND_OPTIONS
 
-__all__ = ("adapt",)
-
-_NEWER = {"attempts": 1, "fresh": False, "rerun_failed": False}
-"""The fields that release 0.4.0 introduced, and the value of each that asks for nothing."""
+__all__ = ("adapt", "outdated", "unknown_fields")
 
 
 def adapt(request: Send, version: str) -> None:
@@ -26,8 +26,22 @@ def adapt(request: Send, version: str) -> None:
     if request.any and not (request.cwd or request.directory or predates(version, "0.5")):
         with contextlib.suppress(OSError, UnicodeError):
             request.directory = os.getcwdb().decode()
-    for name, neutral in _NEWER.items() if predates(version, "0.4") else ():
-        if getattr(request, name) not in (msgspec.UNSET, neutral):
-            text = f"the running daemon is version {version[:40]}, which does not support `{name}`; nothing was sent"
-            raise CallFailed(text, hint="run `fleettrio restart`", reason="daemon-outdated", exit_code=FAILED)
-        setattr(request, name, msgspec.UNSET)
+    if version != __version__:
+        for name in unknown_fields(msgspec.structs.asdict(request), version):
+            setattr(request, name, msgspec.UNSET)
+
+
+def unknown_fields(fields: Mapping[str, object], version: str) -> list[str]:
+    """Return the fields to omit for a daemon of `version`. Raise `CallFailed` if the send needs one of them."""
+    unknown = []
+    for name, option in SEND_OPTIONS.items():
+        if option.since and fields.get(name, msgspec.UNSET) is not msgspec.UNSET and predates(version, option.since):
+            if fields[name] != option.neutral and not option.is_advisory:
+                raise outdated(version, f"`{name}`")
+            unknown.append(name)
+    return unknown
+
+
+def outdated(version: str, feature: str) -> CallFailed:
+    text = f"the running daemon is version {version[:40]}, which does not support {feature}; nothing was sent"
+    return CallFailed(text, hint="run `fleettrio restart`", reason="daemon-outdated", exit_code=FAILED)

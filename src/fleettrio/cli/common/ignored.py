@@ -13,6 +13,7 @@ import click
 from click.core import ParameterSource
 
 from fleettrio.cli.common.output import warn_ignored
+from fleettrio.send_options import SEND_OPTIONS
 
 __all__ = ("RULES", "given_options", "warn_about_ignored_options")
 
@@ -34,8 +35,7 @@ RULES: Mapping[str, tuple[_Rule, ...]] = {
     "fleettrio send": (
         _NEEDS_WAIT._replace(applies=lambda given: not (given["wait"] or given["each"])),
         _Rule(
-            "--when --intent --priority --expires --remind --no-reply --live --supersedes --path --no-causal "
-            "--on-stale --claim --key --rerun-failed --any --attempts --fresh --queue --budget --same-project",
+            " ".join(option.flag for name, option in SEND_OPTIONS.items() if name not in ("after_s", "files")),
             "with --retry, which resends the message unchanged",
             lambda given: given["retry"],
         ),

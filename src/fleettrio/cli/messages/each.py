@@ -69,9 +69,8 @@ def send_each(
             return USAGE
         with connect() as client:
             welcome = client.welcome
+            template.directory = reportable_directory(required=False)
             adapt(template, welcome.version)
-            if not predates(welcome.version, "0.4"):
-                template.directory = reportable_directory(required=False)
             has_file = path != "-" and is_file(stream)
             if not key:
                 open_tasks = functools.partial(_open_tasks, client)

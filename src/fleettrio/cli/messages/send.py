@@ -36,6 +36,7 @@ from fleettrio.cli.messages.sending import (
     conclude,
     follow_files,
     report,
+    send_fields,
     send_message,
     send_reply,
     split_recipients,
@@ -45,6 +46,7 @@ from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import FAILED
 from fleettrio.limits import MAX_ATTEMPTS, MAX_BUDGET
 from fleettrio.schema import Coord, Retry, SendResult
+from fleettrio.send_options import SEND_OPTIONS
 
 __all__ = ("reply", "send")
 
@@ -251,10 +253,8 @@ def send(
 
 _COORD_PARAMS = frozenset({"arguments", "file", "wait", "timeout", "expires", "coord", "key", "as_json"})
 _LINES_PARAMS = frozenset({"lines", "wait", "timeout", "rerun_failed", "as_json"})
-_EACH_FIELDS = ("when", "intent", "any", "attempts", "fresh", "queue", "budget", "live", "rerun_failed")
-_EACH_PARAMS = frozenset(
-    {*_EACH_FIELDS, "each", "key", "wait", "timeout", "as_json"}
-    | {"same_project", "priority", "expires", "after", "remind", "no_reply", "no_causal"}
+_EACH_FLAGS = frozenset(
+    {"--each", "--wait", "--timeout", "--json"} | {option.flag for option in SEND_OPTIONS.values() if option.with_each}
 )
 
 
@@ -300,18 +300,11 @@ def _send_each(
     from fleettrio.cli.messages.each import send_each
 
     given = given_options(click.get_current_context())
-    if others := [flag for flag, option in given.items() if option.name not in _EACH_PARAMS]:
+    if others := [flag for flag in given if flag not in _EACH_FLAGS]:
         raise click.UsageError(f"--each cannot be combined with {others[0]}")
     to, _ = _split(arguments, has_file=True, is_retry=False)
-    fields = {name: options[name] for name in _EACH_FIELDS if options[name]} | {
-        "to": to,
-        "priority": options["priority"],
-        "expires_s": options["expires"],
-        "after_s": _delay_s(after),
-        "remind_s": options["remind"],
-        "wants_reply": False if options["no_reply"] else None,
-        **({} if options["same_project"] is None else {"same_project": options["same_project"]}),
-    }
+    del options["no_causal"]  # the tasks of a batch have no snapshot
+    fields = send_fields(to=to, after_s=_delay_s(after), **options)
     limit_s, repeated = timeout if "--timeout" in given else math.inf, [*arguments, *_repeated_options()]
     return send_each(
         path, fields, repeated, key=options["key"], until=wait or "answer", timeout_s=limit_s, as_json=as_json

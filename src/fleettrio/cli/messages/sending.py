@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import time
 
+from fleettrio import __version__
 from fleettrio._util.locations import home_folders, socket_path
-from fleettrio._util.versions import predates
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, is_unattended
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
@@ -28,6 +28,7 @@ __all__ = (
     "conclude",
     "follow_files",
     "report",
+    "send_fields",
     "send_message",
     "send_reply",
     "split_recipients",
@@ -40,14 +41,27 @@ REPLY_WAIT_S, REPLY_RETRY_S = 8 * 3_600.0, 1.0
 """How long, and how often, an unattended command repeats a reply that can be neither sent nor saved."""
 _LONG_WAIT_S = 3_600.0
 """Less than the default lifetime of a message, unless it is to be delivered now."""
-_NEWER_FIELDS = ("any", "attempts", "fresh", "rerun_failed", "queue", "budget", "files")
-"""Sent only when they are set, because the daemon of an earlier release refuses them."""
 
 
 def split_recipients(arguments: Sequence[str], *, has_file: bool) -> tuple[list[str], str | None]:
     """Split positional arguments into recipients, which commas also separate, and the body, if it is among them."""
     names, body = (arguments, None) if has_file or len(arguments) == 1 else (arguments[:-1], arguments[-1])
     return [name for argument in names for part in argument.split(",") if (name := part.strip())], body
+
+
+def send_fields(
+    *,
+    no_reply: bool = False,
+    expires: float | None = None,
+    remind: float = 0.0,
+    same_project: bool | None = None,
+    **options: Any,
+) -> dict[str, Any]:
+    """Convert the options of `send` to fields of `schema.Send`. Those in `options` have the same name there."""
+    fields = {name: value for name, value in options.items() if value is not None and value is not False}
+    if same_project is not None:
+        fields["same_project"] = same_project
+    return {**fields, "expires_s": expires, "remind_s": remind, "wants_reply": False if no_reply else None}
 
 
 def send_message(
@@ -58,14 +72,11 @@ def send_message(
     has_file: bool,
     is_call: bool,
     wait_s: float | None = None,
-    no_reply: bool = False,
     no_causal: bool = False,
     expires: float | None = None,
-    remind: float = 0.0,
-    same_project: bool | None = None,
     **fields: Any,
 ) -> SendResult:
-    """Send a message with the options of `send`. `fields` are the options that `schema.Send` has under the same name.
+    """Send a message with the options of `send`.
 
     `is_call` means that the command will wait for the reply. If one of several recipients is unknown, add a
     hint that it may be part of the body. `wait_s` is how long it will wait, for the reply or for delivery.
@@ -75,36 +86,20 @@ def send_message(
 
         expires = lifetime_for(fields.get("when", "idle"), wait_s)
     needs_directory = bool(fields.get("paths")) or fields.get("on_stale") == "drop"
-    request = {
-        "to": to,
-        "body": body,
-        "expires_s": expires,
-        "wants_reply": False if no_reply else None,
-        "cwd": "" if no_causal else reportable_directory(required=needs_directory),
-        "remind_s": remind,
-        **{name: value for name, value in fields.items() if value or name not in _NEWER_FIELDS},
-    }
-    if same_project is not None:
-        request["same_project"] = same_project
-    if no_causal and not predates(client.welcome.version, "0.4"):
-        request["directory"] = reportable_directory(required=False)
+    request = send_fields(to=to, body=body, expires=expires, call=is_call, **fields)
+    request["directory" if no_causal else "cwd"] = reportable_directory(required=needs_directory)
+    if client.welcome.version != __version__:
+        from fleettrio.client.earlier_send import unknown_fields
+
+        for name in unknown_fields(request, client.welcome.version):
+            del request[name]
     try:
-        return _submit_call(client, request) if is_call else submit(client, "send", request)
+        return submit(client, "send", request)
     except CallFailed as problem:
         if problem.reason == "no-such-recipient" and len(to) > 1:
             usage = FILE_HINT if has_file else QUOTING_HINT
             problem.hint = f"{problem.hint} ({usage})" if problem.hint else usage
         raise
-
-
-def _submit_call(client: Link, request: dict[str, Any]) -> SendResult:
-    """Send a message whose reply will be awaited. A daemon that was started before an upgrade does not know `call`."""
-    try:
-        return submit(client, "send", {**request, "call": True})
-    except CallFailed as problem:
-        if problem.reason != "bad-request":
-            raise
-    return submit(client, "send", request)
 
 
 def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str, **fields: Any) -> SendResult:

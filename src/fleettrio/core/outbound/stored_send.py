@@ -18,24 +18,11 @@ from fleettrio.wire.plain import load_plain
 __all__ = ("load_request", "restore_send", "store_send")
 
 _MAX_REQUEST_BYTES = 2 * 1024 * 1024
-_OPTIONS = (
-    "when",
-    "intent",
-    "priority",
-    "expires_in_ms",
-    "wants_reply",
-    "live",
-    "supersedes",
-    "on_stale",
-    "claim",
-    "remind_ms",
-    "any",
-    "attempts",
-    "fresh",
-    "is_call",
-    "budget",
-    "files",
-)
+_NOT_OPTIONS = {
+    *("sender", "to", "body", "msg_ids", "trace_id", "step", "worktree", "shared"),  # stored in another form
+    *("call", "kind", "queue", "key", "known", "replaces"),  # needed only until the send is accepted
+}
+_OPTIONS = tuple(name for name in SendRequested.__struct_fields__ if name not in _NOT_OPTIONS)
 
 
 def load_request(encoded: bytes) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -43,6 +44,7 @@ from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE, FleetTrioError
 from fleettrio.ids import Gid, TraceId, WallMs, short_id
+from fleettrio.send_options import SEND_OPTIONS
 from fleettrio.transports.text.sanitise import error_line
 from fleettrio.wire.envelope import decode_envelope, encode_envelope
 from fleettrio.wire.kinds import Kind, format_duration_ms, longest_lifetime_ms
@@ -66,6 +68,9 @@ _MAX_DELAY_MS = 365 * 86_400_000
 _RETRY_MS = 600_000
 """For this long, a repeated key is taken for a retry. Later, its result could be mistaken for a new one."""
 _FORMATTED_RANGE_MS = (1000, 10**12)
+
+_EXCLUSIVE = {name: option for name, option in SEND_OPTIONS.items() if option.excludes}
+_exclusive_values = attrgetter(*_EXCLUSIVE)
 
 _NO_ROWS: tuple[SentRow, ...] = ()
 _NO_GIDS = frozenset[Gid]()
@@ -220,8 +225,8 @@ class SendMethods:
         if not params.to:
             hint, tool_hint = "fleettrio send NAME 'text'", "call fleet_send with `to`"
             raise CallError(USAGE, "usage", "no recipient was given", hint, tool_hint)
-        if params.any or params.queue:
-            _check_queueing(params)
+        if any(_exclusive_values(params)):
+            _check_conflicts(params)
         if params.attempts or params.fresh:
             _check_task_options(params)
         if params.budget and not caller.is_operator:
@@ -467,25 +472,20 @@ def _is_plain(params: schema.Send) -> bool:
     )
 
 
-def _check_queueing(params: schema.Send) -> None:
-    """Raise `CallError` if an option needs a link now, or a recipient that a pool has yet to choose."""
-    conflicts: dict[str, object] = {"--live": params.live}
-    if params.any:
-        conflicts |= {"--claim": params.claim, "--supersedes": params.supersedes, "--remind": params.remind_s}
-    if other := next((option for option, is_set in conflicts.items() if is_set), None):
-        text = f"{'--any' if params.any else '--queue'} cannot be combined with {other}"
-        raise CallError(USAGE, "usage", text, "omit one of them")
+def _check_conflicts(params: schema.Send) -> None:
+    """Raise `CallError` if two options exclude each other."""
+    for name, option in _EXCLUSIVE.items():
+        for other in option.excludes if getattr(params, name) else ():
+            if getattr(params, other):
+                text = f"{option.flag} cannot be combined with {SEND_OPTIONS[other].flag}"
+                raise CallError(USAGE, "usage", text, "omit one of them")
 
 
 def _check_task_options(params: schema.Send) -> None:
     """Raise `CallError` if `attempts` or `fresh` could have no effect."""
-    if (params.attempts or 1) > 1:
-        if not params.any:
-            text = "attempts apply only to a pool, where another member can take the task over"
-            raise CallError(USAGE, "usage", text, "add --any, or omit --attempts", "add any=true, or omit attempts")
-        if params.wants_reply is False:
-            text = "attempts apply only to a message that wants a reply, since no other can be seen to fail"
-            raise CallError(USAGE, "usage", text, "omit --no-reply or --attempts", "omit wants_reply or attempts")
+    if (params.attempts or 1) > 1 and not params.any:
+        text = "attempts apply only to a pool, where another member can take the task over"
+        raise CallError(USAGE, "usage", text, "add --any, or omit --attempts", "add any=true, or omit attempts")
     if params.fresh and params.when == "now":
         text = "a message that is delivered during a turn cannot start a new conversation"
         raise CallError(USAGE, "usage", text, "omit --when now or --fresh", "omit when or fresh")
