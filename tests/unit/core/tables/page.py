@@ -1,6 +1,6 @@
 """Read and regenerate the tables between `<!-- table: NAME -->` markers in the documentation.
 
-`docs/reference/states.md` contains the state tables and `docs/reference/flows.md` the table of message kinds.
+`docs/reference/states.md` contains the state tables and `docs/reference/wire.md` the table of message kinds.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from pathlib import Path
 from tests.unit.core.tables import agents, asks, claims, kinds, peers, recipient, sender, unsent
 from tests.unit.core.tables.walk import Table, render
 
-__all__ = ("FLOWS", "STATES", "TABLES", "cells", "draw", "kinds_on_page")
+__all__ = ("STATES", "TABLES", "WIRE", "cells", "draw", "kinds_on_page")
 
 DOCS = Path(__file__).parents[4] / "docs" / "reference"
-STATES, FLOWS = DOCS / "states.md", DOCS / "flows.md"
+STATES, WIRE = DOCS / "states.md", DOCS / "wire.md"
 TABLES: dict[str, Table] = {
     table.name: table
     for table in (
@@ -44,13 +44,13 @@ def cells(name: str) -> dict[tuple[str, str], str]:
 
 
 def kinds_on_page() -> str:
-    return _tables_in(FLOWS)["kinds"]
+    return _tables_in(WIRE)["kinds"]
 
 
 def draw() -> None:
     """Regenerate every table in place."""
     rendered = {name: render(table) for name, table in TABLES.items()} | {"kinds": kinds.render()}
-    for page in (STATES, FLOWS):
+    for page in (STATES, WIRE):
         text = page.read_text(encoding="utf-8")
         filled = _MARKED.sub(lambda found: f"<!-- table: {found[1]} -->\n{rendered[found[1]]}<!-- end -->\n", text)
         page.write_text(filled, encoding="utf-8")
