@@ -1,4 +1,4 @@
-"""Generate the CLI, configuration, MCP and socket API references from the code.
+"""Generate the CLI, configuration, MCP, socket API, Python and metrics references from the code.
 
 Only the text between `<!-- generated: NAME -->` and `<!-- end -->` is replaced. It must be the same on every machine
 and Python version, because `check_docs.py` compares it with the committed pages.
@@ -13,20 +13,23 @@ import itertools
 import json
 import re
 import textwrap
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 import click
 import msgspec
 from msgspec import inspect as types
 
+import fleettrio
 from fleettrio.bridge.settings import Peer, Settings
 from fleettrio.cli.bridge.main import cli as bridge_cli
 from fleettrio.cli.main import cli
+from fleettrio.client.operations import AttachOptions, BroadcastOptions, MapOptions, SendOptions
 from fleettrio.config.profiles import Profile
 from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.config.settings import SECTIONS
 from fleettrio.daemon.api.mcp.formatting import DEFAULT_BUDGET
+from fleettrio.daemon.metrics import collector
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.schema import METHODS
 
@@ -271,12 +274,70 @@ def tool_names() -> Iterator[str]:
     yield table(("Client", "Reply tool", "Page size"), [*rows, ("no MCP client", "`fleettrio reply`", "")])
 
 
+# --- Python ---
+
+
+def function_row(function: Callable[..., object]) -> tuple[str, str, str]:
+    """Return a function's call, result type and docstring, as the user of the blocking client sees them."""
+    signature = inspect.signature(function)
+    parameters = [
+        each.replace(name=each.annotation[len("Unpack[") : -1]) if each.kind is each.VAR_KEYWORD else each
+        for each in signature.parameters.values()
+        if each.name != "self"
+    ]
+    call = inspect.Signature([each.replace(annotation=each.empty) for each in parameters])
+    result = re.sub(r"Operation\[(.*)\]", r"\1", signature.return_annotation)
+    result = re.sub(r"\b[MK]\b", lambda match: {"M": "Message", "K": "Claim"}[match[0]], result)
+    return f"`{function.__name__}{call}`", "" if result == "None" else f"`{result}`", function.__doc__ or ""
+
+
+def client_methods() -> Iterator[str]:
+    public = [method for name, method in vars(fleettrio.Client).items() if not name.startswith("_")]
+    yield table(("Call", "Returns", "Description"), map(function_row, (fleettrio.connect, *public)))
+    options = AttachOptions, BroadcastOptions, SendOptions, MapOptions
+    rows = ((f"`{cls.__name__}`", ", ".join(f"`{name}`" for name in sorted(cls.__optional_keys__))) for cls in options)
+    yield table(("Options", "Keyword arguments"), rows)
+
+
+def error_rows(cls: type) -> Iterator[tuple[str, str, str]]:
+    """Yield a row for a public exception, followed by those of its subclasses."""
+    if cls.__name__ in fleettrio.__all__:
+        yield f"`{cls.__name__}`", ", ".join(f"`{base.__name__}`" for base in cls.__bases__), cls.__doc__ or ""
+        for subclass in cls.__subclasses__():
+            yield from error_rows(subclass)
+
+
+def client_errors() -> Iterator[str]:
+    yield table(("Error", "Derives from", "Meaning"), error_rows(fleettrio.ClientError))
+
+
+# --- Metrics ---
+
+
+def metrics() -> Iterator[str]:
+    """Read the collector's source, because no single daemon has every metric."""
+    found = [(name, "", text) for name, text in collector._EVENTS.values()]
+    for node in ast.walk(ast.parse(inspect.getsource(collector))):
+        match node:
+            case ast.Call(ast.Name("Metric"), [ast.Constant(name), ast.Constant(text), _, *labels]):
+                found.append((name, "".join(map(ast.literal_eval, labels)), text))
+            case ast.Call(ast.Name("_histogram"), [ast.Constant(name), ast.Constant(text), _]):
+                found.append((name, "le", text))
+    rows = (
+        (f"`fleettrio_{name}`", ", ".join(f"`{label}`" for label in labels.split()), text)
+        for name, labels, text in sorted(found)
+    )
+    yield table(("Metric", "Labels", "Meaning"), rows)
+
+
 # --- Pages ---
 
 PAGES = {
     "cli.md": (commands,),
     "configuration.md": (settings,),
     "mcp.md": (tool_names,),
+    "metrics.md": (metrics,),
+    "python.md": (client_methods, client_errors),
     "socket-api.md": (methods, objects),
     "bridge.md": (bridge_settings,),
     "bridge-cli.md": (bridge_commands,),

@@ -1,4 +1,6 @@
-"""Read the daemon's metrics from its state at the time of a scrape. `docs/reference/metrics.md` lists them.
+"""Read the daemon's metrics from its state at the time of a scrape.
+
+`docs/reference/metrics.md` is generated from this file, so each metric's name, help and labels must be literals.
 
 Invariants:
 1. The state is read on the Trio thread, without a checkpoint, so a scrape is consistent.
@@ -115,10 +117,13 @@ def _bounded(counts: Mapping[str, int], known: Iterable[str]) -> dict[str, int]:
     return {**bounded, OTHER: sum(counts.values()) - sum(bounded.values())}
 
 
+def _flatten(outcomes: Mapping[str, Mapping[str, int]]) -> dict[tuple[str, str], int]:
+    return {(state, reason): count for state, reasons in outcomes.items() for reason, count in reasons.items()}
+
+
 def _outcomes(stats: OutcomeStats) -> _Metrics:
-    for side, outcomes in (("sent", stats.sent), ("received", stats.received)):
-        counts = {(state, reason): count for state, reasons in outcomes.items() for reason, count in reasons.items()}
-        yield Metric(f"{side}_outcomes_total", f"Outcomes of {side} messages.", counts, "state reason")
+    yield Metric("sent_outcomes_total", "Outcomes of sent messages.", _flatten(stats.sent), "state reason")
+    yield Metric("received_outcomes_total", "Outcomes of received messages.", _flatten(stats.received), "state reason")
     yield Metric("received_messages_total", "Messages stored in a local inbox.", stats.arrivals)
     yield _histogram("delivery_latency_seconds", "From sending a message to learning of its delivery.", stats.latency)
     yield _histogram("inbox_wait_seconds", "From a message's arrival on this host to its delivery.", stats.inbox_wait)
@@ -144,11 +149,11 @@ def _inboxes(gateway: Gateway, wall: WallMs) -> _Metrics:
     yield Metric("inbox_messages", "Messages queued on this host.", sum(queue.count for queue in queues.values()))
     yield Metric("inbox_bytes", "The size of the queued bodies.", sum(queue.bytes for queue in queues.values()))
     yield Metric("inbox_oldest_age_seconds", "The age of the oldest queued message.", max(ages.values(), default=0))
-    yield Metric("inboxes_full", "Inboxes that accept no more messages.", len(full))
+    yield Metric("inboxes_full", "Inboxes that reached a limit and have not drained to 80% of it.", len(full))
     named = heapq.nlargest(MAX_NAMED, queues, key=lambda name: (name in full, queues[name].count))
     yield Metric("agent_inbox_messages", "Messages queued for an agent.", {n: queues[n].count for n in named}, "agent")
-    text = "The age of an agent's oldest queued message."
-    yield Metric("agent_inbox_oldest_age_seconds", text, {name: ages[name] for name in named}, "agent")
+    named_ages = {name: ages[name] for name in named}
+    yield Metric("agent_inbox_oldest_age_seconds", "The age of an agent's oldest queued message.", named_ages, "agent")
     yield Metric("agent_inbox_full", "Whether an agent's inbox is full.", {n: n in full for n in named}, "agent")
     yield Metric("pauses", "Active pauses of delivery.", sum(1 for _ in gateway.pauses))
 
@@ -181,7 +186,7 @@ def _peers(gateway: Gateway, wall: WallMs) -> _Metrics:
     roster, fleet = gateway.roster, gateway.fleet
     hosts = [host for host in fleet.hosts if not roster.is_local(host) and not fleet.is_revoked(host)]
     online = {host: not roster.is_offline(host, wall) for host in hosts if host not in roster.bridged}
-    yield Metric("peer_online", "Whether a host's heartbeats are arriving.", online, "peer")
+    yield Metric("peer_online", "Whether a host's heartbeats are arriving. Absent for bridged hosts.", online, "peer")
     peers = {host: roster.peers[host] for host in hosts if host in roster.peers}
     seen = {host: peer.heard_at / 1000 for host, peer in peers.items() if peer.heard_at}
     yield Metric("peer_last_seen_timestamp_seconds", "When a host was last seen.", seen, "peer")
