@@ -1,4 +1,4 @@
-# Alert rules for fleettrio. Each `runbook` names the section of the manual that explains the alert.
+# Alert rules for fleettrio. Each `description` gives the remedy, and `runbook` names a related section of the manual.
 groups:
   - name: fleettrio
     rules:
@@ -8,7 +8,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The daemon at {{ $labels.instance }} cannot be scraped."
-          runbook: docs/operations.md#fleettriodaemondown
+          description: >-
+            Run `fleettrio status` on its host. If the daemon is down, read `fleettrio logs` and run `fleettrio up`.
+            Otherwise check `[metrics] listen` and the network.
+          runbook: docs/operations.md#check-a-host
 
       - alert: FleettrioHostFault
         expr: fleettrio_fault == 1
@@ -16,7 +19,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has the fault {{ $labels.fault }}."
-          runbook: docs/operations.md#fleettriohostfault
+          description: >-
+            Run `fleettrio doctor` on the host, which describes the fault and its fix.
+          runbook: docs/operations.md#alerts
 
       - alert: FleettrioBrokerDisconnected
         expr: fleettrio_broker_state{state="connected", sleeps!="true"} == 0
@@ -24,7 +29,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot use the {{ $labels.broker }} broker."
-          runbook: docs/operations.md#fleettriobrokerdisconnected
+          description: >-
+            Run `fleettrio doctor` on the host for the cause, such as a refused login or a resource alarm.
+          runbook: docs/how-to/troubleshooting.md#the-broker-is-unreachable
 
       - alert: FleettrioSshLinkStopped
         expr: fleettrio_ssh_link_state{state=~"needs-login|host-key|broken"} == 1
@@ -32,7 +39,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The ssh link from {{ $labels.instance }} to {{ $labels.peer }} needs you ({{ $labels.state }})."
-          runbook: docs/operations.md#fleettriosshlinkstopped
+          description: >-
+            Run `fleettrio doctor` on the host, which says how to open the link again.
+          runbook: docs/how-to/troubleshooting.md#an-ssh-link-is-down
 
       - alert: FleettrioAgentUnavailable
         expr: fleettrio_agents_unavailable{reason=~"login|credit"} > 0
@@ -40,7 +49,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "An agent at {{ $labels.instance }} cannot use its model ({{ $labels.reason }})."
-          runbook: docs/operations.md#fleettrioagentunavailable
+          description: >-
+            Find it with `fleettrio list`. Log in to its client or add credit, then run `fleettrio resume AGENT`.
+          runbook: docs/how-to/troubleshooting.md#an-agent-is-unavailable
 
       - alert: FleettrioInboxFull
         expr: fleettrio_agent_inbox_full == 1
@@ -48,21 +59,31 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The inbox of {{ $labels.agent }} at {{ $labels.instance }} is full."
-          runbook: docs/operations.md#fleettrioinboxfull
+          description: >-
+            Local messages to it fail, and remote ones wait at the broker. Check that the agent is running and not
+            paused. If it is slower than its senders, add workers or raise `[limits] inbox_messages`.
+          runbook: docs/how-to/troubleshooting.md#an-idle-agent-receives-nothing
 
       - alert: FleettrioOverflow
         expr: increase(fleettrio_sent_outcomes_total{reason=~"inbox-full|nacked|overflow|bridge-full|busy"}[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "Messages from {{ $labels.instance }} failed at a full queue ({{ $labels.reason }})."
-          runbook: docs/operations.md#fleettriooverflow
+          description: >-
+            For inbox-full, check the local recipient. For nacked and overflow, check whether the recipient's host is
+            offline or its inbox is full. For bridge-full, start the courier. For busy, look for a flood of sends or a
+            slow network. `fleettrio inbox --sent --all` lists your failed messages.
+          runbook: docs/how-to/troubleshooting.md#my-message-has-not-arrived
 
       - alert: FleettrioDeadLetters
         expr: increase(fleettrio_dead_letters_total{reason!="expired"}[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} reports new dead letters ({{ $labels.reason }})."
-          runbook: docs/operations.md#fleettriodeadletters
+          description: >-
+            Run `fleettrio dlq list` on the host, fix the cause, and retry or drop them. Unverified ones were not
+            signed by a trusted host, so find their publisher at the broker.
+          runbook: docs/operations.md#dead-letters
 
       - alert: FleettrioRefusals
         expr: >-
@@ -72,7 +93,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refused messages ({{ $labels.reason }})."
-          runbook: docs/operations.md#fleettriorefusals
+          description: |-
+            The "refused" lines of `fleettrio logs` name the host that claims to have sent them.
+            - unknown-host, key-generation, wrong-fleet: compare `fleettrio host list` on both hosts.
+            - undecryptable: do the same or, if a key was retired, have the sender use `send --retry`.
+            - revoked: stop that host's daemon and delete its broker login.
+            - not-encrypted: upgrade the sending host.
+            - version, unknown-kind: upgrade this host.
+            - future: correct the clocks.
+            - signature, conflict, malformed, wrong-host, forged-fleet-file: something publishes forged or damaged
+              messages. Find its connection at the broker.
+            - internal-error, crash-suspect: read the error in the log.
+          runbook: docs/operations.md#logs
 
       - alert: FleettrioBridgeBacklog
         expr: fleettrio_bridge_backlog_parcels > 0.8 * 10000 or fleettrio_bridge_backlog_bytes > 0.8 * 64 * 2^20
@@ -80,7 +112,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The spool for {{ $labels.peer }} at {{ $labels.instance }} is nearly full."
-          runbook: docs/operations.md#fleettriobridgebacklog
+          description: >-
+            Sends fail when it is full. Start the courier, or carry the files.
+          runbook: docs/how-to/bridge.md#follow-a-message
 
       - alert: FleettrioRelayLinkDown
         expr: fleettrio_relay_link_up == 0
@@ -88,7 +122,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The link from {{ $labels.instance }} to {{ $labels.region }} is down."
-          runbook: docs/operations.md#fleettriorelaylinkdown
+          description: >-
+            Messages take another route, or wait. Run `fleettrio regions` on the relay.
+          runbook: docs/how-to/regions.md#handle-failures
 
       - alert: FleettrioRelayBacklog
         expr: fleettrio_relay_backlog_messages > 1000
@@ -96,4 +132,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has a {{ $labels.lane }} backlog for {{ $labels.region }}."
-          runbook: docs/operations.md#fleettriorelaybacklog
+          description: >-
+            If `fleettrio regions` shows no route, repair the link that is down, which may belong to another relay.
+            Otherwise the route is too slow for the traffic.
+          runbook: docs/how-to/regions.md#limits

@@ -129,6 +129,11 @@ def problems(text, file, is_shown):
     return found
 
 
+def test_everything_that_an_alert_names_exists():
+    rules = (ROOT / "examples/prometheus/alerts.yml").read_text()
+    assert [*command_problems(rules), *page_problems(rules)] == []
+
+
 def test_everything_that_a_text_names_exists():
     found = [
         f"{file}:{line}: {problem}"

@@ -1,11 +1,10 @@
 """The shipped alert rules, evaluated by promtool."""
 
 import json
-import re
 
 import pytest
 
-from tests.support.metrics import ALERTS, EXAMPLES, ROOT, alert_names, promtool
+from tests.support.metrics import ALERTS, EXAMPLES, alert_names, promtool
 
 ON, OFF, ONE_EVENT = "1x30", "0x30", "0x20 1x9"
 BRIEFLY_ON, BRIEFLY_OFF = "0x28 1 1", "1x28 0 0"
@@ -79,9 +78,9 @@ def test_normal_situation_raises_no_alert(tmp_path, situation):
     assert_firing(tmp_path, *QUIET[situation], [])
 
 
-def test_every_alert_is_tested_and_has_its_own_section():
+def test_every_alert_is_tested_and_has_a_remedy_and_a_runbook():
     names = alert_names()
     assert {f"Fleettrio{alert}" for alert, _, _ in FIRING} == set(names)
-    assert re.findall(r"^### (Fleettrio\w+)$", (ROOT / "docs/operations.md").read_text(), re.MULTILINE) == names
-    runbooks = re.findall(r"runbook: (.+)", ALERTS.read_text())
-    assert runbooks == [f"docs/operations.md#{name.lower()}" for name in names]
+    for rule in ALERTS.read_text().split("- alert: ")[1:]:
+        assert "description: " in rule
+        assert "runbook: docs/" in rule

@@ -81,7 +81,7 @@ def test_directory_in_place_of_a_file_is_an_error(harness_dir: Path) -> None:
 
 def test_guide_documents_every_key_and_has_a_valid_example(harness_dir: Path) -> None:
     guide = GUIDE.read_text("utf-8")
-    lines = (GUIDE.parents[1] / "reference" / "harness-files.md").read_text("utf-8").splitlines()
+    lines = guide.splitlines()
     named = {word for line in lines if line.startswith("| `") for word in re.findall(r"`(\w+)`", line)}
     assert {field for field in _File.__struct_fields__ if field not in named} == set()
     example = guide.partition("```toml\n")[2].partition("```")[0]

@@ -468,9 +468,9 @@ def test_purge_deletes_only_fleettrio_files(user: User) -> None:
     assert max(len(line) for line in output.splitlines() if "pip uninstall" not in line) <= 80
 
 
-@pytest.mark.parametrize(("harness", "page"), [("claude", "claude-code"), ("codex", "codex"), ("opencode", "opencode")])
-def test_harness_docs_list_every_file_that_setup_writes(harness: str, page: str) -> None:
-    text = (ROOT / "docs" / "how-to" / f"{page}.md").read_text("utf-8")
+@pytest.mark.parametrize("harness", ["claude", "codex", "opencode"])
+def test_harness_docs_list_every_file_that_setup_writes(harness: str) -> None:
+    text = (ROOT / "docs" / "how-to" / "clients.md").read_text("utf-8")
     for piece in integration_of(harness).plan({"HOME": "~"}, Style.PORTABLE).edits:
         assert f"`{piece.path}`" in text
 
