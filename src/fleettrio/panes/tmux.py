@@ -30,6 +30,7 @@ import trio
 from fleettrio._util.environment import without_secrets
 from fleettrio.errors import ConfigError
 from fleettrio.panes.terminal import EnterForm, PaneFacts, Screen, TerminalError
+from fleettrio.panes.tmux_program import tmux_program
 
 __all__ = ("Tmux", "TmuxError", "parse_target")
 
@@ -82,7 +83,7 @@ class Tmux:
         merged = without_secrets({**os.environ, **(env or {})})
         self._env = {key: value for key, value in merged.items() if key not in ("TMUX", "TMUX_PANE")}
         server = [] if socket is None else ["-S" if "/" in socket else "-L", socket]
-        self._argv = ["tmux", "-u", *server]
+        self._options = ["-u", *server]
 
     async def resolve(self, target: str) -> str | None:
         """Resolve any tmux target, such as `work:0.1`, to a pane id. Return None if no pane matches."""
@@ -184,15 +185,16 @@ class Tmux:
 
         `env` replaces the default environment, and `prefix` is prepended to the command line.
         """
+        env = self._env if env is None else env
         try:
             with trio.fail_after(COMMAND_LIMIT_S):
                 return await trio.run_process(
-                    [*prefix, *self._argv, *command],
+                    [*prefix, tmux_program(env), *self._options, *command],
                     stdin=data or subprocess.DEVNULL,
                     capture_stdout=True,
                     capture_stderr=True,
                     check=False,
-                    env=self._env if env is None else env,
+                    env=env,
                     cwd="/",  # a server started by this client would keep its directory
                 )
         except trio.TooSlowError as error:

@@ -24,6 +24,7 @@ from fleettrio._util.environment import OPERATOR_PANE, session_environment
 from fleettrio._util.systemd import scope_prefix
 from fleettrio.panes.processes import process_of
 from fleettrio.panes.tmux import Tmux, TmuxError
+from fleettrio.panes.tmux_program import tmux_program
 
 __all__ = ("Pane", "PrivateTmuxServer")
 
@@ -70,7 +71,7 @@ class PrivateTmuxServer(Tmux):
     def __init__(self, socket: str, env: Mapping[str, str]) -> None:
         super().__init__(socket, env)
         # Do not load the user's tmux configuration.
-        self._argv += ["-f", "/dev/null"]
+        self._options += ["-f", "/dev/null"]
 
     async def start(self, name: str, mark: str, argv: Sequence[str], cwd: str, env: Mapping[str, str]) -> Pane:
         """Run `argv` in a new session `name` tagged with `mark`, with exactly `env` plus the variables tmux sets.
@@ -129,7 +130,7 @@ class PrivateTmuxServer(Tmux):
 
     def attach_command(self, pane: Pane) -> list[str]:
         """Return the command line that attaches the current terminal to `pane`."""
-        return [*self._argv, "attach-session", "-t", pane.pane]
+        return [tmux_program(self._env), *self._options, "attach-session", "-t", pane.pane]
 
     async def detach_clients(self, pane: Pane) -> None:
         """Detach all clients from the pane's session."""

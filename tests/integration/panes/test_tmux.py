@@ -102,7 +102,8 @@ async def test_a_paste_is_exact_and_leaves_no_buffer_behind(room: TmuxRoom, endi
     assert room.tmux("list-buffers") == ""
 
 
-async def test_missing_tmux_program_is_reported(room: TmuxRoom) -> None:
+async def test_missing_tmux_program_is_reported(room: TmuxRoom, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HOME", str(room.folder))
     tmux = Tmux(room.socket, {**room.env, "PATH": str(room.folder)})
     with pytest.raises(TmuxError) as caught:
         await tmux.paste("%0", b"x")

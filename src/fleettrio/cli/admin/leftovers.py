@@ -22,6 +22,7 @@ from fleettrio.cli.common.output import echo
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.launch.launcher import server_name
 from fleettrio.panes.processes import Process, end_process, process_of
+from fleettrio.panes.tmux_program import tmux_program
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 
 __all__ = ("Programs", "find_programs", "print_installation")
@@ -86,7 +87,7 @@ class Programs:
             print("  kill -TERM", *(-process.pid for process in self.background))
         if self.has_panes:
             print("to end fleettrio's tmux server, with any panes that you opened in it:")
-            print(f"  tmux -L {self.server.socket} kill-server")
+            print(f"  {shlex.quote(tmux_program())} -L {self.server.socket} kill-server")
 
 
 async def find_programs(paths: Paths) -> Programs:
@@ -96,7 +97,7 @@ async def find_programs(paths: Paths) -> Programs:
         with contextlib.suppress(OSError, msgspec.DecodeError):
             background.append(msgspec.json.decode(record.read_bytes(), type=Process))
     server, session = _Server(server_name(paths), {}), os.getsid(0)  # this command must outlive the programs
-    has_panes = bool(shutil.which("tmux") and await server.panes())
+    has_panes = bool(shutil.which(tmux_program()) and await server.panes())
     panes = (
         {pane: name for pane, name in (await server.own_panes()).items() if pane.pid != session} if has_panes else {}
     )

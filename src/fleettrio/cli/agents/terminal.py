@@ -9,6 +9,7 @@ import sys
 
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import FAILED, FleetTrioError
+from fleettrio.panes.tmux_program import with_known_terminal
 from fleettrio.schema.steering import Peeked
 from fleettrio.ssh.links import operator_script, read_links
 from fleettrio.ssh.shell import Login
@@ -27,6 +28,7 @@ def open_terminal(peeked: Peeked, this_host: str) -> int:
     env, folder = {key: value for key, value in os.environ.items() if key != "TMUX"}, None  # tmux refuses to nest
     if host == this_host:
         command = shlex.split(peeked.attach)
+        env = with_known_terminal(env)
     elif link := read_links(paths).get(host):
         login, script = (
             Login(paths, link.ssh),

@@ -23,7 +23,9 @@ def current_pane(env: Mapping[str, str]) -> str:
     process = status_of(os.getpid())
     if not socket or not pane or process is None or not process.tty:
         return ""
-    command = ["tmux", "-u", "-S", socket, "display-message", "-p", "-t", pane, "#{pane_tty}"]
+    from fleettrio.panes.tmux_program import tmux_program  # not at start-up
+
+    command = [tmux_program(), "-u", "-S", socket, "display-message", "-p", "-t", pane, "#{pane_tty}"]
     try:
         done = subprocess.run(command, capture_output=True, text=True, timeout=_TMUX_TIMEOUT_S, check=False)
     except (OSError, subprocess.TimeoutExpired):

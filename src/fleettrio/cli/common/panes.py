@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import os
 import secrets
-import shutil
 import subprocess
 import time
 from collections.abc import Mapping, Sequence
@@ -13,12 +12,15 @@ from collections.abc import Mapping, Sequence
 import trio
 
 from fleettrio._util.environment import HARNESS_MARKS, OPERATOR_PANE, inheritable
+from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.output import note, warn
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.deploy.downloads.tmux import ensure_tmux
 from fleettrio.errors import FleetTrioError
 from fleettrio.panes.processes import process_of
+from fleettrio.panes.tmux_program import attach_line, with_known_terminal
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 from fleettrio.schema import AgentView, Empty, Fleet
 from fleettrio.transports.base import AgentState
@@ -39,9 +41,8 @@ class NewPane:
     """A new tmux pane that runs `argv` in `cwd` with `env`, by default this command's. `title` prefixes its name."""
 
     def __init__(self, title: str, argv: Sequence[str], *, cwd: str = "", env: Mapping[str, str] = os.environ) -> None:
-        if shutil.which("tmux") is None:
-            hint = "install tmux, or start the agent in another multiplexer and use `fleettrio attach`"
-            raise FleetTrioError("tmux is not installed; it is needed to deliver messages to the agent", hint=hint)
+        with reporting() as reporter:
+            ensure_tmux(reporter)
         # The command runs again in the pane, on behalf of the same caller and in the same repository.
         own = {key: value for key, value in env.items() if key == _TOKEN or key.startswith("GIT_")}
         env = inheritable(env) | own | {key: env[key] for key in HARNESS_MARKS if key in env}
@@ -54,12 +55,14 @@ class NewPane:
 
     @property
     def attach_command(self) -> str:
-        return f"tmux -L {self._server.socket} attach -t {self._pane.pane}"
+        return attach_line(str(self._server.socket), self._pane.pane)
 
     def show(self) -> int:
         """Attach this terminal to the pane. Return the program's exit code, or 0 if the user detaches."""
         # A terminal opened from inside tmux is not a pane; the filtered environment avoids tmux's nesting warning.
-        with subprocess.Popen(self._server.attach_command(self._pane), env=self._env) as tmux_client:
+        with subprocess.Popen(
+            self._server.attach_command(self._pane), env=with_known_terminal(self._env)
+        ) as tmux_client:
             self._wait_for_detach(tmux_client)
         code = self._exit_code()
         if code is None:
