@@ -232,12 +232,13 @@ class ChildProcess:
             if error.errno in (errno.ENXIO, errno.ENOENT):
                 return False  # the pipe has no reader any more
             raise
-        try:
+        with contextlib.ExitStack() as files:
+            _closing(files, pipe)
+            # macOS counts the unread bytes only at a reading end.
+            reader = _closing(files, os.open(self._pipe, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC))
             unread = array.array("i", [0])
-            fcntl.ioctl(pipe, termios.FIONREAD, unread)
+            fcntl.ioctl(reader, termios.FIONREAD, unread)
             return unread[0] == 0
-        finally:
-            os.close(pipe)
 
     def lines(self) -> Iterator[bytes]:
         """Yield new output lines, up to `MAX_READ_BYTES` and `MAX_READ_LINES` per call. Raises `OutputOverflow`."""
