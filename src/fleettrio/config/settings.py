@@ -80,7 +80,10 @@ class NotifySection(msgspec.Struct, frozen=True):
     bell: bool = False
     """Ring the bell of the terminal in which the operator last ran a command."""
     url: str = ""
-    """An `https://` URL to which each notification is posted as JSON. `http://` is allowed only for this machine."""
+    """An `https://` URL to which each notification is posted as JSON. `http://` is allowed only for this machine.
+
+    For ntfy, use `https://ntfy.sh/TOPIC?tpl=1&m={{.text}}`, which shows the text instead of the JSON.
+    """
     bodies: bool = False
     """Include the message body. Beyond 2,000 characters, its middle is left out."""
     interval_s: Annotated[float, msgspec.Meta(ge=1, le=86_400)] = 600.0
@@ -108,7 +111,7 @@ def notify_problems(notify: NotifySection) -> list[str]:
     if parts.scheme != "https" and not (parts.scheme == "http" and host in _LOOPBACK):
         problems.append("notify.url: must begin with https:// (http:// only to this machine)")
     elif not host:
-        problems.append("notify.url: has no host name (example: https://ntfy.example/fleet)")
+        problems.append("notify.url: has no host name (example: https://hooks.example/fleet)")
     return problems
 
 

@@ -208,6 +208,13 @@ async def test_webhook_gets_json_and_redirects_are_not_followed(shell: RuntimeHo
     assert "\x1b" not in posted[1]["text"]
 
 
+async def test_webhook_gets_other_scripts_without_escapes_that_triple_their_size(shell, monkeypatch):
+    posted = []
+    monkeypatch.setattr("fleettrio.daemon.runtime.tasks.notify._post", lambda _, data: posted.append(data))
+    await Notifier(NotifySection(url="http://127.0.0.1/"), shell.executor, {}).send(reply("готово"))
+    assert "готово".encode() in posted[0]
+
+
 async def test_webhook_is_reached_past_an_address_that_drops_packets(shell, monkeypatch):
     monkeypatch.setenv("no_proxy", "*")
     with hook() as (url, posted), dropping_port() as drops:

@@ -18,7 +18,7 @@ import subprocess
 import tempfile
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from email.message import Message
 from http.client import HTTPException, HTTPResponse
 from typing import IO, Any
@@ -150,9 +150,9 @@ class Notifier:
 
     async def _post(self, what: str, text: str, body: str) -> str:
         payload = {"what": what, "text": text, "host": self._host, **({"body": body} if body else {})}
+        data = json.dumps(payload, ensure_ascii=False).encode(errors="replace")
         with trio.move_on_after(LIMIT_S):
-            post: Callable[[], str] = lambda: _post(self.section.url, json.dumps(payload).encode())  # noqa: E731
-            return await trio.to_thread.run_sync(post, abandon_on_cancel=True)
+            return await trio.to_thread.run_sync(_post, self.section.url, data, abandon_on_cancel=True)
         return f"no response within {LIMIT_S:.0f} s"
 
 
