@@ -10,12 +10,14 @@ import contextlib
 import hashlib
 import os
 import re
+import shlex
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import IO
+from typing import IO, NamedTuple
 
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
@@ -42,6 +44,10 @@ _OPTIONS = (
     *("ClearAllForwardings=yes", "RemoteCommand=none", "PermitLocalCommand=no"),
     *("ServerAliveInterval=10", "ServerAliveCountMax=3"),
 )
+_SHARED = ("-oControlMaster=auto", f"-oControlPersist={_IDLE_S}", "-oServerAliveCountMax=30")
+"""ssh's limit on silence also applies while the server waits for an approval in a browser, so this allows 5 minutes.
+The daemon notices a dead link sooner, and then closes the login.
+"""
 _DESTINATION = re.compile(r"(?!.*(?:^|[@/\[])-)(?:ssh://)?(?:[\w.@%+\\-]+@)?[\w.:%+/\[\]-]+")
 """ssh passes a destination to `ProxyCommand` and `Match exec`, so it may have nothing that a shell would interpret."""
 SSH_FAILED = 255
@@ -83,6 +89,27 @@ def last_lines(output: str) -> str:
     return one_line(text if len(text) <= 600 else f"…{text[-600:]}", 601)
 
 
+class _Proxy(NamedTuple):
+    shell: str
+    errors: IO[str]
+
+
+@contextlib.contextmanager
+def _proxy_errors(parent: Path) -> Iterator[_Proxy | None]:
+    """Yield a SHELL for ssh that saves what a jump host or proxy command says, or None if `parent` forbids programs.
+
+    With ControlPersist, ssh discards those messages, which may be a refusal or the address at which to approve a login.
+    """
+    with tempfile.TemporaryDirectory(dir=parent) as folder:
+        script = Path(folder, "shell")
+        saved = f"{folder}/errors"
+        shell = shlex.quote(os.environ.get("SHELL") or "/bin/sh")
+        script.write_bytes(os.fsencode(f'#!/bin/sh\nSHELL={shell}; exec "$SHELL" "$@" 2>> {shlex.quote(saved)}\n'))
+        script.chmod(0o700)
+        with open(saved, "w+", encoding="utf-8", errors="replace") as errors:
+            yield _Proxy(str(script), errors) if os.access(script, os.X_OK) else None
+
+
 class Login:
     """The login to one destination, which `connect` opens and shares with the daemon."""
 
@@ -99,13 +126,15 @@ class Login:
     def argv(self, *options: str) -> list[str]:
         """Return the command that runs `sh` on the other machine, through the shared login if that is open."""
         own = (f"-o{each}" for each in _OPTIONS)
-        return ["ssh", "-T", "-a", "-x", "-S", self._socket, *own, *options, "--", self.destination, "sh"]
+        return ["ssh", "-T", "-a", "-x", "-S", self._socket, *options, *own, "--", self.destination, "sh"]
 
     @contextlib.contextmanager
     def opened(self) -> Iterator[None]:
         """Log in, unless the login is open, and keep it open during the block. ssh may ask the user questions."""
         make_private_folder(self.folder)
-        with self._session("exec cat > /dev/null", None, "-oControlMaster=auto", f"-oControlPersist={_IDLE_S}"):
+        with contextlib.ExitStack() as session:
+            with _proxy_errors(self.folder) as proxy:
+                session.enter_context(self._session("exec cat > /dev/null", None, *_SHARED, proxy=proxy))
             yield
 
     def close(self) -> None:
@@ -132,13 +161,15 @@ class Login:
 
     @contextlib.contextmanager
     def _session(
-        self, script: str, errors: IO[bytes] | None, *options: str
+        self, script: str, errors: IO[bytes] | None, *options: str, proxy: _Proxy | None = None
     ) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
         """Yield ssh and its output once `script` has begun."""
+        env = {**os.environ, "SHELL": proxy.shell} if proxy else None
+        was_open = self.is_open
         with tempfile.TemporaryFile() as output:
             try:
                 ssh = subprocess.Popen(
-                    self.argv(*options), cwd=self.folder, stdin=subprocess.PIPE, stdout=output, stderr=errors
+                    self.argv(*options), cwd=self.folder, env=env, stdin=subprocess.PIPE, stdout=output, stderr=errors
                 )
             except FileNotFoundError:
                 raise ConnectError("ssh", "ssh is not installed on this machine", "install OpenSSH's client") from None
@@ -147,7 +178,7 @@ class Login:
                 with contextlib.suppress(BrokenPipeError):
                     ssh.stdin.write(framed(script, marks_errors=errors is not None))
                     ssh.stdin.flush()
-                self._await_marker(ssh, output, errors)
+                self._await_marker(ssh, output, errors, proxy, was_open=was_open)
                 yield ssh, output
             finally:
                 ssh.kill()  # a terminated client of a shared login may wait for a dead link
@@ -155,10 +186,21 @@ class Login:
                 with contextlib.suppress(BrokenPipeError):
                     ssh.stdin.close()
 
-    def _await_marker(self, ssh: subprocess.Popen[bytes], output: IO[bytes], errors: IO[bytes] | None) -> None:
+    def _await_marker(
+        self,
+        ssh: subprocess.Popen[bytes],
+        output: IO[bytes],
+        errors: IO[bytes] | None,
+        proxy: _Proxy | None,
+        *,
+        was_open: bool,
+    ) -> None:
         since = time.monotonic()
         while True:
             code = ssh.poll()
+            if proxy:
+                sys.stderr.write(proxy.errors.read())
+                sys.stderr.flush()
             if MARKER in (printed := _read(output)):
                 return
             if not self.is_open:
@@ -167,8 +209,15 @@ class Login:
                 break
             time.sleep(_POLL_S)
         said = last_lines(os.fsdecode(printed + (_read(errors) if errors else b"")))
+        if code is None and was_open and not said:
+            self.close()
+            raise ConnectError("ssh", f"the connection to {self.destination} was lost", "run the same command again")
         if code == SSH_FAILED:
-            message, hint = f"`ssh {self.destination}` failed", f"make `ssh {self.destination}` work, then try again"
+            message = f"`ssh {self.destination}` failed"
+            hint = (
+                f"make `ssh {self.destination}` work, then try again; "
+                "paths in your ssh configuration, such as IdentityFile, must be absolute or start with ~/"
+            )
         else:
             message = f"the login shell on {self.destination} did not run `sh`"
             hint = f"make its start-up files neither wait nor exit: `echo date | ssh {self.destination} sh` must work"

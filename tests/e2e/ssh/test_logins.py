@@ -1,10 +1,11 @@
-"""Logins that need the user: a passphrase, a password, an agent and a changed host key."""
+"""Logins that need the user: a passphrase, a password, an agent, an approval and a changed host key."""
 
 import subprocess
 import time
 
 import pytest
 
+from fleettrio.testing.waiting import wait_until
 from tests.e2e.network import USER
 from tests.support.processes import signal_each
 from tests.support.ssh.network import add_machine, allow_login, network, new_host_key, sshd_log
@@ -14,7 +15,7 @@ SECRET = "open sesame"
 
 @pytest.fixture(scope="module")
 def net():
-    with network("laptop", "keyed", "guarded", "changed", "lax") as found:
+    with network("laptop", "keyed", "guarded", "changed", "lax", "held", "jump", "inner") as found:
         yield found
 
 
@@ -98,3 +99,42 @@ def test_changed_host_key_stops_the_link(net, laptop, name, setting):
     laptop.wait_link(name, "host-key")
     assert laptop.cli("ping", name).code != 0
     assert (laptop.home / ".ssh/known_hosts").read_text() == known
+
+
+@pytest.mark.needs_root
+def test_login_that_waits_for_an_approval_in_a_browser(net, laptop):
+    address = "https://login.example/a/1"
+    (banner := net.folder / "banner").write_text(f"# To authenticate, visit: {address}\n")
+    settings = f"AuthorizedKeysFile none\nAuthorizedKeysCommand /bin/sh %h/keys %h\nAuthorizedKeysCommandUser {USER}"
+    box = add_machine(net, "held", forks=True, sshd=f"Banner {banner}\n{settings}")
+    box.write("keys", 'cd "$1"; : > asked; until [ -f approved ]; do sleep 1; done; cat .ssh/authorized_keys')
+    allow_login(laptop, box)
+
+    with laptop.popen(laptop.command("connect", "held")) as connect:
+        wait_until("the server holds the login", (box.home / "asked").exists, 120)
+        time.sleep(32)  # longer than an unattended ssh waits
+        box.write("approved", "")
+        connect.communicate()
+    assert connect.returncode == 0
+
+    box.sh("rm approved")
+    drop_logins(box)
+    wait_until("the daemon gives up", lambda: address in laptop.log, 180)
+    link = laptop.link("held")
+    assert (link["state"], address in link["detail"]) == ("needs-login", True)
+
+
+def test_refusal_by_a_jump_host_is_seen_despite_control_persist(net, laptop):
+    jump = add_machine(net, "jump", installed=False)
+    box = add_machine(net, "inner", forks=True)
+    allow_login(laptop, jump)
+    allow_login(laptop, box, "ProxyJump jump\nControlPersist 10m")
+    laptop.ok("connect", "inner")
+
+    jump.sh("rm .ssh/authorized_keys")
+    drop_logins(box)
+
+    laptop.wait_link("inner", "needs-login")
+    refused = laptop.sh(f"{laptop.command('connect', 'inner')} 2>&1", check=False)
+    assert (refused.code, "jump.example: Permission denied" in refused.text) == (3, True)
+    assert "IdentityFile" in refused.text

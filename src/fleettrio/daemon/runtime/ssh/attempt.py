@@ -20,9 +20,12 @@ from fleettrio.ssh.tunnel import PROTOCOL, Ending, run_tunnel
 
 __all__ = ("Attempt", "Failure")
 
-_UNATTENDED = ("-oBatchMode=yes", "-oControlMaster=no", "-oConnectTimeout=20", "-oLogLevel=ERROR")
+_UNATTENDED = ("-oBatchMode=yes", "-oControlMaster=no", "-oControlPersist=no", "-oConnectTimeout=20", "-oLogLevel=INFO")
+"""ControlPersist would hide a jump host's errors, and a lower log level the server's banner."""
 _CHANGED_KEY = re.compile("HOST IDENTIFICATION HAS CHANGED|Host key verification failed")
 _REFUSED_LOGIN = re.compile(r"Permission denied \(|Too many authentication failures|Authentication failed")
+_HELD_LOGIN = re.compile(r"\S(?<!during banner exchange)\s*Connection to \S+ port \d+ timed out")
+"""The server has shown a text and then waited, as Tailscale does for an approval in a browser."""
 _KEPT_BYTES = 16_384
 _EXIT_LIMIT_S = 2.0
 _PIPE_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError)
@@ -124,7 +127,8 @@ class Attempt:
             return Failure(
                 "host-key", f"ssh does not accept the host key of {self._link.ssh}: it is new or has changed"
             )
-        if code == SSH_FAILED and not self._has_begun and _REFUSED_LOGIN.search(self._ssh_errors):
+        needs_user = _REFUSED_LOGIN.search(self._ssh_errors) or _HELD_LOGIN.search(self._ssh_errors)
+        if code == SSH_FAILED and not self._has_begun and needs_user:
             return Failure("needs-login", output)
         if ending.reason in ("no-greeting", "malformed", "failed"):
             detail = f"{ending.detail}; last output: {output}" if output else ending.detail
