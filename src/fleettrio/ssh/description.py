@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 
 import msgspec
@@ -11,6 +12,7 @@ from fleettrio._util.build_id import build_id
 from fleettrio.client.connection import Client
 from fleettrio.client.errors import DaemonMissing
 from fleettrio.config.settings import Config
+from fleettrio.config.store_support import require_store_support
 from fleettrio.deploy.broker.settings import files_of
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.joining import read_progress
@@ -38,6 +40,8 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
     version: str = ""
     build: str = ""
     token_file: str = ""
+    token_digest: bytes = b""
+    """Tells one home from another before either has a key."""
     host: str = ""
     """The id that the host has, or would take."""
     has_fixed_id: bool = False
@@ -62,7 +66,9 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def describe(config: Config) -> Description:
+    """Describe this host. Raise `StoreError` if it cannot run a daemon."""
     paths = config.paths
+    require_store_support(paths.store)
     key, fleet, managed = read_host_key(paths), load_fleet(paths), files_of(paths).read_settings()
     progress = read_progress(paths)
     is_known = fleet is not None or bool(config.bridge.hosts) or load_fleet(paths.of_coordinator) is not None
@@ -72,6 +78,7 @@ def describe(config: Config) -> Description:
         version=__version__,
         build=build_id(),
         token_file=str(paths.token_file),
+        token_digest=hashlib.blake2s(make_operator_token(paths).encode(), digest_size=8, person=b"describe").digest(),
         host=key.host if key else config.host_id,
         has_fixed_id=bool(config.host.id) or (key is not None and is_known),
         key=public_key(key).key if key else b"",

@@ -55,7 +55,7 @@ class GrantChange(msgspec.Struct, frozen=True):
 def make_plan(request: Request, me: Description, peer: Description, links: Mapping[str, Link]) -> Plan:
     """Return the plan, or raise `ConnectError` if the hosts cannot be connected as requested."""
     where = request.destination
-    if (me.node, me.token_file) == (peer.node, peer.token_file) or (me.key and me.key == peer.key):
+    if _is_one_home(me, peer):
         hint = "connect to another machine; one that shares this home folder needs its own FLEETTRIO_HOME"
         raise ConnectError("shared-home", f"{where} has this host's own key and store", hint)
     _check_fleets(where, me, peer)
@@ -97,6 +97,15 @@ def make_plan(request: Request, me: Description, peer: Description, links: Mappi
         joins=member.is_joining or not (is_listed and member.has_login),
         replaces=is_taken and request.replace,
     )
+
+
+def _is_one_home(me: Description, peer: Description) -> bool:
+    """Compare the best evidence that there is. Many machines have a default name, such as `ubuntu`."""
+    if me.key or peer.key:
+        return me.key == peer.key
+    if peer.token_digest:
+        return me.token_digest == peer.token_digest
+    return (me.node, me.token_file) == (peer.node, peer.token_file)
 
 
 def _check_fleets(where: str, me: Description, peer: Description) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from fleettrio._util.own_copy import COMMANDS, DATA, LINKS
+from fleettrio.config.store_support import OLDEST_SQLITE, filesystem_problem
 from fleettrio.panes.terminal import OLDEST_TMUX
 from fleettrio.ssh.platforms import PYTHONS, Platform, has_stable_name, numbers
 from fleettrio.ssh.probe_scripts import HOME_VARIABLES, Facts, programs_script, system_script
@@ -21,6 +22,8 @@ __all__ = ("Machine", "Python", "probe")
 _USUAL_FOLDERS = ("/usr/local/bin", "/opt/homebrew/bin", "/opt/local/bin", "/usr/bin", "/bin")
 _MAX_FOLDERS = 200
 _PYTHON = re.compile(r"((3\.\d\d)\.\d{1,3}) (\S+) (\.[\w.-]+) (/.+)")
+_DISK = re.compile(r" (\S+)(?: +\d+){3} +\S+ +/")
+"""The type in a line of `df -P -T`."""
 _MAC_DATA = "Library/Application Support"
 
 
@@ -68,7 +71,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def probe(login: Login) -> Machine:
-    """Examine the machine. Raise `ConnectError` if its home folder has a copy that belongs to another one."""
+    """Examine the machine. Raise `ConnectError` if its home folder cannot hold a store, or has another's copy."""
     where = login.destination
     system = Facts(login.run(f"examining {where}", system_script()))
     home, platform = os.path.normpath(system["home"]).rstrip("/"), _platform(system)
@@ -79,15 +82,19 @@ def probe(login: Login) -> Machine:
     env = system.variables("login") or given
     data, paths = f"{home}/{DATA}", (_folders(env), _folders(given))
     folders = [*paths[0], *paths[1], *_installers_folders(home, env), *_USUAL_FOLDERS]
+    state = _state_folder(home, env, platform)
     script = programs_script(
         dict.fromkeys(folders),
         (f"3.{sys.version_info.minor}", "3", *PYTHONS),  # the extension may fit the first
         system=platform.system,
         processor=platform.processor,
         data=data,
-        state=_state_folder(home, env, platform),
+        state=state,
     )
     found = Facts(login.run(f"examining {where}", script))
+    if (disk := _DISK.search(found["disk"])) and (problem := filesystem_problem(state, disk[1])):
+        hint = f"export FLEETTRIO_HOME in your login shell on {where}, with a directory on a local disk"
+        raise ConnectError("unsupported-platform", f"on {where}, {problem}", hint)
     python, tmuxes = _python(found, platform), _tmuxes(found)
     usable = [folder for folder, version in tmuxes.items() if _is_new_tmux(version)]
     tmux = next((folder for folder in usable if not folder.startswith(f"{data}/current/")), "")
@@ -169,6 +176,8 @@ def _summary(facts: Facts, python: Python | None, tmux: str) -> str:
     seen = max(facts.all("seen"), key=numbers, default="")
     if python:
         interpreter = f"Python {python.version.rpartition('.')[0]}"
+    elif seen in PYTHONS and (sqlite := facts["old_sqlite"]):
+        interpreter = "Python {} (its SQLite {} is older than {}.{})".format(seen, sqlite, *OLDEST_SQLITE)
     else:
         interpreter = f"Python {seen}{' (not usable)' * (seen in PYTHONS)}" if seen else "no Python"
     return f"{interpreter}, {tmux or next(filter(None, _tmuxes(facts).values()), 'no tmux')}"

@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Iterable, Sequence
 
 from fleettrio._util.own_copy import COMMANDS, MANIFEST, ORIGIN
+from fleettrio.config.store_support import OLDEST_SQLITE
 from fleettrio.ssh.platforms import PYTHONS
 
 __all__ = ("HOME_VARIABLES", "Facts", "programs_script", "system_script")
@@ -69,11 +70,14 @@ esac
 rmdir "$FLEETTRIO_READING_SHELL"
 """
 
-_PYTHON = """
+_PYTHON = f"""
 import os, sys, sysconfig
 def say(name, value): print("fleettrio-fact %s=%s." % (name, value))
 say("seen", "%d.%d" % sys.version_info[:2])
 import ctypes, sqlite3, ssl, venv, zlib
+if sqlite3.sqlite_version_info < {OLDEST_SQLITE}:
+    say("old_sqlite", sqlite3.sqlite_version)
+    sys.exit(1)
 if sys.implementation.name == "cpython" and sys.maxsize > 2 ** 32 and "t" not in sys.abiflags:
     words = "%d.%d.%d" % sys.version_info[:3], os.uname().machine, sysconfig.get_config_var("EXT_SUFFIX")
     say("python", " ".join(words + (sys._base_executable,)))
@@ -84,6 +88,7 @@ sys.exit(1)
 _VERIFY = f"""
 import json, os, sys, zlib
 import ctypes, sqlite3, ssl
+assert sqlite3.sqlite_version_info >= {OLDEST_SQLITE}
 os.chdir(sys.argv[1])
 listed = json.load(open("{MANIFEST}"))
 sys.exit(sys.prefix != sys.argv[1] or any(zlib.crc32(open(name, "rb").read()) != listed[name] for name in listed))
@@ -97,11 +102,13 @@ python() {{
         "$1" -I -c {shlex.quote(_PYTHON)} "$processor" {" ".join(PYTHONS)}
 }}
 [ -d "$state" ] && say state yes
+while [ ! -d "$state/" ] && [ "$state" != "${{state%/*}}" ]; do state=${{state%/*}}; done
+[ "$system" = Linux ] && df -P -T "$state/" | while read -r line; do say disk "$line"; done
 for each; do
     runs "$each/fleettrio" || continue
     if [ "$each/fleettrio" -ef "$data/current/bin/fleettrio" ]; then say ours "$each"; else say own "$each"; fi
 done
-for each in "$@" "$data"/runtime/*/bin "$data/current/{COMMANDS}"; do
+for each in "$@" "$data"/runtime/*/bin "$data/tmux/bin" "$data/current/{COMMANDS}"; do
     runs "$each/tmux" && say tmux "$("$each/tmux" -V):$each"
 done
 if [ -h "$data/current" ]; then

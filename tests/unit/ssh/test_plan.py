@@ -9,6 +9,7 @@ from fleettrio.wire.fleet import DEFAULT_GRANTS, OWN_GRANTS
 
 but = msgspec.structs.replace
 LONE = Description(node="Anns-Laptop", token_file="/t", host="anns-laptop", key=b"l")
+NEW = but(LONE, key=b"", token_digest=b"n")
 BARE = Description(node="ip-10-0-0-7.internal")
 MEMBERS = {"desk": Member(DEFAULT_GRANTS, frozenset({b"d"})), "box": Member(DEFAULT_GRANTS, frozenset({b"b"}))}
 IN_FLEET = {"token_file": "/t", "has_fixed_id": True, "fleet": "f", "owner": b"o", "has_login": True}
@@ -55,6 +56,9 @@ def test_default_id(destination, name):
         (BOX, but(OWNER, revoked=frozenset({"box"})), {"host": "other"}, "revoked"),
         (OWNER, BOX, {"name": "other"}, "other-host"),
         (OWNER, BOX, {"host": "other"}, "other-host"),
+        (NEW, NEW, {}, "shared-home"),
+        (NEW, but(NEW, node="twin"), {}, "shared-home"),
+        (NEW, but(NEW, token_digest=b""), {}, "shared-home"),
         (OWNER, but(OWNER, node="twin"), {}, "shared-home"),
         (OWNER, but(BOX, node="twin"), {"destination": "twin", "links": LINKS}, "shared-home"),
         (OWNER, but(BOX, links=frozenset({"desk"})), {}, "linked"),
@@ -121,3 +125,10 @@ def test_earlier_grants_stay_unless_they_can_be_narrowed_on_request(own, version
 
 def test_own_is_remembered():
     assert "manage:box" in connected(None, {"desk": OWN_GRANTS, "box": OWN_GRANTS}).members["desk"].grants
+
+
+@pytest.mark.parametrize(
+    ("me", "peer"), [(LONE, but(LONE, key=b"x")), (LONE, NEW), (NEW, LONE), (NEW, but(NEW, token_digest=b"x"))]
+)
+def test_machines_with_the_same_name_and_user_can_connect(me, peer):
+    assert plan(me, peer).joins

@@ -9,8 +9,11 @@ import sys
 import psutil
 import pytest
 
+from fleettrio.config import store_support
+from fleettrio.config.paths import filesystem_of
 from fleettrio.ssh import probe as probe_module
 from fleettrio.ssh import probe_scripts
+from fleettrio.ssh import shell as shell_module
 from fleettrio.ssh.probe import probe
 from fleettrio.ssh.shell import ConnectError
 from fleettrio.testing.waiting import wait_until
@@ -46,7 +49,13 @@ def test_system_python_and_tmux_are_found_and_nothing_is_changed(tmp_path, sh):
 
 
 @pytest.mark.parametrize(
-    "fault", ["sys.version_info = (3, 8, 10)", "sys.version_info = (3, 15, 0)", "sys.modules['ssl'] = None"]
+    "fault",
+    [
+        "sys.version_info = (3, 8, 10)",
+        "sys.version_info = (3, 15, 0)",
+        "sys.modules['ssl'] = None",
+        "import sqlite3; sqlite3.sqlite_version_info = (3, 33, 0)",
+    ],
 )
 def test_unusable_python_is_passed_over(box, fault):
     wrapper = shlex.quote(f"import sys, sysconfig; {fault}; exec(sys.argv.pop(1))")
@@ -171,3 +180,22 @@ def test_state_folder_is_the_one_that_fleettrio_uses(box):
         assert not probe(box).has_state
         subprocess.run([sys.executable, "-c", code], env=box.env, check=True)
         assert probe(box).has_state
+
+
+def test_state_folder_on_a_network_filesystem_is_refused_before_it_exists(box, monkeypatch):
+    monkeypatch.setattr(store_support, "_NETWORK", {filesystem_of(box.home)})
+    box.pretend("Linux", "x86_64", "glibc 2.34")
+    with pytest.raises(ConnectError) as refused:
+        probe(box)
+    assert (refused.value.reason, os.listdir(box.home)) == ("unsupported-platform", [".profile"])
+    box.profile("export FLEETTRIO_HOME=/proc/elsewhere")
+    assert probe(box).node == "box"
+
+
+def test_shared_login_that_has_gone_silent_is_closed(box, monkeypatch):
+    monkeypatch.setattr(shell_module, "MARKER_LIMIT_S", 0)
+    monkeypatch.setattr(box, "argv", lambda *_: ["sleep", "600"])
+    (box.folder / box._socket).touch()
+    with pytest.raises(ConnectError) as lost:
+        probe(box)
+    assert (lost.value.reason, box.is_open) == ("ssh", False)

@@ -21,6 +21,7 @@ from fleettrio.cli.admin.service_checks import check_logout
 from fleettrio.cli.admin.setup import display_path
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
+from fleettrio.config.store_support import require_store_support
 from fleettrio.config.uris import parse_uri
 from fleettrio.daemon.api.admin.ssh_checks import unreadable_links
 from fleettrio.daemon.api.admin.store_checks import disk_problems, incident_problems, store_problem
@@ -33,6 +34,7 @@ from fleettrio.integrations.harnesses.programs import can_run, hook_argv, hook_p
 from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.panes.terminal import OLDEST_TMUX
+from fleettrio.panes.tmux_program import tmux_program
 from fleettrio.schema import Check
 from fleettrio.ssh.links import read_links
 
@@ -85,9 +87,9 @@ def _check_extension() -> Check:
 
 
 def _check_tmux() -> Check:
-    program = shutil.which("tmux")
+    program = shutil.which(tmux_program())
     if program is None:
-        fix = "apt-get install tmux (or: brew install tmux)"
+        fix = "apt-get install tmux (or: brew install tmux); `fleettrio claude` and the like also download it"
         return Check("tmux", ok=False, detail="not installed, so agents in terminals cannot be reached", fix=fix)
     try:
         found = subprocess.run([program, "-V"], capture_output=True, timeout=5, check=True)
@@ -236,6 +238,10 @@ def _check_lock(paths: Paths) -> Check:
 
 def _check_store(paths: Paths) -> list[Check]:
     """Check the whole store file and its disk, and report the incidents that the daemon has recorded."""
+    try:
+        require_store_support(paths.store)
+    except StoreError as error:
+        return [Check("store", ok=False, detail=str(error), fix=error.hint)]
     problems = incident_problems(StoreHealth(paths.store))
     try:
         check_store(paths.store)

@@ -26,6 +26,7 @@ from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, w
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import Paths, make_run_dir, resolve_paths
 from fleettrio.config.settings import load_config
+from fleettrio.config.store_support import require_store_support
 from fleettrio.daemon.launch.records import LaunchRecords
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
@@ -104,8 +105,9 @@ def up(
 
 
 def _prepare_home() -> Paths:
-    """Validate the configuration and create the socket's folder."""
+    """Validate the configuration and the machine, and create the socket's folder."""
     paths = load_config(os.environ).paths
+    require_store_support(paths.store)
     make_run_dir(paths)
     return paths
 

@@ -29,6 +29,7 @@ from fleettrio.cli.common.output import echo, note, print_json, warn
 from fleettrio.config.broker import LINK_CONNECT_LIMIT_S, BrokerSettings
 from fleettrio.config.editing import edit_toml, subtable
 from fleettrio.config.settings import Config, load_config
+from fleettrio.config.store_support import require_store_support
 from fleettrio.core.inbound.trust import rights_over
 from fleettrio.core.notify.rights import describe_rights
 from fleettrio.deploy.broker.admin import password_hash
@@ -78,6 +79,7 @@ def join(line: tuple[str, ...], password_file: str | None, through_link: bool, a
     """
     config = load_config(os.environ)
     require_operator(config.paths)
+    require_store_support(config.paths.store)
     try:
         with contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout):
             invitation = read_invitation(" ".join(line)) if line not in ((), ("-",)) else _read_from_stdin()

@@ -16,9 +16,11 @@ from fleettrio.cli.ssh.links import apply_link
 from fleettrio.cli.ssh.sides import Here, There
 from fleettrio.client.errors import CallFailed
 from fleettrio.config.paths import Paths
+from fleettrio.config.store_support import require_store_support
 from fleettrio.deploy.broker.ports import held_port
 from fleettrio.deploy.broker.settings import DEFAULT_PORT
 from fleettrio.deploy.services.catalogue import platform_manager
+from fleettrio.errors import StoreError
 from fleettrio.identity.keys import make_operator_token
 from fleettrio.schema import Empty, Ping, Status
 from fleettrio.ssh.description import Description
@@ -37,6 +39,10 @@ _POLL_S = 0.1
 
 def connect_to(paths: Paths, request: Request) -> None:
     """Connect, and say what the two hosts can now do. The login stays open only if a link uses it."""
+    try:
+        require_store_support(paths.store)
+    except StoreError as error:
+        raise ConnectError("unsupported-platform", f"on this machine, {error}", error.hint) from None
     login = Login(paths, request.destination)
     try:
         with login.opened():
@@ -162,10 +168,10 @@ class _Steps:
             echo(f"note: agents that start through ssh cannot open the keychain on {name}, where logins may be kept")
         with connect() as client:
             profiles = next(each.profiles for each in client.call("list", Empty()).hosts if each.host == name)
-        if profiles:
-            echo(f"next: in a git repository, run `fleettrio spawn {one_line(profiles[0], 32)}@{name} --from-here`")
-        else:
-            echo(f"next: install Claude Code on {name}, then run `fleettrio spawn claude@{name} --from-here`")
+        first = "in a git repository," if profiles else f"install Claude Code on {name}; then, in a git repository,"
+        profile = one_line(profiles[0], 32) if profiles else "claude"
+        echo(f"next: {first} hand over a list of tasks with `fleettrio run tasks.md --on {name}`,")
+        echo(f"or start one agent with `fleettrio spawn {profile}@{name} --from-here`")
 
 
 def _free_port() -> str:

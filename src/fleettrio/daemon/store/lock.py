@@ -8,14 +8,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from fleettrio._util.locks import lock_holder, lock_path, take_lock
-from fleettrio.config.paths import filesystem_of
+from fleettrio.config.store_support import require_store_support
 from fleettrio.daemon.store.errors import store_error
 from fleettrio.errors import StoreError
 
 __all__ = ("hold_lock", "open_store_file")
-
-_SHARED = frozenset({"nfs", "nfs4", "cifs", "smb3", "smbfs", "9p", "afs", "ceph", "fuse.sshfs", "fuse.glusterfs"})
-"""Filesystems whose locks and shared memory SQLite's WAL cannot rely on."""
 
 
 def open_store_file(path: Path) -> int:
@@ -29,7 +26,7 @@ def open_store_file(path: Path) -> int:
 @contextlib.contextmanager
 def hold_lock(path: Path) -> Iterator[None]:
     """Hold the lock for the store at `path`. Raise `StoreError` immediately if another process holds it."""
-    _refuse_shared(path)
+    require_store_support(path)
     try:
         lock = take_lock(path)
     except BlockingIOError:
@@ -42,12 +39,3 @@ def hold_lock(path: Path) -> Iterator[None]:
         raise store_error(error, f"opening {lock_path(path)}") from error
     with lock:
         yield
-
-
-def _refuse_shared(path: Path) -> None:
-    kind = filesystem_of(path)
-    if kind in _SHARED:
-        raise StoreError(
-            f"{path} is on a shared filesystem ({kind}), where SQLite can lose or corrupt data",
-            hint="set FLEETTRIO_HOME to a directory on a local disk",
-        )

@@ -151,9 +151,28 @@ def test_doctor_detects_hung_broker(cli: Cli, home: pathlib.Path, listener: sock
 
 def test_doctor_detects_missing_tmux(cli: Cli, key_file: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
+    monkeypatch.setenv("HOME", str(key_file.parent))
     found = checks(cli)["tmux"]
     assert not found.ok
     assert "install tmux" in found.fix
+
+
+@pytest.mark.parametrize(
+    ("target", "value", "named"),
+    [
+        ("sqlite3.sqlite_version_info", (3, 33, 0), "3.34"),
+        ("fleettrio.config.store_support.filesystem_of", lambda _: "lustre", "lustre"),
+    ],
+)
+def test_machine_that_cannot_keep_a_store_is_refused_before_any_change(cli, home, monkeypatch, target, value, named):
+    monkeypatch.setattr(target, value)
+    monkeypatch.setenv("PATH", "/nowhere")
+    before = sorted(home.rglob("*"))
+    for words in (["up"], ["up", "--with-broker"], ["restart"], ["connect", "box"], ["join", "x"]):
+        result = cli(*words)
+        assert (result.code, named in result.err) == (3, True), words
+    found = checks(cli)["store"]
+    assert (found.ok, named in found.detail, sorted(home.rglob("*"))) == (False, True, before)
 
 
 def test_doctor_detects_missing_extension(cli: Cli, key_file: pathlib.Path) -> None:

@@ -45,7 +45,7 @@ _SENT = (
     f" OR {OUTCOME} IN ('pending', 'unknown') OR {OUTCOME} = 'delivered' AND state = 'injected') {_PAGE}"
 )
 # The ledger records a reply only for push delivery, so the replies are taken from the outbox.
-_RECEIVED = f"""WITH reply AS MATERIALIZED (
+_RECEIVED = f"""WITH reply AS (
     SELECT re AS task, sender AS agent, min(msg_id) AS id, ts AS sent FROM outbox
     WHERE kind = 'REPLY' AND to_host NOT IN (SELECT value FROM json_each(:skipped)) GROUP BY re, sender)
     SELECT msg_id, gid, sender, from_host, '', '', CASE
