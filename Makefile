@@ -36,8 +36,8 @@ test-tools: dev ## also install the system packages that only the tests need, su
 mirror: dev ## download the wheels and conda-forge packages that the tests install (300 MB, once)
 	@$(BIN)/python scripts/mirror.py
 
-demo: dev ## run a demo fleet on this machine
-	@$(BIN)/fleettrio demo
+demo: dev ## show two hosts and scripted agents at work; ARGS='--scenario all' shows more
+	@$(BIN)/fleettrio demo $(ARGS)
 
 QUICK := tests/api tests/unit/core
 test: test-tools ## run tests/api and tests/unit/core

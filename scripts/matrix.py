@@ -315,7 +315,8 @@ def run_matrix(work: Path) -> list[bool]:
                 label = f"Python {each.python:8} {source:6}  RabbitMQ {release:6}"
                 results.append(check(f"send  {label}", each.details, send_between_two_hosts, each.program, node, work))
                 if (version, source, series) == DEMO:
-                    results.append(check(f"demo  {label}", each.details, partial(run, each.program, "demo", cwd=work)))
+                    stories = partial(run, each.program, "demo", "--scenario=all", cwd=work)
+                    results.append(check(f"demo  {label}", each.details, stories))
     demo = installed.get(DEMO[:2])
     return [*results, *(check_upgrades(demo.program, work) if demo else [False])]
 

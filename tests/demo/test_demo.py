@@ -1,4 +1,7 @@
-"""Run the whole demo and check its result, its isolation from the caller's settings, and its clean-up."""
+"""Run the whole demo and check its result, its isolation from the caller's settings, and its clean-up.
+
+The default scenario runs in `tests/e2e/fleet/test_without_rabbitmq.py`, as a new user would run it.
+"""
 
 from __future__ import annotations
 
@@ -86,7 +89,7 @@ def assert_all_exited(folder: Path) -> None:
 
 
 def test_every_story_passes_and_nothing_is_left_behind(run_here, temp_dir):
-    code, output = run_here()
+    code, output = run_here("--scenario", "all")
     lines = output.splitlines()
     assert lines[-1] == f"demo: {len(STORIES)} of {len(STORIES)} stories passed", output
     assert code == 0
@@ -147,7 +150,7 @@ def test_regions_scenario_fails_if_traffic_stays_on_the_direct_link(monkeypatch,
 
 
 def test_stories_fail_when_beta_is_offline(without_beta, temp_dir):
-    code, output = without_beta("--keep")
+    code, output = without_beta("--scenario", "fleet", "--keep")
     summary = re.fullmatch(r"demo: (\d+) of (\d+) stories passed", output.splitlines()[-1])
     assert summary, output
     assert int(summary[1]) < int(summary[2]) == len(STORIES)

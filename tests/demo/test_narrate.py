@@ -46,7 +46,7 @@ def test_pipe_and_no_color_get_plain_text(out: io.StringIO) -> None:
 
 
 def test_slow_step_prints_progress_lines_in_a_pipe(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(narrate, "QUIET_S", 0.01)
+    monkeypatch.setattr(narrate, "LINE_EVERY_S", 0.01)
     out = io.StringIO()
     assert Narrator(out, {}).until("the broker to start", lambda: "…" in out.getvalue(), 90.0)
     assert re.match(r"   … .*the broker to start \(\d+ s\)\n", out.getvalue())

@@ -10,7 +10,7 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.testing import hosts
 from fleettrio.testing.hosts import Outcome
 
-__all__ = ("CommandFailed", "Host")
+__all__ = ("START_TIMEOUT_S", "CommandFailed", "Host")
 
 START_TIMEOUT_S = 120.0
 

@@ -10,7 +10,7 @@ import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from fleettrio.demo import bridge, join, regions
@@ -19,6 +19,7 @@ from fleettrio.demo.narrate import Narrator
 from fleettrio.demo.programs import ensure_programs
 from fleettrio.demo.stage import Stage
 from fleettrio.demo.stories import STORIES, Story
+from fleettrio.demo.stories.tour import TOUR, print_next_steps
 from fleettrio.errors import STOPPED, FleetTrioError
 from fleettrio.testing.stopping import stopped_by_signals
 
@@ -32,7 +33,7 @@ The demo's subdirectories and socket names take up the rest of the 100 bytes tha
 
 
 def run_demo(arguments: list[str]) -> int:
-    """Run every story and return the exit code: 0 if all passed, 1 if any failed, or 130 if interrupted.
+    """Run a scenario and return the exit code: 0 if all passed, 1 if any failed, or 130 if interrupted.
 
     Invalid options exit with 2. On return, all child processes have stopped and the demo's directory has been removed,
     unless `--keep` was given. Programs that had to be downloaded stay.
@@ -41,10 +42,12 @@ def run_demo(arguments: list[str]) -> int:
     narrator = Narrator()
     started = time.monotonic()
     folder = new_folder()
-    (scenario, titles), passed = _SCENARIOS[options.scenario], 0
+    name = _FORMER_NAMES.get(options.scenario, options.scenario)
+    scenario, titles = _SCENARIOS[name]
+    passed = 0
     try:
         with stopped_by_signals():
-            ensure_programs(_PROGRAMS[options.scenario], narrator)
+            ensure_programs(_PROGRAMS[name], narrator)
         narrator.title(f"Starting a fleet with the hosts alpha and beta in {folder}")
         with stopped_by_signals(), scenario(folder, narrator, not options.without_beta) as stories:
             for number, (title, story) in enumerate(zip(titles, stories, strict=True), 1):
@@ -61,6 +64,8 @@ def run_demo(arguments: list[str]) -> int:
             narrator.plain(f"demo files kept in {folder}")
         else:
             shutil.rmtree(folder, ignore_errors=True)
+    if name == "tour" and passed == len(titles):
+        print_next_steps(narrator)
     narrator.plain(f"\ntook {time.monotonic() - started:.0f} s")
     narrator.plain(f"demo: {passed} of {len(titles)} stories passed")
     return 0 if passed == len(titles) else 1
@@ -75,14 +80,16 @@ def new_folder() -> Path:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="fleettrio demo", description="Run a demo fleet on this machine.")
-    parser.add_argument("--scenario", choices=list(_SCENARIOS), default="fleet", help="the stories to run")
+    parser.add_argument("--scenario", choices=[*_SCENARIOS, *_FORMER_NAMES], default="tour", help="the stories to run")
     parser.add_argument("--keep", action="store_true", help="keep the directory with host state, logs and broker data")
     parser.add_argument("--without-beta", action="store_true", help="leave beta offline, so that some stories fail")
     return parser
 
 
 @contextlib.contextmanager
-def _fleet_scenario(folder: Path, narrator: Narrator, with_beta: bool) -> Iterator[list[Callable[[], None]]]:
+def _fleet_scenario(
+    stories: Sequence[Story], folder: Path, narrator: Narrator, with_beta: bool
+) -> Iterator[list[Callable[[], None]]]:
     """Start two hosts and a broker, and yield a function that runs each story."""
 
     def run(story: Story, lead: Lead) -> None:
@@ -92,18 +99,27 @@ def _fleet_scenario(folder: Path, narrator: Narrator, with_beta: bool) -> Iterat
 
     with Stage(folder, narrator, with_beta=with_beta) as stage:
         lead = Lead(stage)
-        yield [functools.partial(run, story, lead) for story in STORIES]
-        narrator.title("Stopping the agents, daemons and broker")
+        yield [functools.partial(run, story, lead) for story in stories]
+        narrator.show("stopping the agents, daemons and broker")
 
 
-_SCENARIOS = {
-    "fleet": (_fleet_scenario, [story.__doc__ for story in STORIES]),
+_SetUp = Callable[[Path, Narrator, bool], contextlib.AbstractContextManager[list[Callable[[], None]]]]
+_SCENARIOS: dict[str, tuple[_SetUp, list[str | None]]] = {
+    "tour": (functools.partial(_fleet_scenario, TOUR), [story.__doc__ for story in TOUR]),
+    "all": (functools.partial(_fleet_scenario, STORIES), [story.__doc__ for story in STORIES]),
     "bridge": (bridge.scenario, [story.__doc__ for story in bridge.STORIES]),
     "join": (join.scenario, [story.__doc__ for story in join.STORIES]),
     "regions": (regions.scenario, [story.__doc__ for story in regions.STORIES]),
 }
 """The set-up and the story titles of each scenario."""
-_PROGRAMS = {"fleet": ("rabbitmq", "tmux"), "bridge": (), "join": ("rabbitmq",), "regions": ("rabbitmq",)}
+_FORMER_NAMES = {"fleet": "all"}
+_PROGRAMS = {
+    "tour": ("rabbitmq", "tmux"),
+    "all": ("rabbitmq", "tmux"),
+    "bridge": (),
+    "join": ("rabbitmq",),
+    "regions": ("rabbitmq",),
+}
 
 
 def _run_story(number: int, story: Callable[[], None], narrator: Narrator) -> bool:

@@ -1,7 +1,6 @@
 """The demo's output, which is coloured on a terminal and plain in a pipe.
 
-A step that takes more than two seconds reports its progress: on a terminal in a single updating line, and elsewhere in
-a new line every few seconds.
+A slow step reports its progress: on a terminal in a single updating line, and elsewhere in an occasional new line.
 """
 
 from __future__ import annotations
@@ -19,7 +18,8 @@ from fleettrio.errors import FleetTrioError
 __all__ = ("Narrator", "WaitTimeout")
 
 QUIET_S = 2.0
-LIVE_EVERY_S, LINE_EVERY_S = 0.5, 5.0
+LIVE_EVERY_S = 0.5
+LINE_EVERY_S = 20.0
 _POLL_INTERVAL_S = 0.1
 _MAX_BACK_OFF_S = 0.5
 _BOLD, _DIM, _GREEN, _RED, _CYAN, _PLAIN = "\x1b[1m", "\x1b[2m", "\x1b[32m", "\x1b[31m", "\x1b[36m", "\x1b[0m"
@@ -73,7 +73,7 @@ class Narrator:
 
     @contextlib.contextmanager
     def progress(self, what: str) -> Iterator[None]:
-        """Print `what` and the elapsed time while the block runs, starting after `QUIET_S` seconds."""
+        """Print `what` and the elapsed time while the block runs, unless it ends soon."""
         finished = threading.Event()
         reporter = threading.Thread(target=self._report_progress, args=(what, finished), daemon=True)
         reporter.start()
@@ -101,7 +101,7 @@ class Narrator:
 
     def _report_progress(self, what: str, finished: threading.Event) -> None:
         started = time.monotonic()
-        pause = QUIET_S
+        pause = QUIET_S if self._is_terminal else LINE_EVERY_S
         while not finished.wait(pause):
             self._write_progress(f"{what} ({time.monotonic() - started:.0f} s)")
             pause = LIVE_EVERY_S if self._is_terminal else LINE_EVERY_S

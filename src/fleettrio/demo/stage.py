@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import Self
 
 from fleettrio.core.model.topology import MSG
-from fleettrio.demo.hosts import Host
+from fleettrio.demo import shop
+from fleettrio.demo.hosts import START_TIMEOUT_S, Host
 from fleettrio.demo.narrate import Narrator
 from fleettrio.demo.pane import WorkerPane
 from fleettrio.demo.repository import Repository
@@ -93,7 +94,7 @@ class Stage:
                 builder=json.dumps(["/bin/sh", "-c", _BUILD, "sh", *COMMAND]),
                 cwd=json.dumps(str(self.clone.folder)),
             )
-            for host, extra in ((self.alpha, ""), (self.beta, profile)):
+            for host, extra in ((self.alpha, ""), (self.beta, profile + shop.PROFILE)):
                 host.write_config(f"amqp://127.0.0.1:{self.broker.port}/{VHOST}", self.passwords[host.name], extra)
             create_fleet(self.alpha, self.beta, self.folder)
             starting.result()
@@ -113,7 +114,10 @@ class Stage:
             self.pane.start()
             pane = ("--pane", self.pane.target, "--harness", "script")
             self.beta.call("attach", "--name", "worker", "--role", "worker", *pane)
-            say(f"beta     runs the agent {WORKER}, whose messages are typed into tmux pane {self.pane.target}")
+            self.narrator.until(
+                "the roster", lambda: self.alpha.agent(WORKER) and self.beta.agent(LEAD), START_TIMEOUT_S
+            )
+            say(f"beta     runs the agent {WORKER}, whose messages are typed into its tmux pane")
             say("The agents are scripts. To prove that it read a task, a worker replies with the task's SHA-256")
             say("and a random number, and the demo checks both against the worker's own log.")
         else:

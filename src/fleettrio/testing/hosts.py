@@ -169,6 +169,9 @@ class Host:
             process.kill()
             process.communicate()
             raise HostTrouble(f"{self.name}$ fleettrio {' '.join(arguments)}: timed out after {limit_s:g} s") from None
+        except KeyboardInterrupt:  # Ctrl-C does not reach the command's session
+            end_process(process, signal.SIGKILL)
+            raise
         elapsed = time.monotonic() - started
         command = f"{self.name}$ fleettrio {' '.join(arguments)}"
         return Outcome(command, process.returncode, out, err.decode("utf-8", "replace").strip(), elapsed)

@@ -6,6 +6,7 @@ import shlex
 import pytest
 
 from fleettrio.errors import FAILED
+from fleettrio.testing.waiting import wait_until
 from tests.support.mirror import mirror_variables
 from tests.support.ssh.network import add_machine, network
 
@@ -39,8 +40,13 @@ def test_up_downloads_rabbitmq_once(laptop):
     laptop.ok("down")
 
 
-def test_demo_downloads_rabbitmq_and_tmux(laptop):
+def test_demo_downloads_rabbitmq_and_tmux_and_needs_no_git_identity(laptop):
+    laptop.sh("git config --global user.useConfigOnly true; ! git var GIT_AUTHOR_IDENT")
     laptop.sh(f"rm -rf {DATA}")
     with laptop.popen(laptop.command("demo")) as demo:
         out, err = demo.communicate()
     assert demo.returncode == 0, (out + err).decode()
+    lines = [line for line in out.decode().splitlines() if not line.startswith("   …")]  # progress depends on the load
+    assert lines[-1] == "demo: 4 of 4 stories passed"
+    assert len(lines) <= 70, out.decode()
+    wait_until("the demo's runner has exited", lambda: not laptop.processes("fleettrio.runs"))

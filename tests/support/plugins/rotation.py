@@ -12,6 +12,7 @@ ALWAYS = (
     # The manual's commands
     "manual/",
     "client/test_examples.py",
+    "fleet/test_without_rabbitmq.py::test_demo",
     "test_containers.py",
     "test_operations.py",
     "test_tutorial.py",

@@ -253,12 +253,12 @@ def restart_daemon(*, wait_ready: bool, keep_env: bool = False, with_broker: boo
 
 
 @click.command(
-    epilog="\b\nExamples:\n  fleettrio demo\n  fleettrio demo --keep\n  fleettrio demo --scenario bridge",
+    epilog="\b\nExamples:\n  fleettrio demo\n  fleettrio demo --keep\n  fleettrio demo --scenario all",
 )
 @click.option(
     "--scenario",
-    type=click.Choice(["fleet", "join", "bridge", "regions"]),
-    default="fleet",
+    type=click.Choice(["tour", "all", "fleet", "join", "bridge", "regions"]),
+    default="tour",
     show_default=True,
     help="Scenario to run.",
 )
@@ -269,10 +269,12 @@ def restart_daemon(*, wait_ready: bool, keep_env: bool = False, with_broker: boo
 def demo(scenario: str, keep: bool, without_beta: bool) -> int:
     """Run a demo fleet on this machine.
 
-    Starts two hosts, a broker and a worker, then runs a short story for each guarantee. The join scenario starts a
-    managed broker and adds a host with `invite` and `join`. The bridge scenario needs no broker: it sends a task and
-    its reply as files, and then through an HTTPS rendezvous. The regions scenario reroutes traffic between three
-    regions around a slow link and a cut one.
+    Starts two hosts, a broker and scripted agents, and verifies what they do. The tour shows a task and its reply, a
+    question, a daemon that is killed without loss, and a run with its review.
+
+    The scenario `all`, also called `fleet`, takes a few minutes, and covers pools, teams, steering, forged messages and
+    a broker crash. `join` adds a host by invitation. `bridge` needs no broker: it sends a task and its reply as files,
+    and then through an HTTPS rendezvous. `regions` reroutes traffic around a slow route and a cut one.
     """
     from fleettrio.demo.main import run_demo
 

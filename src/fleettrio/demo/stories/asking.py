@@ -16,14 +16,14 @@ _ANSWER = "5672, the default"
 
 
 def asked(lead: Lead) -> None:
-    """Ask: the worker asks the lead a question mid-task and continues with the answer in the same turn"""
+    """Question: the worker asks the lead in the middle of a task, and continues with the answer"""
     stage = lead.stage
     attempt = stage.beta.cli("ask", LEAD, "is anybody there?", "--json")
     expect_failure(attempt, "no-waiter")
     stage.narrator.passed(f"while {LEAD} was not listening, a question failed immediately ({attempt.seconds:.1f} s)")
     with ThreadPoolExecutor(max_workers=1) as pool:
         body = f"Check the broker connection.\nAsk {LEAD}: {_QUESTION}\n".encode()
-        waiting = pool.submit(lead.delegate, "task that needs a question", body, TURN_TIMEOUT_S)
+        waiting = pool.submit(lead.delegate, "the task", body, TURN_TIMEOUT_S)
         question = stage.narrator.until(f"{WORKER} to ask", lambda: _open_question(lead), SYNC_TIMEOUT_S)
         stage.narrator.say(
             f"{LEAD}, waiting for a reply, was asked {stage.narrator.id(question['short'])}: {_QUESTION}"

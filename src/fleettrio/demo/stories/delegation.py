@@ -86,7 +86,7 @@ def beta_killed(lead: Lead) -> None:
     bodies = _numbered(4)
     stage.worker.hold()
     sent = [lead.send(*item) for item in bodies[:3]]
-    stage.narrator.say(f"{LEAD} sent {ids(stage, sent)}")
+    stage.narrator.say(f"{LEAD} sent three tasks: {ids(stage, sent)}")
     first = stage.narrator.until(
         f"{WORKER} to start work",
         lambda: next((t for t in sent if stage.worker.find("read", t.short)), None),
@@ -106,7 +106,7 @@ def _numbered(count: int) -> list[tuple[str, bytes]]:
     """Return `count` (name, body) pairs, numbered so that all bodies differ."""
     bodies: Sequence[Example] = examples()
     chosen = [bodies[index % len(bodies)] for index in range(count)]
-    return [(f"{e.name} no. {n}", b"%d of %d. " % (n, count) + e.body) for n, e in enumerate(chosen, 1)]
+    return [(f"task {n}", b"%d of %d. " % (n, count) + e.body) for n, e in enumerate(chosen, 1)]
 
 
 def _retry_until_sent(lead: Lead, task: Task) -> Task:
