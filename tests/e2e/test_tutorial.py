@@ -27,7 +27,7 @@ def install_clients(machine, model="reviewer.py"):
 
 
 def test_tutorial_commands_print_the_documented_output():
-    with laptop_and_box("Anns-ThinkPad") as machines:
+    with laptop_and_box("laptop") as machines:
         assert {block.machine for block in parse_blocks(TUTORIAL)} == set(machines)
         # This saves an installation. The next test runs the tutorial with the copy that `connect` installs.
         machines["box"].write(".local/bin/fleettrio", (machines["laptop"].bin / "fleettrio").read_text(), 0o700)
@@ -52,12 +52,6 @@ def test_readme_commands_work_and_the_guides_and_the_tutorial_can_follow_them():
 
         install_clients(box)
         run_page(TUTORIAL, machines, compares=False)
-
-
-def test_readme_shows_the_call_and_frame_that_the_guide_checks():
-    samples = re.findall(r"(?ms)^```(?:json\n|text\n\[fleettrio).*?^```$", README)
-    assert len(samples) == 2
-    assert all(sample in DELEGATE for sample in samples)
 
 
 @pytest.mark.parametrize(

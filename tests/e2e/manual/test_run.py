@@ -53,6 +53,7 @@ def test_the_guide_ends_with_merged_work():
         assert merged == {"parser.py": "both\n", "printer.py": "new\n", "test_printer.py": "new\n"}
 
 
-def test_the_readme_shows_the_commands_of_the_guide():
-    block = re.search(r"(?s)```text\n(fleettrio run .*?)```", (ROOT / "README.md").read_text("utf-8"))[1]
-    assert all(f"\n{line.partition('#')[0].strip()}" in PAGE for line in block.splitlines())
+def test_the_readme_shows_the_commands_and_output_of_the_guide():
+    block = re.search(r"(?s)```text\n(\$ fleettrio .*?)```", (ROOT / "README.md").read_text("utf-8"))[1]
+    lines = [line.removeprefix("$ ").partition("#")[0].strip() for line in block.splitlines()]
+    assert [line for line in lines if f"\n{line}" not in PAGE] == []
