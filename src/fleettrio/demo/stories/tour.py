@@ -35,6 +35,7 @@ def replied(lead: Lead) -> None:
 def reviewed(lead: Lead) -> None:
     """Run: a list of tasks goes to beta, and comes back as checked git branches"""
     stage = lead.stage
+    stage.beta.call("status")  # `run` would wait for minutes for a host that is meant to be offline
     project = shop.create_shop(stage.folder / "shop")
     folder = project.folder
     _show_command(stage, "run", "tasks.md", "--on", "beta", "--with", "scripted:2", "--check", shop.CHECK, cwd=folder)
