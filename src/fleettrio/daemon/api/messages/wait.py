@@ -124,6 +124,8 @@ class WaitMethods:
         loaded += await self._load_again(await self._earlier_replies(rows, offered), caller, is_framed)
         replies = {reply.msg_id: reply for reply in loaded}
         views, changes = await self._views(rows, caller), await self._views(changed, caller)
+        if removed := {row.gid for row in rows if not self._gateway.roster.knows(row.gid)}:
+            _restore_names(await self._store.history.former_names(removed), views, replies)
         return Watched(
             [Outcome(view, replies.get(view.answered_by or "")) for view in views],
             [view for view in changes if view.state == "held" and view.reason and view.reason == view.wait_reason],
@@ -257,6 +259,9 @@ class WaitMethods:
         """Return the replies to `rows` that were not offered to this call. A failed one must not be used."""
         keys = [key for row in rows if row.answered_by and (key := (row.answered_by, row.sender)) not in offered]
         stored = await self._store.lookup_inbox(keys) if keys else []
+        if not all(stored):  # the core knows of a reply before its commit, which a read does not wait for
+            await self._store.submit((), self._executor.clock.now().wall).failure()
+            stored = await self._store.lookup_inbox(keys)
         return [row for row in stored if row is not None and row.state is not InboxState.FAILED]
 
     async def _load_again(self, rows: Sequence[InboxRow], caller: Caller, is_framed: bool) -> list[schema.InboxMessage]:
@@ -312,3 +317,16 @@ class WaitMethods:
         if isinstance(target, Target):
             return target.gid
         raise CallError(FAILED, "no-such-sender", target.message, target.hint, target.tool_hint)
+
+
+def _restore_names(
+    names: Mapping[Gid, str], views: Sequence[schema.MessageView], replies: Mapping[str, schema.InboxMessage]
+) -> None:
+    """Name the removed recipients. The roster forgets a name at a restart, or once another agent has it."""
+    for view in views:
+        if name := names.get(Gid(view.gid)):
+            address = f"{name}@{view.recipient.partition('@')[2]}"
+            view.sentence = view.sentence.replace(view.recipient, address)
+            view.recipient = address
+            if reply := replies.get(view.answered_by or ""):
+                reply.sender = address

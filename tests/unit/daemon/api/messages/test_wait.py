@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TypeVar
@@ -12,12 +13,14 @@ import trio
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.calls import NO_CALL
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
 from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.store.handoff import Ticket
 from fleettrio.ids import MsgId, WallMs
 from fleettrio.schema import Pull, Wait
@@ -172,3 +175,30 @@ async def test_message_after_a_timeout_stays_queued(beta: RuntimeHost, waiting: 
     msg_id = await send_task(beta, "lead")
     assert await beta.is_state(msg_id, "lead", "waiting")
     assert [message.msg_id for message in (await waiting.pull(Pull(), lead, CLIENT)).messages] == [msg_id]
+
+
+async def test_wait_returns_a_reply_that_another_client_took_before_its_commit(beta, waiting, monkeypatch):
+    executor = beta.executor
+    lead = caller(beta, "lead")
+    task = beta.new_id()
+    fields = {"sender": lead.gid, "body": b"task", "trace_id": executor.new_trace_id()}
+    await executor.request(ask.SendRequested(call=NEW_CALL, to=("human",), msg_ids=(task,), **fields))
+    original = executor.gateway.ledger.get((task, beta.gid("human")))
+    reply = ask.ReplyRequested(call=NO_CALL, sender=original.gid, original=original, body=b"done", msg_id=beta.new_id())
+    await beta.store.probe()
+    disk = threading.Event()
+    lookup = beta.store.lookup_inbox
+
+    async def lookup_before_commit(keys):
+        try:
+            return await lookup(keys)
+        finally:
+            disk.set()
+
+    monkeypatch.setattr(beta.store, "lookup_inbox", lookup_before_commit)
+    beta.store._writer.submit(lambda _: disk.wait(20))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(executor.handle, reply, ask.PullRequested(NO_CALL, "other", lead.gid, 1, False))
+        await until(lambda: executor.gateway.ledger.get((reply.msg_id, lead.gid)))
+        waited = await waiting.wait(Wait([task]), lead, CLIENT)
+    assert (waited.done, [each.body for each in waited.stored]) == (True, [b"done"])
