@@ -69,12 +69,17 @@ def parse_due(text: str, now: float) -> Reading:
     found = _duration(text) or _time(text, now)
     if found is None:
         raise ValueError(f"{text!r} is not a valid time; use {_DUE_EXAMPLES}")
+    return _check_clock_like(text, found)
+
+
+def _check_clock_like(text: str, found: Reading) -> Reading:
+    """Warn of a bare number that may be meant as a time of day."""
     clock = re.fullmatch(_CLOCK_LIKE, text.strip())
     if clock is None or (len(clock[0]) == 3 and found.seconds % 60 == 0):  # 300 and 600 are usual delays
         return found
     advice = f"for a time of day, write {clock[1]:0>2}:{clock[3]}"
     if clock[2] == ",":
-        raise ValueError(f"{text!r} is ambiguous; for a delay, add a unit; {advice}")
+        raise ValueError(f"{text!r} is ambiguous; for a duration, add a unit; {advice}")
     return found._replace(warning=f"{text!r} was read as {found.seconds:g} seconds; {advice}")
 
 
@@ -87,6 +92,7 @@ def parse_since(text: str, now: float) -> Reading:
     if age := _duration(text.strip().removesuffix(" ago")):
         is_bare = re.fullmatch(_NUMBER, plain) is not None and age.seconds >= 1000  # perhaps a year or a Unix time
         warning = f"{text!r} was read as that many seconds ago" if is_bare else age.warning
+        warning = _check_clock_like(text, age).warning or warning
         return Reading(now - age.seconds, is_absolute=True, warning=warning)
     found = _time(f"{plain} 0:00" if re.fullmatch(_DAY, plain) else text, now, is_past=True)
     if found is None:

@@ -72,7 +72,8 @@ def ask(to: str, body: str | None, file: str | None, timeout: float, no_wait: bo
     answer`. Unlike messages, questions are not queued: if the recipient is not listening, the command exits immediately
     with 3. Only a model's question to the sender of its task stays open, and wakes a model or notifies an operator.
 
-    Only the answer is written to standard output. Ctrl-C withdraws the question.
+    The answer goes to standard output: as it is for the operator, and framed for an agent unless it passes --json.
+    Ctrl-C withdraws the question.
     """
     question = read_body(body, file)
     signal.signal(signal.SIGTERM, _interrupt)

@@ -161,3 +161,8 @@ def test_since_spellings(text, since):
 def test_invalid_or_future_since_is_refused(text):
     with pytest.raises(ValueError, match=r"not a valid time|in the future"):
         parse_since(text, MORNING)
+
+
+@pytest.mark.parametrize(("text", "warns"), [("18.00", True), ("0900", True), ("930", True), ("600", False)])
+def test_since_warns_of_a_number_that_looks_like_a_time(text, warns):
+    assert bool(parse_since(text, MORNING).warning) == warns

@@ -287,7 +287,7 @@ class CallerRules:
             or _by_mark(ancestors)
             or self._by_terminal(ancestors)
             or Caller(
-                problem="cannot identify the caller: it has no terminal and no token",
+                problem="cannot identify the caller: it has no token and no terminal (over ssh, use `ssh -t`)",
                 hint=_ASK_FOR_TOKEN,
                 rule="nobody",
             )

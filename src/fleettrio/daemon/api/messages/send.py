@@ -23,7 +23,7 @@ from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.depth import HopContext
-from fleettrio.core.model.rows import SentRow, SentState
+from fleettrio.core.model.rows import InboxRow, SentRow, SentState
 from fleettrio.daemon.api.agents.claims import check_key
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.attachments import Attachments, body_for
@@ -164,7 +164,24 @@ class SendMethods:
             await self._attachments.pushed(status.msg_id for result in with_files for status in result.messages)
         for result in with_files:
             result.warnings += self._attachments.warnings(status.msg_id for status in result.messages)
+        if self._gateway.ssh.links and caller.is_operator:
+            self._warn_of_sleep(params.messages, sent, identity_of(caller))
         return schema.SentMany(sent)
+
+    def _warn_of_sleep(self, requests: Sequence[schema.Send], results: Sequence[schema.Sent], sender: Gid) -> None:
+        """Add a warning to the last open task of a pool that this host reaches through its ssh link."""
+        last = {
+            tuple(request.to): result
+            for request, result in zip(requests, results, strict=True)
+            if request.any and any(not each.exit_code and each.state != "answered" for each in result.messages)
+        }
+        for pool, result in last.items():
+            hosts = sorted({member.host for member in self._gateway.pools.members.of(pool, sender)})
+            if host := next(filter(self._gateway.ssh.crosses, hosts), None):
+                result.warnings.append(
+                    "this machine must stay awake, because it hands out the pool's tasks; "
+                    f"to leave work overnight, use `fleettrio run FILE --on {host}`"
+                )
 
     async def _send_batch(self, items: Sequence[BatchItem], caller: Caller, connection: Connection) -> None:
         await self._submit_batch(items, caller, connection, partial(self._full_result, caller))
@@ -342,17 +359,44 @@ class SendMethods:
         original = await self._lookup.to_reply(params.re, sender)
         params = await fit_reply(params, original.from_host, self._executor)
         files = await self._attachments.field(params.files) if params.files else None
+        body = params.body if files is None else body_for(params.body)
+        if caller.is_operator and self._is_follow_up(original, sender, known):
+            task = ask.SendRequested(
+                call=NEW_CALL,
+                sender=sender,
+                to=(original.sender,),
+                body=body,
+                files=files,
+                msg_ids=(self._executor.new_msg_id(),),
+                trace_id=original.trace_id,
+                wants_reply=True,
+                queue=True,
+                key=params.key,
+                known=known,
+            )
+            result = await self.submit(task, caller, connection)
+            await self._executor.request(ask.Acknowledged(NEW_CALL, sender, (original.msg_id,)))
+            return result
         request = ask.ReplyRequested(
             call=NEW_CALL,
             sender=sender,
             original=original,
-            body=params.body if files is None else body_for(params.body),
+            body=body,
             files=files,
             msg_id=self._executor.new_msg_id(),
             key=params.key,
             known=known,
         )
         return await self.submit(request, caller, connection)
+
+    def _is_follow_up(self, original: InboxRow, operator: Gid, known: Sequence[SentRow]) -> bool:
+        """Return whether the operator replies to an agent's answer. That is a new task, since no reply wants one."""
+        if original.kind != Kind.REPLY or original.gid != operator:
+            return False
+        if known:
+            return known[0].kind == Kind.SEND
+        author = self._gateway.roster.find(original.sender)
+        return author is not None and author.name != "human"
 
     async def _report_failure(self, params: schema.Reply, sender: Gid) -> schema.SendResult:
         if params.files:

@@ -153,7 +153,7 @@ def test_terminal_of_an_ancestor_does_not_identify_the_operator() -> None:
 
 def test_cron_and_ci_need_a_token() -> None:
     found = decide(processes(Process(50, 1), Process(1, 0)), 50)
-    assert found.problem
+    assert "ssh -t" in found.problem
     assert "fleettrio token create" in found.hint
     assert found.rule == "nobody"
 

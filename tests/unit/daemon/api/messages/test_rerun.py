@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from fleettrio import schema
+from fleettrio.core.model.events import SshLink, SshLinksChanged
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Answer, SentState
 from fleettrio.core.outbound.stored_send import load_request, restore_send
@@ -14,7 +15,7 @@ from fleettrio.daemon.api.views.reruns import may_rerun
 from fleettrio.daemon.api.views.status_text import sent_status_text
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import World, agent
-from tests.support.runtime_host import running
+from tests.support.runtime_host import running, two_hosts
 
 AGENTS = [agent("worker", "alpha", takes="pull", transport="pull")]
 ENDED = {"state": SentState.INJECTED, "answer": Answer.ENDED}
@@ -106,3 +107,16 @@ def test_status_advises_a_retry_only_where_that_is_accepted(alpha, pool, reason)
     row = msgspec.structs.replace(row_of(alpha, alpha.send("worker")), state=SentState.FAILED, reason=reason, pool=pool)
     text = sent_status_text(row, "worker", alpha.gateway, row.ts)
     assert ("--retry" in text, "--rerun-failed" in text) == (not pool, bool(pool))
+
+
+async def test_batch_for_a_pool_behind_this_hosts_link_warns_once(tmp_path):
+    async def warned(to, **fields):
+        results = await send_many(alpha, *[schema.Send(to=[to], body=b"x", **fields)] * 2)
+        return [any("fleettrio run" in warning for warning in result.warnings) for result in results]
+
+    async with two_hosts(tmp_path, MemoryBroker()) as (alpha, _):
+        assert await warned("worker", any=True) == [False, False]
+        alpha.gateway.ssh.members.add("alpha")
+        await alpha.executor.handle(SshLinksChanged((SshLink("beta", "beta", "up"),)))
+        assert await warned("worker", any=True) == [False, True]
+        assert await warned("worker") == await warned("lead", any=True) == [False, False]
