@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import csv
 import hashlib
 import itertools
@@ -10,7 +11,7 @@ import re
 import textwrap
 import unicodedata
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -18,7 +19,7 @@ from fleettrio._util.usertext import UnreadableText, decode_text, strip_invisibl
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
 
-__all__ = ("TaskFile", "TaskFileError", "read_tasks")
+__all__ = ("Item", "Layout", "TaskFile", "TaskFileError", "is_record", "read_layout", "read_line", "read_tasks")
 
 _LIST_FORM = 'start each task with "- ", as in "- Fix the parser.", and indent its other lines'
 _JSON_FORM = 'give each task as {"text": "..."}, or as {"title": "...", "body": "..."}'
@@ -33,12 +34,19 @@ _FENCE = re.compile(r"`{3,}(?=[^`]*$)|~{3,}")
 _FRONT_MATTER = re.compile(r"\A---\n[a-z_-]+:.*\n(?:(?:[\w-]+:| ).*\n)*---\n")
 _SENTENCE_END = re.compile(r"[.!?。！？][\"'”’)`*]*$")
 _OPEN_END = re.compile(r"(?:[,\\，、]| (?:an|and|but|not|never|don['’]t|of|or|the|to|with|without|unless|except))$")
+_VERB = re.compile(
+    r"(?:Add|Build|Bump|Change|Check|Clean|Convert|Create|Delete|Document|Drop|Explain|Find|Fix|Implement|Improve"
+    r"|Investigate|List|Make|Merge|Move|Read|Refactor|Remove|Rename|Replace|Review|Rewrite|Run|Split|Summari[sz]e|Test"
+    r"|Translate|Update|Upgrade|Write) "
+)
+"""How a task often starts, and the rest of a sentence does not."""
+_COLUMN_NAME = re.compile(r'(?i)"?(?:tasks?|titles?|todo|text|description)"?')
 _NOT_PLAIN = {
     r"\s": "is indented, but belongs to no list item",
     r"#+[^\d#]": "may be a heading, a comment or a task",
     r">|//|<[!?]|[\w-]+ = \S+$": "does not look like a task",
     r".*:$": "introduces the lines below it",
-    r"\||.*\t|[-:|,; ]+$|(?i:tasks?|titles?|todo|text|description)$": "looks like part of a table",
+    r"\||.*\t|[-:|,; ]+$": "looks like part of a table",
 }
 
 
@@ -74,11 +82,34 @@ class _Line(NamedTuple):
         return None if self.is_code or _RULE.fullmatch(self.text.strip()) else _ITEM.match(self.text)
 
 
-class _Item(NamedTuple):
+class Item(NamedTuple):
+    """A task, and the number of its first line."""
+
     line: int
     text: str
     context: str = ""
     is_ticked: bool = False
+
+    @property
+    def body(self) -> str:
+        return self.text + f"\n\nContext from the list of tasks:\n{self.context}" * bool(self.context)
+
+    @property
+    def words(self) -> str:
+        """The text without its layout, which identifies the item."""
+        words = " ".join(_without_marker(line.strip()) for line in self.text.split("\n")).split()
+        return unicodedata.normalize("NFC", " ".join(words))
+
+
+class Layout(NamedTuple):
+    """The items of a list, or the plain lines that are tasks."""
+
+    items: list[Item]
+    is_list: bool = False
+    unused: Sequence[int] = ()
+    """The lines of prose that no item follows."""
+    doubtful: Sequence[int] = ()
+    """The lines of prose that touch the item below them, and so may be tasks that lack a marker."""
 
 
 @dataclass
@@ -93,42 +124,77 @@ def read_tasks(data: bytes, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_T
 
     A key depends only on the words of its item, and on how many equal items precede it.
     """
-    found = TaskFile([], [], [])
+    source = _decode(data)
+    is_json = re.match(r'\s*(?:\{\s*["\'“}]|\[\s*(?:[{"]|\]\s*\Z))', source)
+    layout = Layout([*_json_items(source)]) if is_json else read_layout(source)
+    found = TaskFile([], [], [*layout.unused])
     seen = Counter[str]()
-    for item in _items(_decode(data), found.unused):
-        words = " ".join(_without_marker(line.strip()) for line in item.text.split("\n")).split()
-        digest = hashlib.sha256(unicodedata.normalize("NFC", " ".join(words)).encode()).hexdigest()[:24]
+    for item in layout.items:
+        digest = hashlib.sha256(item.words.encode()).hexdigest()[:24]
         seen[digest] += 1
         key = f"{digest}-{seen[digest]}"
         if item.is_ticked:
             found.ticked.append(key)
             continue
-        text = item.text + f"\n\nContext from the list of tasks:\n{item.context}" * bool(item.context)
-        if len(text) > max_text:
+        if len(item.body) > max_text:
             problem = f"starts a task of more than {max_text:,} characters, with its context"
             raise TaskFileError(item.line, problem, "commit the details as a file, and name that in the task")
         if len(found.tasks) == max_tasks:
             raise TaskFileError(0, f"it has more than {max_tasks:,} tasks", "split it into several files")
-        found.tasks.append(NewTask(" ".join(item.text.partition("\n")[0].split())[:_MAX_TITLE], text, key))
+        found.tasks.append(NewTask(_title(item.text), item.body, key))
     return found
+
+
+def read_layout(text: str) -> Layout:
+    """Return the items of a text that is not JSON. Raises `TaskFileError`."""
+    lines = list(_lines(_normalise(text)))
+    if not any(line.marker for line in lines):
+        return Layout([*_plain_items(lines)])
+    unused: list[int] = []
+    doubtful: list[int] = []
+    return Layout([*_list_items(_blocks(lines, doubtful), unused)], True, unused, doubtful)
+
+
+def read_line(number: int, text: str, above: str) -> bool:
+    """Return whether a further line of a stream of plain lines is a task. Raises `TaskFileError`."""
+    text = _normalise(text).rstrip()
+    line = _Line(number, text, is_code=bool(_FENCE.match(text)))
+    if line.marker:
+        raise TaskFileError(number, "starts a list below plain lines")
+    if _is_skipped(text):
+        return False
+    _check_plain(line, "" if _is_skipped(above) else above.strip())
+    return True
+
+
+def is_record(text: str) -> bool:
+    """Return whether a line is whole data: JSON, or a table's row that has a number or path, and so is no header."""
+    if text.startswith(("{", "[")):
+        with contextlib.suppress(ValueError, RecursionError):
+            return bool(json.loads(text))
+    cells = [cell.strip('"') for cell in re.split(r"[\t,;]", text)]
+    if len(cells) < 2 or text.count('"') % 2 or _ITEM.match(text) or text.startswith(("#", "{", "[")):
+        return False
+    return any(cell.isdecimal() or (" " not in cell and re.search(r"\w[./]\w", cell)) for cell in cells)
+
+
+def _title(text: str) -> str:
+    title = " ".join(text.partition("\n")[0].split())
+    return title if len(title) <= _MAX_TITLE else f"{title[: _MAX_TITLE - 1]}…"
 
 
 def _decode(data: bytes) -> str:
     try:
-        text = decode_text(data)
+        return _normalise(decode_text(data))
     except UnreadableText as error:
         raise TaskFileError(0, str(error), "") from None
+
+
+def _normalise(text: str) -> str:
     if "\0" in text or text.startswith("{\\rtf"):
         raise TaskFileError(0, "it is not plain text", "save the file as UTF-8 text")
     text = re.sub(r"\x1b\[[0-9;]*[mK]", "", text)  # colours
     return re.sub(r"(?m)^[\ufeff\u200b]+", "", re.sub(r"\r*\n|\r", "\n", text)).removesuffix("\x1a")
-
-
-def _items(text: str, unused: list[int]) -> Iterator[_Item]:
-    if re.match(r'\s*(?:\{\s*["\'“}]|\[\s*(?:[{"]|\]\s*\Z))', text):
-        return _json_items(text)
-    lines = list(_lines(text))
-    return _list_items(lines, unused) if any(line.marker for line in lines) else _plain_items(lines)
 
 
 def _without_marker(text: str) -> str:
@@ -161,10 +227,10 @@ def _lines(text: str) -> Iterator[_Line]:
         raise TaskFileError(opened_at, "opens a block that never ends", f"close it with {closer}")
 
 
-def _list_items(lines: list[_Line], unused: list[int]) -> Iterator[_Item]:
+def _list_items(blocks: Iterator[list[_Line]], unused: list[int]) -> Iterator[Item]:
     sections = [_Section(0, [])]
     pending: list[int] = []
-    for first, *rest in _blocks(lines):
+    for first, *rest in blocks:
         if marker := first.marker:
             body = textwrap.dedent("\n".join(line.text for line in rest))
             title = first.text[marker.end() :]
@@ -175,7 +241,7 @@ def _list_items(lines: list[_Line], unused: list[int]) -> Iterator[_Item]:
             if text := f"{struck[1] if struck else title}\n{body}".strip():
                 pending.clear()
                 context = "\n".join(line for section in sections for line in section.lines)
-                yield _Item(first.number, text, re.sub(r"\n{3,}", "\n\n", context).strip(), is_ticked)
+                yield Item(first.number, text, re.sub(r"\n{3,}", "\n\n", context).strip(), is_ticked)
         elif level := _level(first):
             if sections[-1].level >= level and sections[-1].has_items:
                 unused += pending
@@ -203,7 +269,7 @@ def _open_section(sections: list[_Section], new: _Section) -> None:
     sections.append(new)
 
 
-def _blocks(lines: list[_Line]) -> Iterator[list[_Line]]:
+def _blocks(lines: list[_Line], doubtful: list[int]) -> Iterator[list[_Line]]:
     """Yield the lines of each top-level item together, and every other line alone. Skip items behind a `#`."""
     block: list[_Line] = []
     is_item = False
@@ -216,6 +282,8 @@ def _blocks(lines: list[_Line]) -> Iterator[list[_Line]]:
         is_under_prose = not is_item and above.text and not (_level(above) or above.text.endswith((":", "--", "==")))
         if line.marker and is_under_prose and line.indent > above.indent + 1:
             raise TaskFileError(above.number, "has items below it, and may be a task or a heading")
+        if line.marker and is_under_prose and not above.is_code:
+            doubtful.append(above.number)
         if block and not _is_disabled(block[0]):
             yield block
         block = [line]
@@ -243,29 +311,41 @@ def _is_wrapped(above: str, text: str) -> bool:
     """Return whether `text` seems to continue a sentence of the line above it."""
     if _SENTENCE_END.search(above):
         return False
+    if _OPEN_END.search(above):
+        return True
+    if _VERB.match(text) or (text[0].isupper() and text.split(maxsplit=1)[0] == above.split(maxsplit=1)[0]):
+        return False
     signs = (
         text[0].islower() and not _without_marker(above)[:1].islower(),
         bool(_SENTENCE_END.search(text)),
         len(above) >= 55,
     )
-    return sum(signs) >= 2 or bool(_OPEN_END.search(above))
+    return sum(signs) >= 2
 
 
-def _plain_items(lines: list[_Line]) -> Iterator[_Item]:
-    lines = [line for line in lines if line.text and not re.match(r"\s*(?:#\s|#+$)", line.text)]
-    lines = [line for line in lines if not _RULE.fullmatch(line.text)]
-    if _is_table([line.text[:1_000] for line in lines[:20]]):
+def _plain_items(lines: list[_Line]) -> Iterator[Item]:
+    lines = [line for line in lines if not _is_skipped(line.text)]
+    has_header = len(lines) > 1 and _COLUMN_NAME.fullmatch(lines[0].text)
+    if has_header or _is_table([line.text[:1_000] for line in lines[:20]]):
         raise TaskFileError(lines[0].number, "looks like part of a table")
-    for line in lines:
-        if line.is_code or line.text.startswith(('{"', '[{"')):
-            raise TaskFileError(line.number, "starts code or JSON that belongs to no list item")
-        for pattern, problem in _NOT_PLAIN.items():
-            if re.match(pattern, line.text):
-                raise TaskFileError(line.number, problem)
-    for above, line in itertools.pairwise(lines):
-        if line.number == above.number + 1 and _is_wrapped(above.text, line.text):
-            raise TaskFileError(line.number, "seems to continue the line above it")
-    return (_Item(line.number, line.text) for line in lines)
+    for above, line in itertools.pairwise([_Line(0, "", is_code=False), *lines]):
+        _check_plain(line, above.text.strip() if line.number == above.number + 1 else "")
+        yield Item(line.number, line.text.strip())
+
+
+def _is_skipped(text: str) -> bool:
+    return not text or bool(re.match(r"\s*(?:#\s|#+$)", text) or _RULE.fullmatch(text))
+
+
+def _check_plain(line: _Line, above: str) -> None:
+    text = line.text if line.indent > 1 else line.text.removeprefix(" ")  # one space is a slip, not an indent
+    if line.is_code or text.startswith(('{"', '[{"')):
+        raise TaskFileError(line.number, "starts code or JSON that belongs to no list item")
+    for pattern, problem in _NOT_PLAIN.items():
+        if re.match(pattern, text):
+            raise TaskFileError(line.number, problem)
+    if above and _is_wrapped(above, text):
+        raise TaskFileError(line.number, "seems to continue the line above it")
 
 
 def _is_table(lines: list[str]) -> bool:
@@ -278,7 +358,7 @@ def _is_table(lines: list[str]) -> bool:
     return False
 
 
-def _json_items(text: str) -> Iterator[_Item]:
+def _json_items(text: str) -> Iterator[Item]:
     position = 0
     line = 1
     while start := re.compile(r"\S").search(text, position):
@@ -291,7 +371,7 @@ def _json_items(text: str) -> Iterator[_Item]:
             if not (task := _json_text(entry)):
                 subject = f"starts an array whose item {number} " * isinstance(value, list)
                 raise TaskFileError(line, f"{subject}has no valid text or title", _JSON_FORM)
-            yield _Item(line, task)
+            yield Item(line, task)
         line += text.count("\n", start.start(), position)
 
 
@@ -300,6 +380,7 @@ def _json_text(entry: object) -> str:
     texts = [part.replace("\r\n", "\n").strip() for part in parts if isinstance(part, str)]
     if len(texts) < len(parts) or re.search(r"[\0\ud800-\udfff]", "".join(texts)):
         return ""
-    if texts[-1].startswith(texts[0]) and not any(texts[1:-1]):  # the text has its title, as after `--dry-run`
+    title = " ".join(texts[0].removesuffix("…").split())
+    if " ".join(texts[-1].split()).startswith(title) and not any(texts[1:-1]):  # as after `--dry-run`
         return texts[-1]
     return "\n\n".join(filter(None, texts))

@@ -49,6 +49,8 @@ class OpenKeys(msgspec.Struct, forbid_unknown_fields=True):
     """List the caller's unfinished messages that have a key of the form `PREFIX-NUMBER`."""
 
     prefix: Line
+    all: bool | msgspec.UnsetType = msgspec.UNSET
+    """List the finished messages too."""
 
 
 class OpenTask(msgspec.Struct):

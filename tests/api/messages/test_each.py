@@ -16,7 +16,7 @@ from fleettrio.transports.text.frame import unframe
 from tests.support.e2e.batches import Job, results
 from tests.support.e2e.calls import call, take
 from tests.support.e2e.mcp_clients import raw_mcp_client
-from tests.support.e2e.responders import new_agent
+from tests.support.e2e.responders import new_agent, responding
 from tests.support.in_process import InProcessFleet
 
 
@@ -69,7 +69,53 @@ def test_json_document_is_not_sent_line_by_line(job):
     piped = job.alpha.cli("send", job.name, "--each", "-", token=job.lead, given=b'[\n  "a"\n]\n')
     assert (piped.code, job.sent()) == (2, [])
     with job.working():
-        assert results(job.run('["a"]\n[ ] b\n{"c": 1}').out) == {1: '["A"]', 2: "[ ] B", 3: '{"C": 1}'}
+        assert results(job.run('["a"]\n[ ] b\n{"c": 1}', "--literal").out) == {1: '["A"]', 2: "[ ] B", 3: '{"C": 1}'}
+
+
+def test_list_can_be_renumbered_ticked_and_given_another_heading(job):
+    with job.working() as received:
+        first = job.run("1. a\n   more\n2. [x] done\n3. b\n---\n", "--key", "k")
+        second = job.run("# Sprint\n1. new\n2. a more\n3. [x] b\n", "--key", "k", "--rerun-failed")
+    assert (first.code, results(first.out)) == (0, {1: "A\nMORE", 4: "B"})
+    assert (second.code, results(second.out)[3]) == (0, "A\nMORE")
+    assert [text.split()[0] for text in received.values()] == ["a", "b", "new"]
+
+
+def test_list_that_was_begun_line_by_line_is_continued(job):
+    with job.working() as received:
+        job.run("- a\n  more\n- b", "--key", "k", "--literal")
+        done = job.run("- a\n  more\n- [x] b\n- c", "--key", "k")
+    assert (results(done.out), len(received)) == ({1: "- A", 2: "MORE", 4: "C"}, 4)
+
+
+def test_slow_pipe_is_sent_as_it_comes_and_ends_at_an_unclear_line(job):
+    job.command = (*job.command[:-1], "-")
+    with job.working() as received, job.running() as batch:
+        for data in (b"a\n", b"# not this\nb\n", b"- [x] done\nmore\n"):
+            batch.stdin.write(data)
+            batch.stdin.flush()
+            result = json.loads(batch.stdout.readline())
+        assert (batch.wait(BOUND_S), result["line"], list(received.values())) == (2, 4, ["a", "b"])
+
+
+def test_result_names_an_agent_that_was_replaced(solo):
+    name, token = new_agent(solo)
+    command = ("send", name, "--each", "-", "--key", "k")
+    with responding(solo, token):
+        (status,) = solo.ok(*command, given=b"a").json()["messages"]
+    solo.ok("detach", name, "--forget")
+    call(solo, "attach", name=name)
+    result = solo.ok("wait", status["msg_id"]).json()
+    assert result["messages"][0]["recipient"] == result["replies"][0]["from"] == f"{name}@solo"
+
+
+def test_operators_reply_to_an_answer_is_a_task_in_the_same_trace(job):
+    with job.working():
+        (answer,) = job.alpha.ok("send", job.name, "a", "--wait", "--json").json()["answers"]
+        first, again = (call(job.alpha, "reply", re=answer["msg_id"], body=b"b", key=job.name) for _ in range(2))
+        (task,) = first.messages
+        assert (task.kind, task.trace_id, task.msg_id) == ("SEND", answer["trace_id"], again.messages[0].msg_id)
+        assert results(job.alpha.ok("wait", task.msg_id).out) == {1: "B"}
 
 
 def test_json_array_is_sent_and_rerun_with_lines(job):

@@ -127,3 +127,9 @@ def test_equal_items_are_separate_tasks():
     both = keys("- A\n- A")
     assert len(set(both)) == 2
     assert keys("- [x] A\n- A") == both[1:]
+
+
+def test_a_long_title_is_marked_and_survives_a_preview():
+    (task,) = read("Fix  it " * 40).tasks
+    assert (len(task.title), task.title[-1]) == (200, "…")
+    assert read(json.dumps({"title": task.title, "text": task.text})).tasks == [task]

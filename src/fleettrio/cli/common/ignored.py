@@ -39,6 +39,7 @@ RULES: Mapping[str, tuple[_Rule, ...]] = {
             "with --retry, which resends the message unchanged",
             lambda given: given["retry"],
         ),
+        _Rule("--literal", "without --each", lambda given: not given["each"]),
         _Rule("--on-stale", "with --no-causal", lambda given: given["no_causal"] and given["on_stale"] == "note"),
     ),
     "fleettrio broadcast": (_NEEDS_WAIT,),

@@ -11,7 +11,7 @@ from fleettrio.client.link import CALL_TIMEOUT_S
 from fleettrio.client.on_host import call_on
 from fleettrio.config.paths import resolve_socket
 
-__all__ = ("connect_for", "connect_to")
+__all__ = ("connect_for", "connect_to", "split_reference")
 
 
 class _HostClient(Client):
@@ -32,5 +32,11 @@ def connect_to(host: str) -> Client:
 
 def connect_for(reference: str) -> tuple[Client, str]:
     """Return a client for the host of a message that is named as `ID` or `ID@HOST`, and its id there."""
+    message_id, host = split_reference(reference)
+    return connect_to(host), message_id
+
+
+def split_reference(reference: str) -> tuple[str, str]:
+    """Split `ID@HOST`. The host is empty for a plain id, and for `@last`."""
     message_id, _, host = reference.rpartition("@")
-    return (connect_to(host), message_id) if message_id else (connect(), reference)
+    return (message_id, host) if message_id else (reference, "")

@@ -10,13 +10,12 @@ import base64
 import collections
 import contextlib
 import dataclasses
-import functools
 import os
 import select
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import BinaryIO
 
 import click
@@ -28,12 +27,13 @@ from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_if_inc
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.display import clean, one_line
 from fleettrio.cli.common.interrupts import deferred_interrupt
+from fleettrio.cli.common.on_host import split_reference
 from fleettrio.cli.common.options import DURATION, json_option, not_blank
 from fleettrio.cli.common.output import ProgressLine, advise, echo, note, print_error, width, write_json
 from fleettrio.cli.common.wait import print_changes, print_question
 from fleettrio.cli.messages.batch_summary import Repeat, Summary, print_bad_lines, print_command
 from fleettrio.cli.messages.json_input import read_messages
-from fleettrio.cli.messages.line_input import read_batches
+from fleettrio.cli.messages.remote_wait import RemoteTasks
 from fleettrio.cli.messages.send_lines import LineResult, bad_line, parse_line
 from fleettrio.client.batch import Batch, Task, not_sent, status_request
 from fleettrio.client.connection import CallFailed, ConnectionLost, DaemonMissing
@@ -51,7 +51,10 @@ from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxMessage, MessageView, NotSent, Send, SentStatus, Welcome
 from fleettrio.schema.keys import OpenTask
 
-__all__ = ("Input", "Runner", "send_and_wait", "wait")
+__all__ = ("Input", "Requests", "Runner", "send_and_wait", "wait")
+
+Requests = Iterable[tuple[int, Send | ValueError]]
+"""Line numbers, each with its request or the reason that the line is invalid."""
 
 _REDRAW_S = 1.0
 _INPUT_S = 0.1
@@ -86,6 +89,7 @@ def wait(ids: tuple[str, ...], agent: str, until: tuple[str, ...], timeout: floa
 
     Prints each reply as it arrives, and acknowledges it. A reply that has already arrived is printed at once, even if
     you have read it. Ctrl-C stops waiting but cancels nothing. The exit code is that of the worst outcome.
+    ID@HOST names a message on a host that this one manages.
 
     Unless the output is a terminal, each ID gets one line of JSON, in which `line` is its position:
 
@@ -106,8 +110,12 @@ def wait(ids: tuple[str, ...], agent: str, until: tuple[str, ...], timeout: floa
         runner = Runner(timeout, client.welcome, as_json=as_json or not sys.stdout.isatty())
         contests: dict[object, list[MessageView]] = {}
         lines: dict[int, list[MessageView]] = {}
-        for number, message_id in enumerate(ids, 1):
+        for number, reference in enumerate(ids, 1):
+            message_id, host = split_reference(reference)
             try:
+                if host not in ("", client.welcome.host):
+                    runner.remote.follow(number, message_id, host)
+                    continue
                 views = client.call("wait", status_request([message_id])).messages
             except CallFailed as problem:
                 runner.batch.refuse(number, not_sent(problem, problem.reason))
@@ -124,7 +132,15 @@ def send_and_wait(
     welcome: Welcome, stream: BinaryIO, until: str, timeout_s: float, repeat: Repeat, *, rerun_failed: bool
 ) -> int:
     """Send every JSON line of `stream`, print the results and return the exit code of the worst outcome."""
-    source = Input(stream, functools.partial(parse_line, rerun_failed=rerun_failed), until, repeat)
+
+    def parse(lines: list[tuple[int, bytes]]) -> Requests:
+        for number, line in lines:
+            try:
+                yield number, parse_line(line, rerun_failed=rerun_failed)
+            except ValueError as problem:
+                yield number, problem
+
+    source = Input(stream, map(parse, read_messages(stream)), until, repeat)
     return Runner(timeout_s, welcome, source, as_json=True).run()
 
 
@@ -133,14 +149,18 @@ class Input:
     """The lines of a batch."""
 
     stream: BinaryIO
-    parse: Callable[[bytes], Send | None]
-    """Returns the request of a line, or None for a blank one. Raises `ValueError` if the line is invalid."""
+    reads: Iterator[Requests]
+    """Yields once for each read of the stream."""
     until: str
     repeat: Repeat
     is_text: bool = False
     """Each line is a task in plain text. Such a batch waits for a stopped daemon for as long as for the answers."""
     earlier: Sequence[OpenTask] = ()
     """The open tasks of earlier runs. Those that the input no longer has are named when it ends."""
+    head: Requests = ()
+    """What was read before the batch began."""
+    has_ended: Callable[[], bool] = lambda: False
+    """Returns whether `reads` is known to have no more, so that the stream must not be awaited."""
 
 
 class Runner:
@@ -151,6 +171,7 @@ class Runner:
         socket, token = resolve_socket(os.environ), os.environ.get(TOKEN_VARIABLE, "")
         self._pool = Pool(socket, token, _QUIET_RECONNECT_S if self._is_text else RECONNECT_S, threading.Semaphore)
         self.batch = Batch(self._pool, framed=True)
+        self.remote = RemoteTasks(self._pool, self._note)
         self.total = 0
         self.is_complete = False
         """Whether every line has had its final result."""
@@ -160,7 +181,6 @@ class Runner:
         self._source = source
         self._stream = source.stream if source else None
         """The input, until it ends."""
-        self._lines = (read_batches if source.is_text else read_messages)(source.stream) if source else iter(())
         self._last_line = 0
         self._keys: set[str] = set()
         """The keys of the lines so far, if earlier runs have open tasks."""
@@ -197,12 +217,18 @@ class Runner:
 
     def _loop(self) -> None:
         is_first, has_more, is_cut_off = True, True, False
-        while self._stream or self.batch.is_active or self.batch.finished:
+        if self._source:
+            self._add_all(self._source.head)
+        while self._stream or self.batch.is_active or self.batch.finished or self.remote.unfinished:
             self._read(0.0 if self.batch.is_active or self.batch.finished else self._remaining_s)
             may_send = is_first or self._remaining_s > 0
             if not may_send and not has_more:
                 return
             limit_s = _INPUT_S if self._wants_input else _REDRAW_S if self._line.is_enabled else MAX_POLL_S
+            if self.remote.unfinished:
+                limit_s = min(limit_s, self.remote.due_in_s)
+                time.sleep(0.0 if self.batch.is_active else min(limit_s, self._remaining_s))
+                self.remote.poll(self.batch)
             step = self.batch.step(
                 0.0 if is_cut_off else min(limit_s, self._remaining_s), self._deadline, sends=may_send
             )
@@ -233,26 +259,34 @@ class Runner:
     def _read(self, limit_s: float) -> None:
         """Add the lines that are available, or that become available within `limit_s`."""
         while self._stream and self._wants_input and select.select([self._stream], [], [], min(limit_s, MAX_POLL_S))[0]:
-            if (lines := next(self._lines, None)) is None:
-                self._stream = None
-                for text in dropped_notes(self._source.earlier if self._source else (), self._keys, _HOW_TO_CANCEL):
-                    self._note(text)
-            for number, line in lines or ():
-                self.total, self._last_line = self.total + self._add(number, line), number
+            assert self._source is not None
+            self._add_all(next(self._source.reads, None))
             if self.batch.finished:  # print invalid lines first, so that they cannot fill the memory
                 return
             limit_s = 0.0
 
-    def _add(self, number: int, line: bytes) -> bool:
-        """Add a line to the batch. Return false if it is blank."""
+    def _add_all(self, requests: Requests | None) -> None:
+        """Add the lines of one read to the batch. None is the end of the input."""
         assert self._source is not None
+        for number, request in requests or ():
+            self.total += 1
+            self._last_line = number
+            self._add(number, request)
+        if requests is None or self._source.has_ended():
+            self._stream = None
+            for text in dropped_notes(self._source.earlier, self._keys, _HOW_TO_CANCEL):
+                self._note(text)
+
+    def _add(self, number: int, request: Send | ValueError) -> None:
+        assert self._source is not None
+        if isinstance(request, ValueError):
+            self.batch.refuse(number, bad_line(request, is_text=self._is_text))
+            return
         try:
-            if (request := self._source.parse(line)) is None:
-                return False
             adapt(request, self._version)
-        except (ValueError, CallFailed) as problem:
-            self.batch.refuse(number, bad_line(problem, is_text=self._is_text))
-            return True
+        except CallFailed as problem:
+            self.batch.refuse(number, bad_line(problem))
+            return
         warn_unless_utf8(request.body, f"the body on line {number}", can_attach=True)
         if self._is_text:
             self._texts[number] = clean(request.body)
@@ -264,12 +298,12 @@ class Runner:
         until = "delivered" if request.wants_reply is False else self._source.until
         request.call = until == "answer" and self._remaining_s > 0
         self.batch.add(number, request, until)
-        return True
 
     def _acknowledge(self, deadline: float) -> None:
         flush()
         run(self.batch.ack(self._printed, deadline))
         self._printed.clear()
+        self.remote.acknowledge()
 
     # --- output
 
@@ -370,7 +404,7 @@ class Runner:
             self._print_progress()
         with contextlib.suppress(ConnectionLost, DaemonMissing, CallFailed, KeyboardInterrupt):
             run(self.batch.refresh())
-        unfinished = self.batch.unfinished
+        unfinished = [*self.batch.unfinished, *self.remote.unfinished]
         self.is_complete = not (unfinished or self.batch.unsent or self._stream)
         self._print_results(collections.deque((*unfinished, *self.batch.unsent)))
         with contextlib.suppress(ConnectionLost, DaemonMissing, CallFailed):  # they stay in the inbox, marked `repeat`
@@ -390,8 +424,8 @@ class Runner:
         waiting = f"still waiting for {len(unfinished)} of {self.total}"
         if unfinished and repeat and self._is_text:
             print_command(f"{waiting}; to continue", repeat.command())
-        elif ids := sorted({msg_id for task in unfinished for msg_id in task.tracker.ids}):
-            listed = " ".join(short_id(MsgId(msg_id)) for msg_id in ids) if len(ids) <= _MAX_HINTED else "ID..."
+        elif ids := dict.fromkeys(each for task in unfinished for each in self.remote.references(task)):
+            listed = " ".join(ids) if len(ids) <= _MAX_HINTED else "ID..."
             note(f"{waiting}; to continue: fleettrio wait {listed}")
         if self._stream:
             note(f"the input after line {self._last_line} was not read")

@@ -1,4 +1,4 @@
-"""`send --each`: send one task for each line of plain text, and wait for the answers.
+"""`send --each`: send one task for each line or list item, and wait for the answers.
 
 Every line has a key. Without `--key`, the batch gets a random one. `saved_keys` keeps it until all
 results have been printed, so the same command continues an unfinished batch, but repeats a finished one.
@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import re
 import sys
-from collections.abc import Callable, Sequence
-from typing import Any, BinaryIO
+import time
+from collections.abc import Sequence
+from typing import Any
 
 import click
 import msgspec
@@ -19,29 +19,20 @@ import msgspec
 from fleettrio._util.versions import predates
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.paths import reportable_directory
-from fleettrio.cli.messages.batch import Input, Runner
+from fleettrio.cli.messages.batch import Input, Requests, Runner
 from fleettrio.cli.messages.batch_summary import Repeat, print_bad_lines
-from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, read_batches, scan
-from fleettrio.cli.messages.reruns import checked_rerun
+from fleettrio.cli.messages.line_input import is_file
 from fleettrio.cli.messages.saved_keys import forget_batch, key_for_file, new_key
-from fleettrio.client.connection import Client
-from fleettrio.client.earlier_send import adapt
-from fleettrio.client.line_keys import MAX_PREFIX, LineKeys
+from fleettrio.cli.messages.task_input import KeyedTask, TaskInput, Tasks
+from fleettrio.client.connection import CallFailed, Client
+from fleettrio.client.earlier_runs import key_checks, require_known
+from fleettrio.client.earlier_send import adapt, outdated
+from fleettrio.client.line_keys import MAX_PREFIX
 from fleettrio.errors import USAGE
-from fleettrio.schema import Send
+from fleettrio.schema import BodyOf, Send
 from fleettrio.schema.keys import OpenKeys, OpenTask
 
 __all__ = ("send_each",)
-
-_INVISIBLE = "\ufeff\u200b\x1a"
-"""A byte order mark where files were joined, a zero-width space, and the end of a DOS file."""
-_JSON_START = re.compile(rb'\{|\[|\[\s*(?:\{|[{"].*,)')
-"""The first line of an object or array that has several."""
-_JSON_ARRAY = re.compile(rb'\[\s*(?:".*"|\{.*\})\s*\]')
-_IS_JSON = (
-    "the input of --each is a JSON document, not one task on each line; "
-    "convert a list of texts with `jq -r '.[]'`, or send a list of messages with --lines"
-)
 
 
 def send_each(
@@ -52,9 +43,10 @@ def send_each(
     key: str,
     until: str,
     timeout_s: float,
+    is_literal: bool,
     as_json: bool,
 ) -> int:
-    """Send the lines of `path` with these fields of `Send`, print the results and return the exit code.
+    """Send the tasks of `path` with these fields of `Send`, print the results and return the exit code.
 
     `arguments` are those of the command, without `--rerun-failed`.
     """
@@ -62,69 +54,72 @@ def send_each(
         raise click.UsageError("--rerun-failed needs the --key of the batch, which its first run has printed")
     if len(key) > MAX_PREFIX:
         raise click.UsageError(f"with --each, --key can have at most {MAX_PREFIX} characters")
-    template, limit = Send(body=b"", **fields), body_limit()
+    template = Send(body=b"", **fields, directory=reportable_directory(required=False))
+    with connect() as client:  # fail before any input is read
+        adapt(template, client.welcome.version)
     with contextlib.ExitStack() as files:
         stream = sys.stdin.buffer if path == "-" else files.enter_context(open(path, "rb"))
-        if is_file(stream) and not _check_file(stream, limit):
+        tasks = TaskInput(stream, is_literal=is_literal)
+        deadline = time.monotonic() + timeout_s
+        tasks.read_head(deadline, needs_all=bool(template.rerun_failed))
+        if (is_file(stream) or tasks.layout.is_list) and not _check_whole(tasks):
             return USAGE
-        with connect() as client:
+        has_file = path != "-" and is_file(stream)
+        with connect(warns=False) as client:
             welcome = client.welcome
-            template.directory = reportable_directory(required=False)
-            adapt(template, welcome.version)
-            has_file = path != "-" and is_file(stream)
             if not key:
                 open_tasks = functools.partial(_open_tasks, client)
                 key = key_for_file(path, welcome.gid, template.to, open_tasks) if has_file else new_key()
                 arguments = [*arguments, "--key", key]
+            batches = tasks.batches(key, _earlier_bodies(client, key) if tasks.layout.is_list else {})
+            head = next(batches)
             if template.rerun_failed:
-                stream = files.enter_context(checked_rerun(client, stream, read_batches, _parser(template, key, limit)))
+                checks = key_checks(task for _, task in head if isinstance(task, KeyedTask))
+                require_known([client.call("check_keys", check) for check in checks])
             earlier = _open_tasks(client, key)
-        repeat = Repeat(arguments, " < FILE" * (path == "-"))
-        source = Input(stream, _parser(template, key, limit), until, repeat, is_text=True, earlier=earlier)
-        runner = Runner(timeout_s, welcome, source, as_json=as_json or not sys.stdout.isatty())
+        source = Input(
+            stream,
+            (_requests(template, batch) for batch in batches),
+            until,
+            Repeat(arguments, " < FILE" * (path == "-")),
+            is_text=True,
+            earlier=earlier,
+            head=_requests(template, head),
+            has_ended=lambda: tasks.has_ended,
+        )
+        left_s = timeout_s if is_file(stream) else max(0.0, deadline - time.monotonic())
+        runner = Runner(left_s, welcome, source, as_json=as_json or not sys.stdout.isatty())
         code = runner.run()
     if has_file and runner.is_complete:
         forget_batch(key)
     return code
 
 
-def _parser(template: Send, key: str, limit: int) -> Callable[[bytes], Send | None]:
-    """Return the function that makes the requests for one pass over the lines."""
-    keys, is_first = LineKeys(key), True
-
-    def parse(line: bytes) -> Send | None:
-        nonlocal is_first
-        body = _task_of(line, limit, is_first=is_first)
-        is_first &= not body
-        return msgspec.structs.replace(template, body=body, key=keys.next(body)) if body else None
-
-    return parse
-
-
-def _task_of(line: bytes, limit: int, *, is_first: bool) -> bytes:
-    """Return a line without the blanks around it. Raise `ValueError` if it cannot be sent."""
-    task = decode_line(line, limit).strip().strip(_INVISIBLE).strip().encode()
-    if is_first and _JSON_START.fullmatch(task):
-        raise click.UsageError(_IS_JSON)
-    return task
-
-
-def _check_file(file: BinaryIO, limit: int) -> bool:
+def _check_whole(tasks: TaskInput) -> bool:
     """Print the lines that cannot be sent, and return whether there are none."""
-    problems, count, last = list[tuple[int, str]](), 0, b""
-    for number, line in scan(file, read_batches):
-        try:
-            if task := _task_of(line, limit, is_first=not count):
-                count, last = count + 1, task
-        except ValueError as problem:
-            problems.append((number, str(problem)))
-    if problems:
+    if tasks.problems:
+        problems = [(number, str(problem)) for number, problem in tasks.problems.items()]
         print_bad_lines(problems, "nothing was sent; correct the file, and run the command again")
-    elif count == 1 and _JSON_ARRAY.fullmatch(last):
-        raise click.UsageError(_IS_JSON)
-    elif not count:
-        raise click.UsageError("the file for --each has no tasks; write one on each line")
-    return not problems
+    elif all(item.is_ticked for item in tasks.layout.items):
+        raise click.UsageError("the file for --each has no open tasks; write one on each line")
+    return not tasks.problems
+
+
+def _requests(template: Send, tasks: Tasks) -> Requests:
+    for number, task in tasks:
+        yield number, msgspec.structs.replace(template, **task._asdict()) if isinstance(task, KeyedTask) else task
+
+
+def _earlier_bodies(client: Client, key: str) -> dict[str, bytes]:
+    """Return the text of each task that was sent in this batch, by its key. It is empty if it is no longer stored."""
+    if predates(client.welcome.version, "0.5"):
+        raise outdated(client.welcome.version, "a list in --each without --literal")
+    bodies = {}
+    for task in client.call("open_keys", OpenKeys(key, all=True)).tasks:
+        bodies[task.key] = b""
+        with contextlib.suppress(CallFailed):
+            bodies[task.key] = client.call("body", BodyOf(task.short)).body
+    return bodies
 
 
 def _open_tasks(client: Client, key: str) -> list[OpenTask]:

@@ -118,7 +118,7 @@ def show(message_id: str, framed: bool, body: bool, as_json: bool) -> int:
     """Show the delivery status or content of a message.
 
     ID is a full message id, a unique prefix or suffix of at least 4 characters, or @last. ID@HOST names a message
-    on a host that this one manages, here and for `answer`, `reply` and `files`.
+    on a host that this one manages, here and for `answer`, `reply`, `cancel`, `wait` and `files`.
     """
     if framed and body:
         raise click.UsageError("--framed cannot be combined with --body")
@@ -166,7 +166,8 @@ def cancel(message_id: str | None, key: str, interrupt: bool, as_json: bool) -> 
         raise click.UsageError("give either a message's ID or a batch's --key")
     if message_id is None:
         return _cancel_batch(CancelKey(key, interrupt), as_json=as_json)
-    with connect() as client:
+    client, message_id = connect_for(message_id)
+    with client:
         shown: Shown = client.call("cancel", Cancel(message_id, interrupt))
     print_details(shown, as_json=as_json)
     sys.stdout.flush()

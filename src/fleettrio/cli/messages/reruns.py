@@ -1,33 +1,32 @@
-"""Check the whole input of `send --rerun-failed` before any of it is sent."""
+"""Check the whole input of `send --lines --rerun-failed` before any of it is sent."""
 
 from __future__ import annotations
 
 import contextlib
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import BinaryIO
 
-from fleettrio.cli.messages.line_input import Reader, is_file, read_chunks, scan
+from fleettrio.cli.messages.json_input import read_messages
+from fleettrio.cli.messages.line_input import is_file, read_chunks, scan
+from fleettrio.cli.messages.send_lines import parse_line
 from fleettrio.client.connection import Client
 from fleettrio.client.earlier_runs import key_checks, require_known
 from fleettrio.client.earlier_send import adapt
-from fleettrio.schema import Send
 
 __all__ = ("checked_rerun",)
 
 
 @contextlib.contextmanager
-def checked_rerun(
-    client: Client, stream: BinaryIO, read: Reader, parse: Callable[[bytes], Send | None]
-) -> Iterator[BinaryIO]:
+def checked_rerun(client: Client, stream: BinaryIO) -> Iterator[BinaryIO]:
     """Yield the input, or a copy if it cannot be read twice. Raise `CallFailed` if none of its keys was used."""
 
     def items() -> Iterator[tuple[str, bytes]]:
-        for _, line in scan(stream, read):
+        for _, line in scan(stream, read_messages):
             with contextlib.suppress(ValueError):  # it is reported in its turn
-                if request := parse(line):
-                    adapt(request, client.welcome.version)
-                    yield request.key, request.body
+                request = parse_line(line, rerun_failed=True)
+                adapt(request, client.welcome.version)
+                yield request.key, request.body
 
     with contextlib.ExitStack() as files:
         if not is_file(stream):

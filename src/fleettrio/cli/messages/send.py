@@ -56,35 +56,22 @@ _INPUT_WAIT_S = 3.0
 @click.command(
     cls=SectionedCommand,
     sections={
-        "Content": "--file --attach --attach-git --base --intent",
-        "Replies": "--wait --timeout --no-reply --remind --budget",
-        "Delivery": "--when --priority --after --expires --fresh --queue --live",
-        "Choosing the recipient": "--any --attempts --same-project --claim --coord",
-        "Batches": "--each --lines --rerun-failed",
-        "Sending again": "--key --retry --supersedes",
-        "Stale messages": "--path --on-stale --no-causal",
+        "Everyday options": "--wait --timeout --file --attach --attach-git --any --key --json",
+        "Batches and pools": "--each --literal --lines --rerun-failed --attempts --fresh --same-project",
+        "Delivery": "--when --priority --after --expires --queue --live",
     },
     epilog="\b\nExamples:\n"
     "  fleettrio send worker@beta 'please review src/core' --wait\n"
     "  git diff | fleettrio send reviewer@beta -\n"
     "  fleettrio send reviewer@beta 'see the log' --attach build.log\n"
-    "  fleettrio send reviewer@beta 'please finish this' --attach-git\n"
-    "  fleettrio send lead worker@beta --file task.md --intent handoff\n"
-    "  fleettrio send worker@beta 'rename it' --path src/a.rs --on-stale drop\n"
-    "  fleettrio send --coord lead-b 'we take src/ui, you have src/core?'\n"
-    "  fleettrio send role:worker --any 'please fix issue 149' --wait\n"
-    "  fleettrio send worker@beta --after 14:30 --remind 30m 'run the tests'\n"
-    "  fleettrio send --retry 9f31c2d4\n"
-    "  fleettrio send role:worker --any --each tasks.txt --attempts 3 --key night\n"
-    "  fleettrio send role:worker --any --each tasks.txt --key night --rerun-failed\n"
-    "  fleettrio send --lines < messages.ndjson > sent.ndjson\n"
-    "  fleettrio send --lines --wait < tasks.ndjson > replies.ndjson",
+    "  fleettrio send role:worker --any --each tasks.txt --key monday\n"
+    "  fleettrio send --coord lead-b 'we take src/ui'",
 )
 @click.argument("arguments", cls=BodyArgument, nargs=-1, metavar="TO... [BODY|-]")
 @file_option
 @attach_options
 @delivery_options
-@click.option("--expires", type=DURATION, help="Discard the message if not delivered in this time (30m, 2h, 1d).")
+@click.option("--expires", type=DURATION, help="Discard the message if not delivered in this time.")
 @click.option(
     "--after",
     type=DUE,
@@ -92,8 +79,8 @@ _INPUT_WAIT_S = 3.0
     metavar="WHEN",
     help="Send after a delay (10m) or at a time (14:30, 'tomorrow 9am').",
 )
-@click.option("--remind", type=DURATION, default="0", help="Remind you if there is no reply within this time (30m).")
-@click.option("--any", is_flag=True, help="Deliver to exactly one of the recipients: the first that is free.")
+@click.option("--remind", type=DURATION, default="0", help="Remind you if there is no reply within this time.")
+@click.option("--any", is_flag=True, help="Deliver only to the first recipient that is free.")
 @click.option(
     "--attempts",
     type=click.IntRange(1, MAX_ATTEMPTS),
@@ -105,8 +92,8 @@ _INPUT_WAIT_S = 3.0
     default=None,
     help="Limit a role or group to agents in this repository (default: for a pool with members in it).",
 )
-@click.option("--fresh", is_flag=True, help="Start a new conversation, so that the model sees no earlier task.")
-@click.option("--queue", is_flag=True, help="If the broker is unreachable, send after reconnecting instead of failing.")
+@click.option("--fresh", is_flag=True, help="Start a new conversation, without earlier tasks.")
+@click.option("--queue", is_flag=True, help="If the broker is unreachable, send once it is back.")
 @click.option(
     "--budget",
     type=click.IntRange(1, MAX_BUDGET),
@@ -141,10 +128,11 @@ _INPUT_WAIT_S = 3.0
 @click.option(
     "--each",
     type=click.Path(exists=True, dir_okay=False, allow_dash=True),
-    help="Send one task for each line of text in FILE (- for standard input), and wait for the answers.",
+    help="Send each line or list item of FILE (- for standard input) as a task, and wait for the answers.",
 )
+@click.option("--literal", is_flag=True, help="With --each: send every non-empty line as it is.")
 @click.option("--rerun-failed", is_flag=True, help="Send again what failed or expired under the same key.")
-@click.option("--lines", is_flag=True, help="Send one message for each JSON line on standard input.")
+@click.option("--lines", is_flag=True, help="Send a message for each JSON line on standard input.")
 @json_option
 def send(
     arguments: tuple[str, ...],
@@ -157,6 +145,7 @@ def send(
     retry: str,
     coord: str,
     each: str | None,
+    literal: bool,
     lines: bool,
     as_json: bool,
     after: Reading,
@@ -164,58 +153,17 @@ def send(
 ) -> int:
     """Send a message to one or more agents.
 
-    Separate recipients with spaces or commas; each gets its own message in a shared trace. The last argument is the
-    body. Use `-`, or give a single argument, to read the body from standard input.
+    The last argument is the body; `-`, or no body, reads it from standard input. Without --wait, read the reply later
+    with `fleettrio wait ID`. Ctrl-C stops waiting, but cancels nothing. A DURATION is seconds, or 30s, 30m, 2h, 1d.
 
-    Prints the message's short id once it has been accepted for delivery. Use --wait to wait for the reply, or read it
-    later with `fleettrio inbox --take`. Ctrl-C stops waiting but does not cancel the message.
-
-    With --attach or --attach-git, the body is optional, and idle standard input is awaited only for `-`. The files are
-    copied at once, so later changes are not sent. The recipient saves them with `fleettrio files`. On a terminal, the
-    command shows a long transfer while it makes progress; Ctrl-C only stops watching.
-
-    With --any, the recipients form a pool, usually role:NAME or group:NAME. The task stays queued on this host until a
-    member is free, and then goes to that member alone.
-
-    In a git worktree, the message records the current commit and the hashes of the files it refers to (given with
-    --path or named in the body). A recipient in the same repository sees what has changed since, and so do you in
-    `fleettrio show ID`.
-
-    Use --coord, as this fleet's lead, to coordinate with another lead. It cannot assign tasks.
-
-    With --each, every non-empty line of FILE is a task with the other options, and all arguments are recipients. The
-    command waits for the answers, without a time limit unless you set --timeout. A terminal gets readable results, and
-    a pipe or --json those of --lines --wait, with the line's text in "task". After Ctrl-C or a closed terminal, the
-    same command continues the batch. With --key, it never sends a line twice, even if you edit or reorder the file.
-
-    With --rerun-failed and the same keys, a line is sent again if it was never delivered, or its agent failed it or is
-    gone. Answered lines print their stored answers. Lines that may have run, or were cancelled or interrupted, are
-    named but not sent. Nothing is sent if no line is known under its key, or a key was used for another text.
-
-    With --lines, each input line is a message such as {"to": "worker@beta", "text": "..."}, and available lines are
-    sent as a batch. Other keys are body (base64, instead of text), when, intent, priority, wants_reply, live,
-    supersedes, cwd, paths, on_stale, claim, key, rerun_failed, depth, any, attempts, fresh, queue, call, budget,
-    same_project, directory and, in seconds, expires_s, after_s and remind_s. The exit code is that of the worst
-    outcome. One result is printed per line, in order:
-
-    \b
-      {"line": 1, "messages": [{"msg_id", "gid", "state"}]}
-      {"line": 2, "error": {"reason", "message", "hint", "exit_code"}}
-
-    With --lines --wait, each result is printed once its line has been answered or has failed, so in any order, and
-    has "replies": [{"from", "text"}] too. At most 500 messages are unanswered at a time, and --timeout limits the whole
-    batch. It continues after a daemon restart.
-
-    Without --expires, a message lasts at least as long as the command waits, and a pool task in a batch for 14 days.
-
-    A DURATION is a number of seconds (50) or has units: 30s, 30m, 2h, 1d, 1h30m, '90 minutes'.
+    For tasks that change code, use `fleettrio run`. The formats of batches are in docs/reference/messaging.md#batches.
     """
     has_files = check_attach_options(attach, attach_git, base, arguments[1:])
     if has_files and (lines or coord or retry):
         mode = "--lines" if lines else "--coord" if coord else "--retry, which resends the original files,"
         raise click.UsageError(f"{mode} cannot be combined with --attach or --attach-git")
     if each:
-        return _send_each(each, arguments, wait, timeout, after, options, as_json=as_json)
+        return _send_each(each, arguments, wait, timeout, after, options, is_literal=literal, as_json=as_json)
     if lines:
         return _send_lines(wait, timeout, rerun_failed=options["rerun_failed"])
     if after.seconds and retry:
@@ -254,7 +202,8 @@ def send(
 _COORD_PARAMS = frozenset({"arguments", "file", "wait", "timeout", "expires", "coord", "key", "as_json"})
 _LINES_PARAMS = frozenset({"lines", "wait", "timeout", "rerun_failed", "as_json"})
 _EACH_FLAGS = frozenset(
-    {"--each", "--wait", "--timeout", "--json"} | {option.flag for option in SEND_OPTIONS.values() if option.with_each}
+    {"--each", "--literal", "--wait", "--timeout", "--json"}
+    | {option.flag for option in SEND_OPTIONS.values() if option.with_each}
 )
 
 
@@ -264,8 +213,7 @@ def _delay_s(after: Reading) -> float:
 
 def _send_lines(wait: str | None, timeout: float, *, rerun_failed: bool) -> int:
     from fleettrio.cli.messages.batch_summary import Repeat
-    from fleettrio.cli.messages.json_input import read_messages
-    from fleettrio.cli.messages.send_lines import check_file, parse_line, send_lines
+    from fleettrio.cli.messages.send_lines import check_file, send_lines
 
     if _explicit_params() - _LINES_PARAMS:
         raise click.UsageError("--lines takes only --wait, --timeout and --rerun-failed; put the rest in the input")
@@ -277,9 +225,7 @@ def _send_lines(wait: str | None, timeout: float, *, rerun_failed: bool) -> int:
             if rerun_failed:
                 from fleettrio.cli.messages.reruns import checked_rerun
 
-                stream = files.enter_context(
-                    checked_rerun(client, stream, read_messages, lambda line: parse_line(line, rerun_failed=True))
-                )
+                stream = files.enter_context(checked_rerun(client, stream))
             if not wait:
                 return send_lines(client, stream, repeat, rerun_failed=rerun_failed)
         from fleettrio.cli.messages.batch import send_and_wait
@@ -295,6 +241,7 @@ def _send_each(
     after: Reading,
     options: dict[str, Any],
     *,
+    is_literal: bool,
     as_json: bool,
 ) -> int:
     from fleettrio.cli.messages.each import send_each
@@ -307,7 +254,14 @@ def _send_each(
     fields = send_fields(to=to, after_s=_delay_s(after), **options)
     limit_s, repeated = timeout if "--timeout" in given else math.inf, [*arguments, *_repeated_options()]
     return send_each(
-        path, fields, repeated, key=options["key"], until=wait or "answer", timeout_s=limit_s, as_json=as_json
+        path,
+        fields,
+        repeated,
+        key=options["key"],
+        until=wait or "answer",
+        timeout_s=limit_s,
+        is_literal=is_literal,
+        as_json=as_json,
     )
 
 
@@ -400,7 +354,8 @@ def reply(
 ) -> int:
     """Reply to a message.
 
-    ID is the id shown with the message, a unique suffix of it, or @last. Attachments work as for `send`.
+    ID is the id shown with the message, a unique suffix of it, or @last. Attachments work as for `send`. The
+    operator's reply to an agent's answer is a new task in the same trace, so it gets an answer too.
 
     Use --exec rather than a pipe, which hides a program's exit code, so that its error message would count as the
     answer. ID then defaults to FLEETTRIO_MSG_ID.

@@ -137,7 +137,7 @@ def bad_line(problem: ValueError | CallFailed, *, is_text: bool = False) -> Sent
     """Return the result of a line that was refused here."""
     if isinstance(problem, CallFailed):
         return not_sent(problem, problem.reason)
-    hint = "" if is_text else f"expected a line such as {_EXAMPLE}; see `fleettrio send --help` for other keys"
+    hint = "" if is_text else f"expected a line such as {_EXAMPLE}; see docs/reference/messaging.md#batches"
     return Sent(error=NotSent("bad-line", str(problem), hint, USAGE))
 
 

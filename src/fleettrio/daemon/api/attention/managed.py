@@ -35,7 +35,7 @@ LIMIT_S = 10.0
 _SERVED = frozenset(
     {
         *("show", "body", "framed", "files", "download", "inbox", "pull", "confirm", "reply", "answer", "wait"),
-        *("history", "attention", "dismiss", "report"),
+        *("cancel", "history", "attention", "dismiss", "report"),
     }
 )
 _MAX_RESULT = 32 * 1024 * 1024

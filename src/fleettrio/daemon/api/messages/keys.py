@@ -52,7 +52,7 @@ class KeyMethods:
             schema.OpenTask(key, short_id(row.msg_id), one_line(row.preview_and_size[0], PREVIEW))
             for key, rows in known.items()
             for row in map(self._gateway.outbox.latest, rows)
-            if is_unfinished(row)
+            if params.all or is_unfinished(row)
         ]
         return schema.OpenKeysFound(tasks)
 
