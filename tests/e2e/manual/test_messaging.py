@@ -14,7 +14,7 @@ from tests.support.e2e.calls import call
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = (ROOT / "docs/how-to/messaging.md").read_text("utf-8")
-VOLATILE = ((r"scheduled for .*", "scheduled"), (r"\b[0-9a-f]{7}\b", "COMMIT"), (r"(stale: .*)\n +", r"\1 "))
+VOLATILE = ((r"scheduled for .*", "scheduled"),)
 PROJECT = """
 git config --global user.name Ann; git config --global user.email ann@example.org
 git init -q project; cd project; echo 'x = 1' > a.py; git add a.py; git commit -qm Start; echo 'x == None' >> a.py
