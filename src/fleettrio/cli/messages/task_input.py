@@ -69,13 +69,11 @@ class TaskInput:
         if needs_all or is_file(self._stream):
             self._read_until(math.inf)
         while not self.has_ended and self._is_ready(deadline):
-            self._read_until(min(deadline, time.monotonic() + _PROMPT_S), self._size + _MAX_HEAD_BYTES)
-            if self.has_ended:
+            if self._read_until(min(deadline, time.monotonic() + _PROMPT_S), self._size + _MAX_HEAD_BYTES):
                 break
             if not self._is_plain():
                 note(f"waiting for the end of the input, which is not one task on each line; {_LITERAL_HINT}")
-                self._read_until(deadline)
-                if not self.has_ended:
+                if not self._read_until(deadline):
                     raise TaskFileError(0, "the input did not end in time; nothing was sent", _LITERAL_HINT)
             elif self.layout.items or self.problems:
                 return
@@ -96,7 +94,7 @@ class TaskInput:
         keys = LineKeys(prefix)
         tasks = {item.line: _line_task(self._lines[item.line], keys) for item in self.layout.items}
         _note_skipped(self._lines.keys() - tasks.keys(), "a comment or separator")
-        yield sorted({**tasks, **self.problems}.items())
+        yield sorted([*tasks.items(), *self.problems.items()])
         for batch in self._batches:
             lines, problems = self._decode(batch)
             found: Tasks = [*problems.items()]
@@ -118,15 +116,17 @@ class TaskInput:
                 return False
         return True
 
-    def _read_until(self, deadline: float, max_bytes: float = math.inf) -> None:
+    def _read_until(self, deadline: float, max_bytes: float = math.inf) -> bool:
+        """Add to the head, and return whether the input has ended."""
         while self._size < max_bytes and self._is_ready(deadline):
             if (batch := next(self._batches, None)) is None:
                 self.has_ended = True
-                return
+                break
             lines, problems = self._decode(batch)
             self._lines |= lines
             self.problems |= problems
             self._size += sum(len(line) for _, line in batch)
+        return self.has_ended
 
     def _decode(self, batch: Iterable[tuple[int, bytes]]) -> tuple[dict[int, str], dict[int, ValueError]]:
         lines = {}
