@@ -198,7 +198,7 @@ def _start_in_new_session(
     if as_json:
         print_json(agent)
     else:
-        note(f"started {agent.address}; to view it: {agent.attach}")
+        print(f"started {agent.address}; to view it: {agent.attach}", file=sys.stderr)  # not wrapped, for copying
     return 0
 
 

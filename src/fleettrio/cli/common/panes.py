@@ -6,6 +6,7 @@ import functools
 import os
 import secrets
 import subprocess
+import sys
 import time
 from collections.abc import Mapping, Sequence
 
@@ -67,7 +68,8 @@ class NewPane:
         code = self._exit_code()
         if code is None:
             self.release()
-            note(f"the agent is still running; to reattach: {self.attach_command}")
+            note("the agent is still running; to reattach:")
+            print(f"  {self.attach_command}", file=sys.stderr)  # not wrapped, for copying
             return 0
         lines = self.close()
         for line in lines if code != 0 else ():
