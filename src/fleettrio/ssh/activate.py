@@ -23,6 +23,7 @@ from pathlib import Path
 
 from fleettrio import __version__
 from fleettrio._util.own_copy import COMMANDS, LINKS, MANIFEST, ORIGIN, PACKAGES, PROGRAMS
+from fleettrio._util.process_list import all_processes
 
 __all__ = ("activate",)
 
@@ -155,9 +156,6 @@ def _is_same(link: Path, build: Path) -> bool:
 
 def _remove_old_builds(data: Path) -> None:
     """Keep the current and the previous build, and any that a command line names, as that of a sandbox does."""
-    sys.path.insert(0, str(data / "current" / PACKAGES))
-    from fleettrio._util.process_list import all_processes
-
     named = "\0".join(word for each in all_processes(["cmdline"]) for word in each.info["cmdline"] or ())
     for build in (data / "builds").iterdir():
         is_linked = any(_is_same(data / link, build) for link in ("current", "previous"))

@@ -44,7 +44,7 @@ def old_build(box, tmp_path, monkeypatch):
     (box.data / "current").symlink_to("builds/old")
     (box.data / "partial-of-a-killed-copy").mkdir()
     small = tmp_path / "small"
-    for name in ("__init__.py", "_util/own_copy.py", "ssh/activate.py"):
+    for name in ("__init__.py", "_util/own_copy.py", "_util/process_list.py", "ssh/activate.py"):
         (small / name).parent.mkdir(exist_ok=True)
         shutil.copy(bundle._PACKAGE / name, small / name)
     monkeypatch.setattr(bundle, "_PACKAGE", small)
