@@ -150,3 +150,12 @@ def test_request_of_a_stream_agent_is_approved(broker):
             assert (task.result(), path.exists()) == ((0, [("done", True)]), True)
         finally:
             laptop.ok("detach", "real")
+
+
+@pytest.mark.clients("codex")
+def test_spawned_codex_is_approved_without_a_setting(broker):
+    with two_hosts(broker, 0) as (operator, laptop, model), Client("codex", laptop, model).spawned() as client:
+        path = client.work / word()
+        task = operator.send(client.touch(path))
+        assert operator.decide("approve", operator.wait_dialog(f"touch {path}")) == 0
+        assert (task.result(), path.exists()) == ((0, [("done", True)]), True)

@@ -218,7 +218,8 @@ class ClientsSection(msgspec.Struct, frozen=True):
     """How long a permission request of Codex, `claude -p` or a Claude Code subagent waits for `approve` or `deny`, in
     seconds.
 
-    Their terminal shows no dialog during that time, so set it on hosts whose agents are unattended.
+    Their terminal shows no dialog during that time, so with 0, only the agents that were spawned in tmux wait, for 23
+    hours.
     """
 
 

@@ -12,7 +12,7 @@
    newer ones.
 7. Output never contains the hook's command line or a token, because the harness may show it to the model.
 8. A hook waits for the decision on a permission request only if the user can answer in the terminal meanwhile, or for
-   `approval_wait_s`.
+   `approval_wait_s`, or if the agent was spawned in a terminal that nobody watches.
 9. `api.hooks.background` reports subagents and background commands. If no hook reports their end, the harness's files
    are polled between turns.
 10. A turn's end, with its outage, is reported before the agent is idle. `api.hooks.withdrawals` tells the model of the
@@ -97,6 +97,8 @@ APPLY_LIMIT_S = 30.0
 TOOLS_POLL_S, SCREEN_POLL_S = 0.1, 1.0
 DECISION_WAIT_S = 86_000.0
 """How long a hook waits beside an open dialog: a little less than its timeout."""
+SPAWNED_WAIT_S = 23 * 3600.0
+"""How long a hook holds back the dialog of a spawned agent, unless `approval_wait_s` is set."""
 
 _WHENS = {
     EventType.PROMPT: ALL_WHENS,
@@ -403,11 +405,18 @@ class HookMethods:
             return twin is not None, 0.0
         request.at = call.at
         request.is_held = not call.dialect.shows_dialog(event) or bool(number_in(env, b"HEADLESS"))
-        delegations = self._executor.gateway.delegations
-        held_s = DELEGATE_WAIT_S if delegations.over(gid) else self._approval_wait_s
-        request.wait_s = held_s * event.is_decidable if request.is_held else DECISION_WAIT_S
-        request.apply(delegations.permit_of(gid))
+        request.wait_s = self._held_s(call.entity, env) * event.is_decidable if request.is_held else DECISION_WAIT_S
+        request.apply(self._executor.gateway.delegations.permit_of(gid))
         return twin is not None, request.wait_s
+
+    def _held_s(self, entity: Entity, env: bytes) -> float:
+        """Return how long a request may wait for a decision while its harness shows no dialog."""
+        gateway = self._executor.gateway
+        if gateway.delegations.over(entity.gid):
+            return DELEGATE_WAIT_S
+        is_unwatched = entity.transport == "tmux" and gateway.spawns.active_row(entity.gid) is not None
+        # A headless client would not stop at a dialog: it refuses the request and continues.
+        return self._approval_wait_s or (SPAWNED_WAIT_S if is_unwatched and not number_in(env, b"HEADLESS") else 0.0)
 
     # --- events
 

@@ -3,12 +3,14 @@
 import json
 import time
 
+import msgspec
 import pytest
 import trio
 import trio.testing
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import AnswerRequested
+from fleettrio.core.model.rows import SpawnRow, SpawnState
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.hooks import questions
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
@@ -239,6 +241,21 @@ async def test_request_that_cannot_be_decided_is_shown_and_not_delayed(client, f
     assert (hook.stdout, client.status, client.dialog.request) == (b"", "blocked", "")
     assert client.dialog.text
     assert await client.decide("") == "not-decidable"
+
+
+@codex
+@pytest.mark.parametrize(
+    ("transport", "env", "waits"),
+    [("tmux", b"DECIDES=1", True), ("herdr", b"DECIDES=1", False), ("tmux", b"DECIDES=1\0HEADLESS=1", False)],
+)
+async def test_spawned_agent_waits_without_a_setting_if_nobody_would_see_its_dialog(client, transport, env, waits):
+    gateway, gid = client.executor.gateway, client.gid
+    gateway.roster.entities[gid] = msgspec.structs.replace(gateway.roster.entities[gid], transport=transport)
+    gateway.spawns.rows[gid] = SpawnRow(
+        spawn_id=gid, host="alpha", profile="codex", state=SpawnState.READY, trace_id=""
+    )
+    await client.fire(request(), env)
+    assert await client.decide(client.dialog.request) == (None if waits else "not-decidable")
 
 
 @codex
