@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import math
 from pathlib import Path
 
 import trio
@@ -57,14 +58,20 @@ async def decide_first_run(gid: Gid, request: str, executor: Executor, *, allow:
 
 async def settled_state(transport: Transport) -> AgentState:
     """Return a starting client's state. Claude Code shows its composer briefly before some of its questions."""
-    deadline = trio.current_time() + SETTLE_S
     terminal = unwrap(transport)
-    with trio.move_on_after(LOADING_S):
-        while isinstance(terminal, Pasting) and await terminal.is_loading():  # noqa: ASYNC110 - no event to wait for
-            await trio.sleep(0.2)
-    while (state := await transport.state()) is AgentState.IDLE and trio.current_time() < deadline:  # noqa: ASYNC110
+    started = trio.current_time()
+    loading_at = -math.inf
+    while (now := trio.current_time()) < started + LOADING_S:
+        if isinstance(terminal, Pasting) and await terminal.is_loading():
+            loading_at = trio.current_time()
+        else:
+            state = await transport.state()
+            is_early = state is AgentState.IDLE and now < started + SETTLE_S
+            is_redrawing = state is AgentState.UNKNOWN and now < loading_at + SETTLE_S
+            if not (is_early or is_redrawing):
+                return state
         await trio.sleep(0.2)
-    return state
+    return await transport.state()
 
 
 def _terminal(gid: Gid, executor: Executor) -> Pasting | None:
