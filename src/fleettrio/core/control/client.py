@@ -68,7 +68,7 @@ class ImmediateSender:
             hint = "" if is_bridged else "run `fleettrio status` to check the broker connection"
             return send_failure(call, problem, hint)
         if is_live and self._links.knows_presence(host, now) and self._roster.is_offline(host, now.wall):
-            text = f"{host} is not responding, and {kind} cannot be queued for an offline host"
+            text = f"{host} is not responding; it may be offline, or still reconnecting after a sleep"
             return Fail(call, NO_BROKER, "host-silent", text, f"`fleettrio ping {host}`")
         if text := self._roster.unsupported_kind_error(host, kind):
             return Fail(call, FAILED, "unknown-kind", text, f"update fleettrio on {host}")

@@ -121,6 +121,8 @@ class BrokerLink:
         self.close_fix = ""
         self.detail = ""
         self.opened_at: Seconds | None = None
+        self.has_slept = False
+        """Whether the machine was suspended, or the daemon frozen, since a session last opened."""
         self._timers = timers
         self._is_coordinator = is_coordinator
         self._timer = ("coordinator-link",) if is_coordinator else ("link",)
@@ -182,7 +184,11 @@ class BrokerLink:
         """Record that the session cannot open yet, because another connection holds this host's control queue."""
         self.explain(QUEUES_IN_USE, "host-id-in-use")
 
+    def woke(self) -> None:
+        self.has_slept = True
+
     def opened(self, now: Now) -> None:
+        self.has_slept = False
         self.state, self.detail, self.opened_at = LinkState.UP, "", now.mono
         self._last_activity = now.mono
         self._pending = {publish_id: entry for publish_id, entry in self._pending.items() if not entry.session_ended}

@@ -121,6 +121,7 @@ class HeartbeatSender:
         not committed (`runtime.tasks.consume`); the next session redelivers those that are still ours.
         """
         self._timers.bring_forward(event.slept)
+        self._link.woke()
         return [EndSession(f"this process stalled for {event.seconds:.0f} s")]
 
     # --- publishing

@@ -15,6 +15,9 @@ __all__ = ("MISMATCH_FIX", "QUEUE_FIXES", "link_problem")
 MISMATCH_FIX = "make queue_type in fleettrio.toml match the existing queues; `fleettrio broker check` compares them"
 _OTHER_DAEMON_FIX = "stop the other daemon, or give this one a different host id"
 _LOCK_FIX = "wait; fleettrio retries until the broker drops the earlier connection"
+_WAIT_FIX = "wait a few seconds, then run `fleettrio status` again"
+WAKING_S = 60.0
+"""How long the network and the broker may take to return after a sleep."""
 QUEUE_FIXES = {
     "unavailable": NODE_DOWN_FIX,
     "mismatch": MISMATCH_FIX,
@@ -61,7 +64,9 @@ def link_problem(section: str, link: BrokerLink, config: BrokerSection, down_s: 
         case _ if cause == "host-id-in-use":
             return failing(cause, "another daemon uses this host's id and is consuming its queues", _OTHER_DAEMON_FIX)
         case _ if not link.detail:
-            return failing("connecting", "not connected yet", "wait a few seconds, then run `fleettrio status` again")
+            return failing("connecting", "not connected yet", _WAIT_FIX)
+        case _ if link.has_slept and cause in ("", "host-not-found") and down_s < WAKING_S:
+            return failing("connecting", "reconnecting after sleep", _WAIT_FIX)
         case _ if cause == "login-refused" and settings and (warning := password_warning(settings)):
             return failing("password-characters", link.detail, warning)
         case _:
