@@ -49,7 +49,7 @@ VOLATILE_PATTERNS = (
     (r"\b(?:[0-9a-f]{8}|[0-9a-f]{32})\b", "ID"),
     (r"\b[0-9a-f]{12}\b", "COMMIT"),
     (r"\bsending [\d.]+ \w+", "sending SIZE"),
-    (r"created, with (?:no work yet|[^)]*\)\))", "created, with WORK"),
+    (r"created, with (?:no new work|[^)]*\)\))", "created, with WORK"),
     (r"\bfleet-[0-9a-f]{6}\b", "FLEET"),
     (r"\b\d+:\d\d[ap]m \(\w+\)|\b\d\d:\d\d\b", "TIME"),
     (r"\bprocess \d+", "PROCESS"),

@@ -20,7 +20,9 @@ from fleettrio.attachments.packing import NO_LIMIT, Limit, check_untracked
 from fleettrio.attachments.scope import Scope
 from fleettrio.attachments.scratch_repository import SUBMODULE, Change, ScratchRepository
 
-__all__ = ("Snapshot", "commit_tree", "omissions_of", "take_snapshot")
+__all__ = ("SUBJECT", "Snapshot", "commit_tree", "omissions_of", "take_snapshot")
+
+SUBJECT = "Uncommitted work"
 
 
 class Snapshot(NamedTuple):
@@ -136,7 +138,7 @@ def _commit(repo: ScratchRepository) -> str:
     tree = repo.git("write-tree", "--missing-ok")  # a partial clone lacks the files outside its sparse checkout
     if tree == (repo.git("rev-parse", f"{repo.head}^{{tree}}") if repo.head else repo.git("mktree")):
         return repo.head
-    return commit_tree(repo, tree, [repo.head] if repo.head else [], "Uncommitted work")
+    return commit_tree(repo, tree, [repo.head] if repo.head else [], SUBJECT)
 
 
 def commit_tree(repo: ScratchRepository, tree: str, parents: Sequence[str], message: str) -> str:

@@ -53,6 +53,9 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     """A wrapper that is prepended to `command`, such as `["bwrap", "--ro-bind", …]`. In it, `{cwd}` is the working
     directory, `{socket_dir}` is the folder of the daemon's socket, and the word `{mounts}` is the `bwrap` options that
     hide your files and expose only what the agent needs. Not available with herdr."""
+    setup: str = ""
+    """A shell command that prepares each worktree that `spawn` creates, such as `npm ci`. It runs before the agent
+    starts, with `env` and in the `sandbox`, for up to 30 minutes. If it fails, so does the spawn."""
     harness: str = ""
     """The harness definition used to interpret the program's screen. Leave it empty if the program has none."""
     ready: Literal["hook", "quiet", "pattern", "port"] = "hook"

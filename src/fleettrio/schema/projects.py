@@ -15,10 +15,13 @@ from fleettrio.schema.base import Commit, Done, Line, Methods, Path
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
 
 __all__ = (
+    "MAX_NAMES",
     "DownloadWork",
     "FetchReport",
     "Fetched",
     "ImportProject",
+    "NameCommits",
+    "Named",
     "OfferProject",
     "Offered",
     "PackWork",
@@ -27,6 +30,7 @@ __all__ = (
     "WorkFetched",
 )
 
+MAX_NAMES = 500
 _Commits = Annotated[list[Commit], Meta(max_length=256)]
 _Size = Annotated[int, Meta(ge=0, le=2**53)]
 _Piece = Annotated[int, Meta(ge=1, le=PIECE_BYTES)]
@@ -84,6 +88,24 @@ class ImportProject(msgspec.Struct, forbid_unknown_fields=True):
     host: Line
     transfer: Line
     commit: Commit
+
+
+class NameCommits(msgspec.Struct, forbid_unknown_fields=True):
+    """Create branches and tags in the host's own repository. Only an operator can move those that were sent before."""
+
+    host: Line
+    transfer: Line
+    refs: Annotated[dict[Line, Commit], Meta(max_length=MAX_NAMES)]
+    """The commit of each full ref name."""
+    annotated: Annotated[list[Line], Meta(max_length=MAX_NAMES)] = []
+    """Those of `refs` that are annotated tags."""
+
+
+class Named(msgspec.Struct):
+    """The result of `project.name`."""
+
+    left: list[str]
+    """The refs that were left as they are, for example because an agent has committed to them."""
 
 
 class PackWork(msgspec.Struct, forbid_unknown_fields=True):
@@ -152,6 +174,11 @@ class Fetched(msgspec.Struct, kw_only=True):
     commits: int = 0
     has_uncommitted: bool = False
     changes: str = ""
+    """The last three describe the agent's work that the caller's HEAD lacks."""
+    merge_command: str = ""
+    """The git command that adds that work to HEAD."""
+    commit_first: list[str] = []
+    """If the agent began with uncommitted work, the caller's files that must be committed before that command."""
     side_refs: list[str] = []
     """The refs that hold the agent's other branches, its stashes and the commits that it abandoned."""
     notes: list[str] = []
@@ -170,6 +197,7 @@ METHODS: Methods = {
     "project.offer": (OfferProject, Offered),
     "project.upload": (UploadProject, Done),
     "project.import": (ImportProject, Done),
+    "project.name": (NameCommits, Named),
     "work.pack": (PackWork, Packed),
     "work.download": (DownloadWork, Downloaded),
     "work.fetched": (WorkFetched, Done),

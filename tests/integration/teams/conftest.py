@@ -9,6 +9,7 @@ from tests.support.in_process import InProcessFleet, shared_process
 
 LIMITS = "[files]\nmessage_bytes = 1000000\n"
 PAIR = '[[profile]]\nname = "pair"\ncommand = ["cat"]\nruntime = "process"\nroots = ["/"]\nmax = 2\n'
+PREPARED = PAIR.replace("pair", "prepared") + 'setup = "sh setup.sh"\nsandbox = ["env", "CAGE=1"]\nenv = {A = "a"}\n'
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -20,7 +21,7 @@ def _reset_logging():
 
 @pytest.fixture(scope="module")
 def fleet():
-    with InProcessFleet("laptop", "box", more=LIMITS + PROFILE.replace("beat_s = 0.5", "") + PAIR) as fleet:
+    with InProcessFleet("laptop", "box", more=LIMITS + PROFILE.replace("beat_s = 0.5", "") + PAIR + PREPARED) as fleet:
         grant(fleet, "laptop", "manage:box", "spawn:shell@box")
         yield fleet
 

@@ -1,8 +1,8 @@
 """Put a fetched commit on a branch of the caller's repository, without disturbing the caller's own work.
 
 Invariants:
-1. A branch only moves forward, unless it still is where the last fetch of the same work left it. Its earlier tip is
-   then saved under `refs/fleettrio/saved/`.
+1. A branch only moves forward, unless it still is where the last fetch of the same work left it, or HEAD has its
+   work. Its earlier tip is then saved under `refs/fleettrio/saved/`.
 2. A branch that cannot move, or that a worktree has checked out, is rebasing or is bisecting, stays. The commit then
    goes to `NAME.2`, and so on.
 3. If a branch has the name of one of NAME's folders, the slashes in NAME become hyphens.
@@ -18,8 +18,22 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.attachments.snapshot import SUBJECT
 
-__all__ = ("SAVED", "Placed", "list_refs", "place", "place_all", "resolve", "update_refs", "withdraw")
+__all__ = (
+    "SAVED",
+    "Placed",
+    "folders_of",
+    "in_use",
+    "is_snapshot",
+    "list_refs",
+    "place",
+    "place_all",
+    "resolve",
+    "unmerged",
+    "update_refs",
+    "withdraw",
+)
 
 SAVED = "refs/fleettrio/saved/"
 _OPERATIONS = ("rebase-merge/head-name", "rebase-merge/update-refs", "rebase-apply/head-name", "BISECT_START")
@@ -48,14 +62,14 @@ def place_all(repo: ScratchRepository, branches: Mapping[str, str], last: str) -
     """
     refs = list_refs(repo, "refs/heads/", last)
     existing = {ref.casefold() for ref in refs}
-    occupied = existing.union(*map(_folders, existing), (f"refs/heads/{name}".casefold() for name in _in_use(repo)))
+    occupied = existing.union(*map(folders_of, existing), (f"refs/heads/{name}".casefold() for name in in_use(repo)))
     placed = {}
     updates = []
     for name, commit in branches.items():
         ref = f"refs/heads/{name}"
         if refs.get(ref) == commit:
             placed[name] = Placed(name, "unchanged", [])
-        elif ref.casefold() in occupied or existing.intersection(_folders(ref.casefold())):
+        elif ref.casefold() in occupied or existing.intersection(folders_of(ref.casefold())):
             placed[name] = _place(repo, name, commit, refs.get(last + name, ""), exact=True)
         else:
             placed[name] = Placed(name, "created", [])
@@ -69,7 +83,7 @@ def place_all(repo: ScratchRepository, branches: Mapping[str, str], last: str) -
 def withdraw(repo: ScratchRepository, name: str, last_ref: str) -> bool:
     """Save and delete a branch that is still where the last fetch left it. Return whether it is gone."""
     tip = resolve(repo, ref := f"refs/heads/{name}")
-    if tip and tip == resolve(repo, last_ref) and name not in _in_use(repo):
+    if tip and tip == resolve(repo, last_ref) and name not in in_use(repo):
         update_refs(repo, [f"update {SAVED}{name}/{tip[:12]} {tip}", f"delete {ref} {tip}"])
         return True
     return not tip
@@ -89,7 +103,7 @@ def update_refs(repo: ScratchRepository, commands: list[str]) -> None:
             repo.write("update-ref", "--no-deref", "-m", "fleettrio fetch", "--stdin", given=file)
 
 
-def _folders(ref: str) -> list[str]:
+def folders_of(ref: str) -> list[str]:
     return [ref[:at] for at, character in enumerate(ref) if character == "/"]
 
 
@@ -97,12 +111,33 @@ def resolve(repo: ScratchRepository, ref: str) -> str:
     return repo.query("rev-parse", "-q", "--verify", ref, empty_on=(1,))
 
 
+def unmerged(repo: ScratchRepository, tip: str, *without: str, by_patch: bool = False) -> dict[str, list[str]]:
+    """Map the commits of `tip` that HEAD and `without` lack to their parents, newest first.
+
+    With `by_patch`, HEAD also has those that it has cherry-picked. A partial clone may be unable to tell.
+    """
+    options = ["--cherry-pick"] if by_patch and not repo.is_partial else []
+    revisions = [f"{repo.head}...{tip}" if repo.head else tip, *(f"^{commit}" for commit in without)]
+    listed = repo.git("rev-list", "--parents", "--topo-order", "--right-only", *options, *revisions)
+    return {commit: parents for commit, *parents in map(str.split, listed.splitlines())}
+
+
+def is_snapshot(repo: ScratchRepository, commit: str) -> bool:
+    return repo.git("log", "-1", "--format=%s", commit, "--") == SUBJECT
+
+
+def _is_merged(repo: ScratchRepository, tip: str) -> bool:
+    """Return whether HEAD has all of a branch, apart from the caller's uncommitted work with which it began."""
+    rest = [*unmerged(repo, tip, by_patch=True)]
+    return not rest or (rest == [*unmerged(repo, tip)][1:][-1:] and is_snapshot(repo, rest[0]))
+
+
 def _place(repo: ScratchRepository, name: str, commit: str, last: str, *, exact: bool = False) -> Placed:
     # The disk may ignore case.
     existing = repo.query("for-each-ref", "--format=%(refname:lstrip=2)", "refs/heads").casefold().split("\n")
     if any(name.casefold().startswith(f"{other}/") for other in existing):
         name = name.replace("/", "-")
-    in_use = _in_use(repo)
+    checked_out = in_use(repo)
     notes: list[str] = []
     for number in itertools.count(1):
         branch = name + f".{number}" * (number > 1)
@@ -113,8 +148,8 @@ def _place(repo: ScratchRepository, name: str, commit: str, last: str, *, exact:
         base = repo.git("merge-base", tip, commit, empty_on=(1,)) if tip else ""
         if tip == commit or (base == commit and tip != last and not exact):
             return Placed(branch, "unchanged", notes)
-        is_free = branch not in in_use and not repo.query("symbolic-ref", "-q", ref, empty_on=(1,))
-        if is_free and tip in (base, last):
+        is_free = branch not in checked_out and not repo.query("symbolic-ref", "-q", ref, empty_on=(1,))
+        if is_free and (tip in (base, last) or (not exact and _is_merged(repo, tip))):
             break
         notes.append(f"{branch} was left alone: it {'has other commits' if is_free else 'is in use in a worktree'}")
     if tip != base:
@@ -124,7 +159,7 @@ def _place(repo: ScratchRepository, name: str, commit: str, last: str, *, exact:
     return Placed(branch, "updated" if tip else "created", notes)
 
 
-def _in_use(repo: ScratchRepository) -> set[str]:
+def in_use(repo: ScratchRepository) -> set[str]:
     """Return the branches that `git branch --force` would refuse to move."""
     lines = repo.query("worktree", "list", "--porcelain").split("\n")
     names = [line.removeprefix("branch ") for line in lines if line.startswith("branch ")]

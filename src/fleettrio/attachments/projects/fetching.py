@@ -18,9 +18,11 @@ import msgspec
 
 from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import Call, FileError, Progress, no_progress
+from fleettrio.attachments.omissions import name_list
 from fleettrio.attachments.projects.branches import SAVED, place, resolve
-from fleettrio.attachments.projects.packs import git_errors, import_pack, opened, present, sample_history
+from fleettrio.attachments.projects.packs import git_errors, import_pack, opened, sample_history
 from fleettrio.attachments.projects.pieces import in_pieces, persist
+from fleettrio.attachments.projects.summary import summarise
 from fleettrio.attachments.scratch_repository import UNSHALLOW, ScratchRepository
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.schema.files import Downloaded
@@ -80,9 +82,14 @@ def describe_fetched(result: Fetched) -> list[str]:
     if not result.branch:
         return [f"{result.agent}: {result.outcome}: {result.detail}"]
     parts = [f"{result.commits} commit{'s' * (result.commits > 1)}"] * (result.commits > 0)
-    work = " and ".join([*parts, *["uncommitted work"] * result.has_uncommitted]) or "no work yet"
+    work = " and ".join([*parts, *["uncommitted work"] * result.has_uncommitted]) or "no new work"
     changes = f" ({result.changes})" if result.changes else ""
-    return [f"{result.branch}: {result.outcome}, with {work}{changes}", *(f"  {note}" for note in result.notes)]
+    notes = [*result.notes]
+    if result.commit_first:
+        notes.append(f"before you take it, commit your changes to {name_list(result.commit_first)}")
+    if result.merge_command:
+        notes.append(f"to take it: {result.merge_command}")
+    return [f"{result.branch}: {result.outcome}, with {work}{changes}", *(f"  {note}" for note in notes)]
 
 
 def _fetch(call: Call, repo: ScratchRepository, member: Member, progress: Progress) -> Fetched:
@@ -98,11 +105,9 @@ def _fetch(call: Call, repo: ScratchRepository, member: Member, progress: Progre
         transfer = secrets.token_hex(16)
         packed = _download(call, repo, member, transfer, progress, side_work=False)
         notes.append(f"its other branches, stashes and abandoned commits stay on {member.host}: {error}")
-    result = _summary(repo, member, packed)
     placed = place(repo, f"fleet/{member.host}/{member.name}", packed.commit, _LAST + member.gid)
-    result.branch = placed.branch
-    result.outcome = placed.outcome
-    result.notes += [*placed.notes, *notes]
+    result = summarise(repo, member.address, packed, placed)
+    result.notes += notes
     for ref, note in _place_side_work(repo, member, packed):
         result.side_refs.append(ref)
         result.notes.append(note)
@@ -136,23 +141,6 @@ def _download(
         repo, pack, packed.commit, *packed.branches.values(), *packed.stashes, *filter(None, [packed.abandoned])
     )
     return packed
-
-
-def _summary(repo: ScratchRepository, member: Member, packed: Packed) -> Fetched:
-    """Describe the work since the agent's start or, if that is unknown, what the caller's HEAD lacks."""
-    since = next(iter(present(repo, [packed.base] if packed.base else [])), repo.head)
-    base = repo.git("merge-base", since, packed.commit, empty_on=(1,)) if since else ""
-    # A partial clone may lack the earlier versions of the changed files.
-    compare = ("diff-tree", "-r", "--shortstat", base or repo.git("mktree"), packed.commit)
-    return Fetched(
-        agent=member.address,
-        outcome="created",
-        commit=packed.commit,
-        commits=int(repo.git("rev-list", "--count", packed.head, *[f"^{since}"] * bool(since))),
-        has_uncommitted=packed.commit != packed.head,
-        changes=repo.git(*compare, empty_on=(128,) if repo.is_partial else ()).strip(),
-        notes=[f"it {note}" for note in packed.omitted],
-    )
 
 
 def _place_side_work(repo: ScratchRepository, member: Member, packed: Packed) -> Iterator[tuple[str, str]]:

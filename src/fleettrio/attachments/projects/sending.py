@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
+import fnmatch
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
+from fleettrio._util.git import CACHES
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.base import Call, FileError, Progress, no_progress
 from fleettrio.attachments.git_secrets import secret_in_history
 from fleettrio.attachments.likely_secrets import own_tokens, secret_error
-from fleettrio.attachments.omissions import describe
+from fleettrio.attachments.omissions import describe, name_list
 from fleettrio.attachments.packing import Limit
+from fleettrio.attachments.projects.names import default_branch, is_sendable, tags_of
 from fleettrio.attachments.projects.packs import first_commit, opened, sample_history, write_pack
 from fleettrio.attachments.projects.pieces import in_pieces, persist
 from fleettrio.attachments.scope import project_scope
 from fleettrio.attachments.scratch_repository import UNSHALLOW, ScratchRepository
 from fleettrio.attachments.snapshot import Snapshot, omissions_of, take_snapshot
 from fleettrio.config.paths import Paths
-from fleettrio.schema.projects import ImportProject, Offered, OfferProject, UploadProject
+from fleettrio.errors import FleetTrioError
+from fleettrio.schema.projects import MAX_NAMES, ImportProject, NameCommits, Named, Offered, OfferProject, UploadProject
 from fleettrio.schema.spawns import Spawn, StartPoint
 
 __all__ = ("SentProject", "folder_in", "limit_of", "offer_project", "send_project", "upload")
@@ -66,10 +70,51 @@ def send_project(
         size = write_pack(repo, [commit], offered.shared, pack, limit, thin=not offered.is_partial) if is_new else 0
         for line in _notes(repo, here, snapshot, size):
             note(line)
+        if scope.has_untracked and (ignored := _ignored(repo)):
+            note(f"the base omits ignored files, which a profile's `setup` can create: {name_list(ignored)}")
         if is_new:
             upload(call, "project.upload", spawn.host, offered.transfer, offered.piece, pack, progress)
             persist(call, "project.import", ImportProject(spawn.host, offered.transfer, commit))
+        if not spawn.cwd:
+            _send_names(call, repo, spawn.host, offered.transfer, note)
         return SentProject(StartPoint(offer.project, commit, folder_in(repo, commit, here)), size)
+
+
+def _ignored(repo: ScratchRepository) -> list[str]:
+    """Return the ignored files and folders that an agent may miss."""
+    options = ("--others", "--ignored", "--exclude-standard", "--directory")
+    names = sorted(repo.git("ls-files", "-z", *options).split("\0")[:-1])
+    # git also lists a folder that merely has nothing else in it.
+    parents = {f"{parent}/" for name in names for parent in Path(name).parents}
+    caches = set(CACHES) - {"node_modules"}
+    return [
+        name
+        for name in names
+        if name not in parents and not any(fnmatch.filter(Path(name).parts, each) for each in caches)
+    ]
+
+
+def _send_names(call: Call, repo: ScratchRepository, host: str, transfer: str, note: Callable[[str], object]) -> None:
+    """Name the current branch, the default branch and the tags on `host`. Agents can work without them."""
+    where = host or "this host"
+    refs = {repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,)): repo.head}
+    for ref, tip in default_branch(repo).items():
+        refs[ref] = repo.git("merge-base", repo.head, tip, empty_on=(1,))
+        if refs[ref] != tip:
+            note(f"the commits of {ref.removeprefix('refs/heads/')} that your HEAD lacks stay behind")
+    tags, annotated = tags_of(repo)
+    sendable = [(ref, commit) for ref, commit in (refs | tags).items() if commit and is_sendable(ref)]
+    if len(sendable) > MAX_NAMES:
+        note(f"the oldest {len(sendable) - MAX_NAMES} tags stay behind")
+    refs = dict(sendable[:MAX_NAMES])
+    params = NameCommits(host, transfer, refs, [ref for ref in annotated if ref in refs])
+    try:
+        named: Named = persist(call, "project.name", params)
+    except FleetTrioError as error:
+        note(f"your tags and branch names stay behind: {error}")
+        return
+    if named.left:
+        note(f"these names are already in use on {where}, and differ from yours: {name_list(named.left)}")
 
 
 def offer_project(

@@ -27,7 +27,7 @@ def fetch(agents: tuple[str, ...], as_json: bool) -> int:
     spawned agent's other branches and stashes come too. An AGENT is a name, group:NAME or role:NAME. It takes no part,
     and may be away or stopped.
 
-    Your files and other branches do not change. If the branch is in use, or has commits that the agent lacks, the
+    Your files and other branches do not change. If the branch is in use, or has other, unmerged commits, the
     work goes to fleet/HOST/NAME.2 instead. You can fetch from the agents that you spawned and, as the operator, from
     any agent of a host that this one manages.
     """
@@ -42,8 +42,11 @@ def fetch(agents: tuple[str, ...], as_json: bool) -> int:
             elif not as_json:
                 summary, *notes = describe_fetched(result)
                 echo(one_line(summary, 1_200), indent="  ")
+                command = notes.pop() if result.merge_command else ""
                 for note in notes:
                     echo(f"  {one_line(note, 2_000)}", indent="    ")
+                if command:
+                    print(command)  # not wrapped, so that it can be copied
     if as_json:
         print_json(report)
     return FAILED if fetch_failed(report.agents) else 0

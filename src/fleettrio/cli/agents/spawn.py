@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
+import re
 import sys
 import time
 
@@ -41,14 +43,33 @@ _SINGLE_FAILURES = ("", "stopped", "crashed-mid-spawn", "spawn: name", "spawn: d
 """The reasons that concern one agent. After any other, the next would fail too."""
 
 
+def _refuse_client_options(ctx: click.Context, _param: click.Parameter, prompt: str | None) -> str | None:
+    """Refuse a prompt that has only options and their values, as `fleettrio codex` takes them after `--`."""
+    options = [bool(re.match(r"--?[A-Za-z]", word)) for word in (prompt or "").split()]
+    if options and options[0] and all(map(any, itertools.pairwise(options))):
+        raise click.UsageError(
+            f"{prompt!r} is not a prompt, and spawn passes no options to the client; add them to the `command` of a "
+            "profile on the agent's host. To send this text anyway, use - and standard input",
+            ctx,
+        )
+    return prompt
+
+
 @click.command(
     epilog="\b\nExamples:\n"
     "  fleettrio spawn claude@box --from-here --count 3 --group crew\n"
     "  fleettrio spawn coder@beta 'please fix issue 149' --cwd /srv/app --worktree\n"
-    "  fleettrio spawn coder --name w9 --no-wait",
+    "  fleettrio spawn coder --name w9 --no-wait\n\n"
+    "\b\nA profile for a script, which reads each framed task on standard input.\n"
+    "Add it to the file that `fleettrio config path config` names:\n"
+    "  [[profile]]\n"
+    '  name = "counter"\n'
+    '  runtime = "process"\n'
+    '  command = ["fleettrio", "reply", "--exec", "wc -w"]\n'
+    '  roots = ["~/src"]',
 )
 @click.argument("profile", metavar="PROFILE[@HOST]")
-@click.argument("prompt", cls=BodyArgument, required=False, metavar="[PROMPT|-]")
+@click.argument("prompt", cls=BodyArgument, required=False, callback=_refuse_client_options, metavar="[PROMPT|-]")
 @click.option("--name", callback=not_blank, help="Agent name (default: derived from the profile name).")
 @click.option("--from-here", is_flag=True, help="Give the agent a worktree of this repository, as it is now.")
 @click.option("--count", type=click.IntRange(1, 1_000), metavar="N", help="Start N agents, one after the other.")

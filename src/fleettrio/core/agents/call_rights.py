@@ -19,7 +19,7 @@ from fleettrio.wire.bodies import SteerBody
 
 __all__ = ("CallRights",)
 
-_PROJECT_METHODS = ("project.offer", "project.upload", "project.import")
+_PROJECT_METHODS = ("project.offer", "project.upload", "project.import", "project.name")
 _WORK_METHODS = ("work.pack", "work.download", "work.fetched")
 
 

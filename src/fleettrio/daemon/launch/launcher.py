@@ -33,6 +33,7 @@ from fleettrio.daemon.launch.herdr import HerdrRuntime
 from fleettrio.daemon.launch.projects import Projects
 from fleettrio.daemon.launch.ready import is_listening, until_ready
 from fleettrio.daemon.launch.sandbox import agent_command
+from fleettrio.daemon.launch.set_up import end_set_up, set_up
 from fleettrio.daemon.launch.worktree import Worktree, find_worktree, make_worktree
 from fleettrio.daemon.launch.worktree_records import record_groups
 from fleettrio.daemon.launch.worktree_removal import REMOVED, remove_worktree, repair_worktree
@@ -162,9 +163,11 @@ class Launcher:
             with contextlib.suppress(OSError):
                 record_groups(created.path, spec.groups)
         try:
+            if created and spec.profile.setup:
+                await set_up(spec.spawn_id, spec.profile, created, self._paths, self._env)
             return await self._start(spec, folder, created)
         except LaunchError:
-            await self.end(spec.spawn_id, worktree=str(created.path) if created else "")
+            await self.end(spec.spawn_id, worktree=str(created.path) if created else "", discard_ignored=True)
             raise
 
     async def relaunch(self, spec: LaunchSpec, before: Launched, *, dry_run: bool = False) -> Launched:
@@ -300,6 +303,8 @@ class Launcher:
         """
         await self.terminate(spawn_id, recorded)
         folder = Path(worktree) if worktree else self._worktree_of(spawn_id)
+        if folder and not worktree:
+            await end_set_up(spawn_id)
         return await self.drop_worktree(folder, host, discard_ignored=discard_ignored) if folder is not None else ""
 
     async def terminate(self, spawn_id: Gid, recorded: Launched | None) -> None:

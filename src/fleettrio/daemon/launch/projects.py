@@ -19,6 +19,7 @@ import trio
 from fleettrio._util.files import read_regular, remove_tree
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.omissions import name_list
+from fleettrio.attachments.projects.names import SENT
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import Checkout, read_link
 from fleettrio.daemon.launch.errors import LaunchError
@@ -119,8 +120,11 @@ async def _unreturned(path: Path) -> str:
     if files := set(os.listdir(path)) - {".git"}:
         return f"it has files: {name_list(files)}"
     repository = Checkout(path, path / ".git")
-    if tags := await repository.git("for-each-ref", "--format=%(refname:short)", "refs/tags", "refs/notes"):
-        return f"it has tags or notes, which `fetch` does not take: {name_list(tags.split())}"
+    listing = ("for-each-ref", "--format=%(refname) %(objectname)")
+    sent = {line.removeprefix(SENT) for line in (await repository.git(*listing, SENT)).split("\n")}
+    own = set((await repository.git(*listing, "refs/tags", "refs/notes")).split("\n")) - sent
+    if tags := [line.partition(" ")[0].split("/", 2)[-1] for line in own if line]:
+        return f"it has tags or notes, which `fetch` does not take: {name_list(tags)}"
     returned: list[str] = []
     with contextlib.suppress(FileNotFoundError):
         returned = read_regular(repository.git_dir / _RETURNED, 2**26).decode("ascii").split()

@@ -5,6 +5,7 @@
     NAME.groups        its agent's groups, which a restored store may lack
     NAME.fetched       exists if the worktree must stay until its work has been fetched
     NAME.fetched-HOST  the commits of that host's last fetch: the snapshot, then the side work
+    NAME.unfetched     exists if its agent was stopped with work that no fetch has taken since
 
 Every function blocks briefly, and those that write raise `OSError`.
 """
@@ -27,9 +28,11 @@ __all__ = (
     "record_creation",
     "record_fetched",
     "record_groups",
+    "record_unfetched",
     "recorded_git_dir",
     "require_fetch",
     "trusted_git_dir",
+    "unfetched_in",
 )
 
 _NO_COMMIT = "0" * 40
@@ -71,6 +74,21 @@ def require_fetch(path: Path) -> None:
 def record_fetched(path: Path, host: str, commits: Iterable[str]) -> None:
     require_fetch(path)
     _write(path, f".fetched-{host}", " ".join(commits))
+    _file(path, ".unfetched").unlink(missing_ok=True)
+
+
+def record_unfetched(path: Path) -> None:
+    if not _file(path, ".unfetched").exists():
+        _write(path, ".unfetched", "")
+
+
+def unfetched_in(folder: Path) -> dict[str, int]:
+    """Return the names of the worktrees in `folder` that were kept for a fetch, each with the time in milliseconds."""
+    found = {}
+    for path in folder.glob("*-*"):
+        with contextlib.suppress(OSError):
+            found[path.name] = int(_file(path, ".unfetched").stat().st_mtime * 1000)
+    return found
 
 
 def fetched_by(path: Path, host: str) -> list[str]:

@@ -23,9 +23,9 @@ from fleettrio._util.processes import environment_of, working_in
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.projects.packs import opened
 from fleettrio.daemon.git.command import GitError
-from fleettrio.daemon.git.unsaved import IGNORED, Checkout, read_link, unsaved_work
+from fleettrio.daemon.git.unsaved import CHANGED, IGNORED, Checkout, read_link, unsaved_work
 from fleettrio.daemon.launch import worktree_records as records
-from fleettrio.daemon.launch.disposable import without_disposable
+from fleettrio.daemon.launch.disposable import UNFETCHED, without_disposable
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.projects import note_returned
 from fleettrio.daemon.launch.worktree import LIMIT_S, find_worktree
@@ -76,6 +76,9 @@ async def remove_worktree(path: Path, host: str = "", *, discard_ignored: bool =
             abandoned = [] if fetched else await _abandoned_commits(worktree, shared, head)
             if head in abandoned or (abandoned and not was_recorded):
                 work["commits that are on no branch"] = [commit[:12] for commit in abandoned]
+            if UNFETCHED in work or (CHANGED in work and not fetched):
+                with contextlib.suppress(OSError):
+                    records.record_unfetched(path)
             if work:
                 kinds = (f"{kind} ({_some(names)})" if names else kind for kind, names in work.items())
                 remedy = ", which `stop --discard-ignored` deletes" * (set(work) == {IGNORED})

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import trio
 
+from fleettrio.attachments.projects.names import create_names
 from fleettrio.attachments.projects.packs import import_pack, opened, present
 from fleettrio.core.agents.spawn_client import requester
 from fleettrio.core.model.actions import Fail
@@ -18,13 +19,14 @@ from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.teams.transfers import CALL_S, Transfers, disk_errors
 from fleettrio.daemon.launch.launcher import resolve_cwd
+from fleettrio.daemon.launch.projects import note_returned
 from fleettrio.daemon.launch.worktree import check_source
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.schema import Done
-from fleettrio.schema.projects import ImportProject, Offered, OfferProject, UploadProject
+from fleettrio.schema.projects import ImportProject, NameCommits, Named, Offered, OfferProject, UploadProject
 from fleettrio.wire.kinds import Kind
 
 __all__ = ("ProjectMethods",)
@@ -47,9 +49,16 @@ class ProjectMethods:
         calls.serve("project.offer", OfferProject, self._offer)
         calls.serve("project.upload", UploadProject, self._upload)
         calls.serve("project.import", ImportProject, self._import)
+        calls.serve("project.name", NameCommits, self._name)
+        self._naming = trio.Lock()
 
     def methods(self) -> dict[str, Handler]:
-        return {"project.offer": self.offer, "project.upload": self.upload, "project.import": self.import_}
+        return {
+            "project.offer": self.offer,
+            "project.upload": self.upload,
+            "project.import": self.import_,
+            "project.name": self.name,
+        }
 
     async def offer(self, params: OfferProject, caller: Caller, _: Connection) -> Offered:
         host, by = self._calls.host(params.host), identity_of(caller)
@@ -68,11 +77,17 @@ class ProjectMethods:
         host, by = self._calls.host(params.host), identity_of(caller)
         return await self._calls.call(host, "project.import", params, Done, by=by, limit_s=CALL_S)
 
+    async def name(self, params: NameCommits, caller: Caller, _: Connection) -> Named:
+        host = self._calls.host(params.host)
+        return await self._calls.call(host, "project.name", params, Named, by=identity_of(caller), limit_s=CALL_S)
+
+    def _is_operator(self, origin: Origin) -> bool:
+        return origin.by == human_of(self._gateway.settings.me.fleet_id, origin.host)
+
     async def _offer(self, params: OfferProject, origin: Origin) -> Offered:
         await self._launches.refresh_profiles()
-        is_operator = origin.by == human_of(self._gateway.settings.me.fleet_id, origin.host)
         try:
-            if params.profile or not is_operator:
+            if params.profile or not self._is_operator(origin):
                 self._gateway.spawns.admission.check_project(params.profile, origin.host, origin.by)
         except Refused as refused:
             raise CallError(
@@ -107,6 +122,20 @@ class ProjectMethods:
         async with transfer.lock:
             await trio.to_thread.run_sync(_import, transfer.state, transfer.file, params.commit, abandon_on_cancel=True)
         return Done()
+
+    async def _name(self, params: NameCommits, origin: Origin) -> Named:
+        repository = self._transfers.get(origin, params.transfer).state
+        if not self._launches.launcher.projects.id_of(repository / ".git"):
+            return Named([*params.refs])  # a clone's names are its owner's
+        async with self._naming:
+            return await trio.to_thread.run_sync(_name, repository, params, self._is_operator(origin))
+
+
+def _name(repository: Path, params: NameCommits, is_operator: bool) -> Named:
+    with opened(repository) as repo:
+        left = create_names(repo, params, may_move=is_operator)
+        note_returned(repo.common_dir, {commit for ref, commit in params.refs.items() if ref not in left})
+    return Named(left)
 
 
 def _inspect(repository: Path, commits: list[str]) -> tuple[list[str], bool]:
