@@ -51,7 +51,8 @@ class AttentionItem(msgspec.Struct, kw_only=True):
     - `stalled`: tasks wait for a pool or an agent that cannot work.
     - `inactive`: an agent has a task, and has shown no activity for 30 minutes.
     - `run`: a run has stalled, could not start, or has finished and was not fetched. `id` begins with its id.
-    - `task`: a task ended without an answer.
+    - `unfetched`: a stopped agent's worktree has work that was not fetched.
+    - `task`: a task ended without an answer. An interrupted one is listed only if the operator sent it.
     - `message`: the operator has an unread message.
     - `more`: a host has `count` older items of the kind `reason`, beyond the 100 that it lists.
     """
@@ -151,6 +152,8 @@ class TaskReport(msgspec.Struct, kw_only=True):
     """The start of the answer, if its text is still stored."""
     answered_by: str | None
     """The id of the answer."""
+    is_blocked: bool = False
+    """Whether it is `delivered`, and its agent is at a dialog."""
 
 
 class Report(msgspec.Struct):

@@ -82,6 +82,8 @@ class Overview(msgspec.Struct, kw_only=True):
     """The requesters whose conversations `fold` left out."""
     scheduled: list[MessageView] = []
     """The matching scheduled sends, earliest first."""
+    blocked: dict[str, list[str]] = {}
+    """For each open task of an agent that is at a dialog, the global ids of those recipients."""
 
 
 METHODS: Methods = {

@@ -45,6 +45,20 @@ def test_report_has_each_task_of_both_hosts_once(laptop, box):
     assert [task.msg_id for task in call(laptop, "report", since=2**60).tasks] == ids[4:]
 
 
+def test_duration_omits_the_time_for_which_the_sender_was_away(laptop, box):
+    token = attach(box, "worker")
+    task = send(laptop, "worker@box").msg_id
+    take(box, token)
+    wait_state(laptop, task, "drained")
+    laptop.stop()
+    box.ok("reply", task, "done", token=token)
+    laptop.up()
+    wait_state(laptop, task, "answered")
+    wait_until("the box answers", lambda: not call(laptop, "report", since=0).unreached)
+    [sent], [received] = report(laptop), report(box)
+    assert (sent["host"], sent["duration_ms"]) == ("laptop", received["duration_ms"])
+
+
 def test_history_reads_and_follows_an_agent_of_the_box(laptop, box):
     token = attach(box, "worker")
     send(box, "worker", "one")

@@ -5,7 +5,7 @@ import pytest
 from fleettrio.errors import USAGE
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.attention import fail_task, items, notified, run_command, wait_item, wait_none
-from tests.support.e2e.calls import attach, call, send, take, take_texts
+from tests.support.e2e.calls import attach, call, send, take, take_texts, wait_state
 from tests.support.e2e.steering import refusal
 from tests.support.in_process import InProcessFleet
 
@@ -100,10 +100,31 @@ def test_rerun_resolves_the_task_that_it_replaces(alone):
     assert [item.msg_id for item in items(alone)] == [again] != [task]
 
 
+def test_task_that_a_lead_interrupted_is_not_listed(alone):
+    lead = attach(alone, "lead")
+    attach(alone, "slow", command=["/bin/sh", "-c", "cat > /dev/null; sleep 600"])
+    task = send(alone, "slow", token=lead).msg_id
+    wait_state(alone, task, "injected")
+    alone.ok("cancel", task, "--interrupt", token=lead)
+    wait_state(alone, task, "ended")
+    failed = fail_task(alone, token=lead)
+    assert wait_item(alone, "task").msg_id == failed
+
+
 def test_task_of_a_removed_agent_keeps_its_name(alone):
     fail_task(alone)
     alone.ok("stop", "broken")
     assert [item.agent for item in items(alone) if item.kind == "task"] == ["broken@laptop"]
+
+
+def test_conversation_of_a_replaced_agent_keeps_its_name(laptop, box):
+    attach(box, "worker")
+    task = send(laptop, "worker@box", wants_reply=False).msg_id
+    box.ok("stop", "worker")
+    wait_until("it is gone", lambda: not laptop.agent("worker@box"))
+    attach(box, "worker")
+    views = call(laptop, "overview").conversations
+    assert [view.recipient for view in views if view.msg_id == task] == ["worker@box"]
 
 
 def test_long_list_counts_what_it_leaves_out(alone):

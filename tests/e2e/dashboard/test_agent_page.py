@@ -226,6 +226,11 @@ def test_request_that_replaces_another_does_not_take_its_click(page, start_asker
     assert posted == [{"target": f"{agent.name}@beta", "shown": second}]
 
 
+def test_task_at_a_dialog_is_shown_as_blocked(page, start_asker):
+    visit(page, f"{start_asker(host='alpha').name}@alpha")
+    expect(card(page, "history").locator(".badge[data-value=blocked]")).to_be_visible()
+
+
 def test_action_without_an_id_is_refused(page, start_asker):
     agent = start_asker(host="alpha")
     before = peek(agent)  # which makes this the request that the daemon decides by default

@@ -144,3 +144,25 @@ def test_an_interrupted_removal_is_completed(laptop, box, repo, agent, tree, nam
         tree.folder.rename(f"{tree.folder}{REMOVED}")
     assert prune(box, repo, "--yes") is not None
     assert not any(box.paths.state_dir.glob(f"worktrees*/{name}*"))
+
+
+def test_only_tags_that_were_not_sent_keep_a_project(laptop, box, repo, name):
+    repo.git("tag", "-am", "release", "v1")
+    for has_own in (False, True):
+        [agent] = spawn_here(laptop, repo, "--name", name)
+        if has_own:
+            worktree_of(box, agent).git("tag", "-fam", "mine", "v1")
+        stop(laptop, repo, agent)
+        assert prune(box, repo, "--yes") is not has_own
+
+
+def test_a_stopped_agents_work_needs_the_operator_until_it_is_fetched(laptop, box, repo, agent, tree):
+    def listed():
+        return [(item.kind, item.command) for item in call(box, "attention").items if item.agent == agent]
+
+    tree.write(1, a_txt="work", _env="ignored")
+    assert listed() == []
+    stop(laptop, repo, agent)
+    assert listed() == [("unfetched", f"fleettrio fetch {agent}")]
+    fetch(laptop, repo, agent)
+    assert (listed(), tree.folder.exists()) == ([], True)

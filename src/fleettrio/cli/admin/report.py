@@ -39,7 +39,7 @@ def print_report(report: Report, since: int, here: str) -> None:
 
 
 def _word(task: TaskReport) -> str:
-    return one_line(_WORDS.get(task.outcome, task.outcome), 20)
+    return "blocked" if task.is_blocked else one_line(_WORDS.get(task.outcome, task.outcome), 20)
 
 
 def _print_task(task: TaskReport, here: str) -> None:

@@ -31,6 +31,7 @@ from fleettrio.daemon.api.agents.delegates import Delegates
 from fleettrio.daemon.api.agents.prune import PruneMethods
 from fleettrio.daemon.api.agents.relaunch import RelaunchMethods
 from fleettrio.daemon.api.agents.spawn import SpawnMethods
+from fleettrio.daemon.api.attention.items import LocalItems
 from fleettrio.daemon.api.attention.managed import ManagedHosts
 from fleettrio.daemon.api.attention.methods import AttentionMethods
 from fleettrio.daemon.api.auth.callers import CallerRules, TokenUse, hash_token
@@ -98,7 +99,8 @@ async def run_local_socket(
     host_calls = HostCalls(executor)
     methods: dict[str, Handler] = {}
     runners = Runners(config.paths, executor.gateway.settings.me.host, Delegates(executor), launches.env)
-    attention = AttentionMethods(executor, ManagedHosts(executor, host_calls, methods), notifier, runners.summaries)
+    items = LocalItems(executor, runners.summaries, launches.launcher.worktree_folder)
+    attention = AttentionMethods(executor, ManagedHosts(executor, host_calls, methods), notifier, items)
     heads = Heads(executor, host_calls)
     messages = InspectMethods(executor, heads)
     operator = OperatorMethods(executor, notifier)

@@ -64,7 +64,7 @@ function dialog(agent, peek, isLive) {
     request && decisionButtons(request, incomplete, mayDecide && isLive),
     request && !mayDecide && missingGrant("approve", "decide this request"),
     !mayDecide && explanation("not-decidable", request ? "Or answer it" : "Answer it", " in the agent's terminal on ", name(agent.host),
-      attach ? [": ", h("code", {}, attach)] : "."));
+      attach ? [": ", h("code", {}, `fleettrio peek ${agent.address} --terminal`)] : "."));
 }
 
 const taskLine = (task, label) =>

@@ -32,6 +32,7 @@ const KINDS = new Map(Object.entries({
   stalled: ["paused", "stalled", (item) => (item.target ? linkButton("Review", agentUrl(item.target), item.target) : button("Show pool", "show-activity"))],
   inactive: ["paused", "inactive", (item) => linkButton("Review", agentUrl(item.agent), `the task of ${item.agent}`)],
   run: ["working", "run", (item) => linkButton("Review", runUrl(item.id), `the run ${item.target}`)],
+  unfetched: ["paused", "unfetched", () => null],
   task: ["failed", "unanswered", (item) => button("Resend", "compose-resend", `${reference(item)} ${item.id}`, `the task for ${item.agent}`)],
   message: ["working", "unread", messageButtons],
   more: ["", "more", (item) => button("Dismiss all of that kind", "dismiss-items", item.id)],
@@ -52,7 +53,7 @@ function row(item) {
     h("div", { class: "content" }, sentence(item),
       h("span", { class: "hint" }, item.since > 0 && ` · ${age(item.since)}`, item.until > 0 && [" · until ", time(item.until)])),
     h("div", { class: "more-text" },
-      item.kind === "unreached" ? h("code", { title: item.preview }, item.command)
+      ["unreached", "unfetched"].includes(item.kind) ? h("code", { title: item.preview }, item.command)
       : item.trace_id ? h("a", { class: "excerpt", href: conversationUrl(item.trace_id) }, excerpt)
       : item.preview && excerpt),
     h("div", { class: "actions" }, buttons(item), canDismiss(item) &&

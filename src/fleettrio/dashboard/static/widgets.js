@@ -28,7 +28,9 @@ export function stateWord(value, reason = "") {
 }
 
 /** The state of a message. A held one also shows the reason that the operator must release it. */
-export function messageBadge({ state: value, reason }) {
+export function messageBadge({ state: value, reason, msg_id: id, gid }) {
+  const isBlocked = lookUp(state.blocked ?? {}, id, []).some((recipient) => !gid || recipient === gid);
+  if (isBlocked && ["injected", "drained"].includes(value)) return badge("blocked");
   const word = stateWord(value, reason);
   return word === "held" ? badge(reason, `held(${reason})`) : badge(value, word);
 }

@@ -11,6 +11,7 @@ from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.api.views.addresses import agents_named
 from fleettrio.daemon.api.views.conversations import Conversations
+from fleettrio.daemon.api.views.outages import is_at_dialog
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.history.conversations import ConversationFilter
 from fleettrio.ids import Gid, HostId, WallMs
@@ -45,7 +46,21 @@ class OverviewMethods:
             conversations=conversations,
             folded=self._conversations.folded(found),
             scheduled=self._conversations.scheduled(wanted),
+            blocked=self._blocked_tasks(),
         )
+
+    def _blocked_tasks(self) -> dict[str, list[str]]:
+        gateway = self._gateway
+        requests = gateway.outbox.requests
+        keys = {task.row.key for gid in gateway.roster.entities for task in gateway.tasks.of(gid)}
+        for host in requests.hosts():
+            if any(is_at_dialog(gid, gateway) for gid in requests.recipients(host)):
+                keys.update(requests.keys(host))
+        blocked: dict[str, list[str]] = {}
+        for msg_id, gid in sorted(keys):
+            if is_at_dialog(gid, gateway):
+                blocked.setdefault(msg_id, []).append(gid)
+        return blocked
 
     def _local_queues(self) -> Iterator[QueueView]:
         for gid in self._gateway.roster.entities:

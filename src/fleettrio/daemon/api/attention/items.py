@@ -12,12 +12,13 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from operator import attrgetter
+from pathlib import Path
 
 import trio
 
 from fleettrio.core.control.pause import ALL
 from fleettrio.core.fleet.inactive import INACTIVE
-from fleettrio.core.model.endings import end_reason
+from fleettrio.core.model.endings import INTERRUPTED, end_reason
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.rows import CALL, SIZE_SEPARATOR, AgentStatus, InboxRow, InboxState
 from fleettrio.core.tasks.availability import needs_person
@@ -25,6 +26,7 @@ from fleettrio.daemon.api.attention.runs import is_unfinished, needs_operator, r
 from fleettrio.daemon.api.attention.wording import PREVIEW
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.api.views.outages import unavailable_view
+from fleettrio.daemon.launch.worktree_records import unfetched_in
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store import attention as stored
 from fleettrio.ids import Gid, HostId, MsgId, short_id
@@ -37,7 +39,7 @@ __all__ = ("KINDS", "LocalItems", "rank")
 
 KINDS = (
     *("unreached", "question", "blocked", "unavailable", "held", "stalled", INACTIVE),
-    *("run", "task", "message", "more"),
+    *("run", "unfetched", "task", "message", "more"),
 )
 MAX_PER_KIND = 100
 _QUICK_SCAN_S, _REST_FACTOR = 0.05, 20
@@ -52,7 +54,8 @@ def rank(item: AttentionItem) -> tuple[int, int]:
 class LocalItems:
     """This host's items, without their wording. `summaries` describes its runs, and blocks."""
 
-    def __init__(self, executor: Executor, summaries: Callable[[], list[RunSummary]]) -> None:
+    def __init__(self, executor: Executor, summaries: Callable[[], list[RunSummary]], worktrees: Path) -> None:
+        self._worktrees = worktrees
         self._summaries = summaries
         self._executor = executor
         self._gateway = executor.gateway
@@ -92,6 +95,7 @@ class LocalItems:
         tasks = [self._task(task) for task in await self._unanswered_tasks() if task.msg_id not in dismissed]
         items = [*self._agents(), *self._held(), *self._stalls(), *self._inactive(), *self._unread(), *tasks]
         items += filter(needs_operator, runs)
+        items += self._unfetched()
         return [item for item in items if dismissed.get(item.id) != item.since]
 
     def _agents(self) -> Iterator[AttentionItem]:
@@ -170,6 +174,12 @@ class LocalItems:
                 preview=f"it waits for {task.waits_for}" if task and task.waits_for else "",
             )
 
+    def _unfetched(self) -> Iterator[AttentionItem]:
+        host = self._me.host
+        for folder, since in unfetched_in(self._worktrees).items():
+            agent = f"{folder.rpartition('-')[0]}@{host}"
+            yield AttentionItem(id=_id("unfetched", folder), kind="unfetched", host=host, since=since, agent=agent)
+
     def _unread(self) -> Iterator[AttentionItem]:
         """Yield the open questions and queued messages. A notice about a task is left to that task's item."""
         for row in self._gateway.ledger.rows.values():
@@ -193,12 +203,18 @@ class LocalItems:
         commits, started = self._store.commits, trio.current_time()
         if commits != self._scanned_commits and started >= self._next_scan:
             tasks = await self._store.history.read(stored.unanswered)
-            tasks = [task for task in tasks if task.sender not in self._gateway.delegations.by_gid]
+            tasks = [task for task in tasks if self._needs_operator(task)]
             self._former_names = await self._store.history.former_names({task.gid for task in tasks})
             self._unanswered, self._scanned_commits = tasks, commits
             took_s = trio.current_time() - started
             self._next_scan = started + _REST_FACTOR * max(0.0, took_s - _QUICK_SCAN_S)
         return self._unanswered
+
+    def _needs_operator(self, task: stored.Unanswered) -> bool:
+        """Leave a delegate's tasks to it. An agent knows of an interrupt: it asked for it, or has had a notice."""
+        if end_reason(task.reason, task.detail) == INTERRUPTED:
+            return task.sender == self._me.human
+        return task.sender not in self._gateway.delegations.by_gid
 
     def _task(self, task: stored.Unanswered) -> AttentionItem:
         roster = self._gateway.roster

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Container
+from collections.abc import Container
 
 import trio
 
@@ -33,7 +33,6 @@ from fleettrio.schema.attention import (
     ShowAgentState,
     ShowAttention,
 )
-from fleettrio.schema.runs import RunSummary
 
 __all__ = ("AttentionMethods",)
 
@@ -45,13 +44,11 @@ POLL_S, IDLE_POLL_S = 5.0, 30.0
 class AttentionMethods:
     """The handlers of this package."""
 
-    def __init__(
-        self, executor: Executor, managed: ManagedHosts, notifier: Notifier, summaries: Callable[[], list[RunSummary]]
-    ) -> None:
+    def __init__(self, executor: Executor, managed: ManagedHosts, notifier: Notifier, local: LocalItems) -> None:
         self._executor = executor
         self._here = executor.gateway.settings.me.host
         self._managed = managed
-        self._local = LocalItems(executor, summaries)
+        self._local = local
         self._run_alerts = RunAlerts(executor, notifier)
 
     def methods(self) -> dict[str, Handler]:

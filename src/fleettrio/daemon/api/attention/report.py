@@ -1,6 +1,7 @@
 """The `report` method: every task of a period, on this host and the hosts that it manages.
 
 A task is listed once, from its sender's record. A recipient's record stands in only if the sender's host is not asked.
+The duration is the recipient's if possible, because the sender's host may have slept until long after the outcome.
 Every host pages in the order of the tasks' ids, so one position continues all of them.
 """
 
@@ -15,6 +16,7 @@ from fleettrio.daemon.api.attention.managed import LIMIT_S, ManagedHosts
 from fleettrio.daemon.api.attention.wording import PREVIEW
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import Connection
+from fleettrio.daemon.api.views.outages import is_at_dialog
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.history import tasks as stored
 from fleettrio.ids import Gid, HostId
@@ -36,15 +38,26 @@ class Reports:
     async def report(self, params: ShowReport, _caller: Caller, _connection: Connection) -> Report:
         if params.senders is not None:
             return await self._local(params, params.senders)
-        hosts = self._managed.hosts()
-        senders: list[str] = [self._here, *(host for host in hosts if not self._managed.obstacle(host))]
-        requests = dict.fromkeys(hosts, replace(params, senders=senders))
+        requests = dict.fromkeys(self._managed.hosts(), replace(params, senders=[]))
         pages, unreached = await self._managed.ask(requests, "report", Report, 3 * LIMIT_S)
-        pages[self._here] = await self._local(params, [self._here, *pages])
-        found = {_position(task): replace(task, host=host) for host, page in pages.items() for task in page.tasks}
-        tasks = [found[position] for position in sorted(found)][: params.limit]
-        has_more = len(found) > len(tasks) or any(page.after for page in pages.values())
-        return Report(tasks, _position(tasks[-1]) if tasks and has_more else "", unreached)
+        pages[self._here] = await self._local(params, [])
+        found: dict[str, TaskReport] = {}
+        received: dict[str, TaskReport] = {}
+        for host, page in pages.items():
+            for task in page.tasks:
+                origin = task.sender.rpartition("@")[2]
+                records = received if origin != host and origin in pages else found
+                records[_position(task)] = replace(task, host=host)
+        positions = sorted({*found, *received})
+        listed = positions[: params.limit]
+        tasks = [self._completed(found[each], received.get(each)) for each in listed if each in found]
+        has_more = len(positions) > len(listed) or any(page.after for page in pages.values())
+        return Report(tasks, listed[-1] if listed and has_more else "", unreached)
+
+    def _completed(self, task: TaskReport, received: TaskReport | None) -> TaskReport:
+        timed = received if received and received.outcome == task.outcome else task
+        is_blocked = task.outcome == "delivered" and is_at_dialog(Gid(task.gid), self._executor.gateway)
+        return replace(task, duration_ms=timed.duration_ms, is_blocked=is_blocked)
 
     async def _local(self, params: ShowReport, senders: list[str]) -> Report:
         archive, (msg_id, _, gid) = self._executor.store.history, params.after.partition(" ")

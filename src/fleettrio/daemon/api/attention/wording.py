@@ -54,8 +54,9 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
             return f"{host} did not answer ({why}), so this list may be incomplete", fix
         case "question":
             return f"{agent} asks a question", f"answer {message} 'TEXT'"
-        case "blocked":
-            return f"{agent} is blocked at a dialog", f"peek {quote(agent)}"
+        case "blocked" | "inactive":
+            text = f"{agent} is blocked at a dialog" if item.kind == "blocked" else inactive_text(agent)
+            return text, f"peek {quote(agent)}"
         case "unavailable":
             advice = f"first {OUTAGE_FIXES[reason]}" if reason in OUTAGE_FIXES else "it is tried again automatically"
             return f"{outage_text(agent, reason)}; {advice}", resume
@@ -64,13 +65,13 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
         case "stalled":
             fix = f"relaunch {quote(item.target)}" if item.target else "list"
             return f"tasks from {host} are stalled at {agent} ({reason})", fix
-        case "inactive":
-            return inactive_text(agent), f"peek {quote(agent)}"
         case "run":
             name = item.target + f"@{host}" * (host != here)
             state = _RUN_STATES.get(item.state, f"is {item.state}")
             cause = ", but not every task succeeded" if reason == "incomplete" else reason and f" ({reason})"
             return f"the run {name} {state}{cause}", f"review --name {quote(name)}"
+        case "unfetched":
+            return f"{agent} was stopped with work that you have not fetched", f"fetch {quote(agent)}"
         case "task":
             cause = ": ".join(filter(None, (item.state, reason)))
             return f"a task for {agent} got no answer ({cause})", f"show {message}"

@@ -9,6 +9,7 @@ from functools import partial
 import msgspec
 
 from fleettrio.core.model.rows import InboxRow, SentRow
+from fleettrio.daemon.api.views.addresses import restore_names
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_view
 from fleettrio.daemon.runtime.executor import Executor
@@ -52,6 +53,7 @@ class Conversations:
                 is_broadcast = row.kind == Kind.BROADCAST
                 current = self._lookup.sent(row.msg_id, row.sender) if is_broadcast else self._lookup.refresh(row)
                 views += await self._viewer.sent([await current])
+        await restore_names(self._executor, views)
         by_trace = {view.trace_id: view for view in views}
         return [by_trace[row.trace_id] for row in latest]
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.obstacle import UNAVAILABLE, obstacle_of
 from fleettrio.core.model.outage import MAX_TEXT
-from fleettrio.core.model.rows import Entity, InboxRow, PeerEntity, SentRow
+from fleettrio.core.model.rows import AgentStatus, Entity, InboxRow, PeerEntity, SentRow
 from fleettrio.daemon.api.views.times import dated
-from fleettrio.ids import WallMs
+from fleettrio.ids import Gid, WallMs
 from fleettrio.schema import CLOCK_WARN_MS, Unavailable
 from fleettrio.states import outage_advice, outage_text
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("is_paused_in_task", "outage_cause", "outage_sentence", "unavailable_view", "until_text")
+__all__ = ("is_at_dialog", "is_paused_in_task", "outage_cause", "outage_sentence", "unavailable_view", "until_text")
 
 _SHORT_TEXT = 160
 """How much of the client's text a sentence quotes, so that the advice after it is never cut."""
@@ -59,3 +59,9 @@ def outage_sentence(address: str, outage: Unavailable, now: WallMs, *, tools: bo
     """Say why an agent is unavailable, until when, and what to do."""
     why = outage_text(address, outage.reason, one_line(outage.text, _SHORT_TEXT), until_text(outage, now))
     return f"{why}; {outage_advice(address, outage.reason, tools=tools)}"
+
+
+def is_at_dialog(gid: Gid, gateway: Gateway) -> bool:
+    """Return whether an agent of any host was last known to be blocked, and not because it is unavailable."""
+    agent = gateway.roster.find(gid)
+    return agent is not None and agent.status == AgentStatus.BLOCKED and not agent.unavailable
