@@ -22,9 +22,11 @@ from tests.support.processes import signal_each
 from tests.support.ssh.network import allow_login, start_sshd
 
 ROOT = Path(__file__).resolve().parents[3]
-STEERING, SPAWN, DASHBOARD, NOTIFICATIONS = PAGES = [
-    (ROOT / f"docs/how-to/{name}.md").read_text("utf-8") for name in ("steering", "spawn", "dashboard", "notifications")
+STEERING, TEAM, NEEDS_YOU = PAGES = [
+    (ROOT / f"docs/how-to/{name}.md").read_text("utf-8") for name in ("steering", "team", "notifications")
 ]
+_, SPAWN = TEAM.split("## Define a profile")
+NOTIFICATIONS, DASHBOARD = NEEDS_YOU.split("## Use the dashboard")
 REPOSITORY = """git init -qb main {0}; cd {0}; touch ages.py; git add .
 git -c user.name=Ann -c user.email=ann@example.org commit -qm first"""
 
@@ -114,11 +116,13 @@ def test_agents_are_spawned_and_sandboxed_as_the_guide_shows(desk):
     desk.env["PATH"] = f"/srv:{desk.env['PATH']}"  # the sandbox hides the home folder
     with desk.new_terminal() as terminal:
         terminal.run("mkdir -p ~/.config/fleettrio; fleettrio up --keep-env")
+    desk.install("make", 'echo "$@" > ~/made')
     configure(desk, SPAWN)
 
     run_page(SPAWN, {"desk": desk})
 
     assert key.exists()
+    assert (desk.home / "made").read_text() == "deps\n"
     assert [path.name[:-9] for path in key.parent.with_name("worktrees").iterdir()] == ["caged"]
 
 

@@ -12,6 +12,7 @@ from tests.support.ssh.network import STATE, allow_login, start_sshd
 __all__ = ("TEAM", "laptop_and_box", "run_team_guide")
 
 TEAM = (Path(__file__).resolve().parents[3] / "docs/how-to/team.md").read_text("utf-8")
+_ON_TWO_MACHINES = TEAM.partition("## Define a profile")[0]
 _PROJECTS = """
 git config --global user.name Ann; git config --global user.email ann@example.org
 for name in shop blog; do
@@ -49,8 +50,8 @@ def run_team_guide(machines, *, swaps_clients=False):
     laptop, box = machines["laptop"], machines["box"]
     laptop.sh(_PROJECTS)
     laptop.env["START"] = "shop"
-    swapped = re.sub("claude|codex", lambda name: "codex" if name[0] == "claude" else "claude", TEAM)
-    outputs = run_page(swapped if swaps_clients else TEAM, machines, compares=not swaps_clients)
+    swapped = re.sub("claude|codex", lambda name: "codex" if name[0] == "claude" else "claude", _ON_TWO_MACHINES)
+    outputs = run_page(swapped if swaps_clients else _ON_TWO_MACHINES, machines, compares=not swaps_clients)
     files = laptop.sh("cd shop; for each in $(git branch --list 'fleet/box/*'); do git ls-tree --name-only $each; done")
     expected = {f"{subject}.{kind}" for subject in ("parser", "printer", "lexer") for kind in ("txt", "draft")}
     assert set(files.text.split()) == {"a.py", *expected}
