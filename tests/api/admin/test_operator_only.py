@@ -39,6 +39,8 @@ def example(kind):
             return {field.encode_name: example(field.type) for field in kind.fields if field.required}
         case msgspec.inspect.ListType():
             return [example(kind.item_type)]
+        case msgspec.inspect.DictType():
+            return {}
         case msgspec.inspect.BytesType():
             return b"hi"
         case msgspec.inspect.LiteralType():
