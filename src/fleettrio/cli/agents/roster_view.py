@@ -62,7 +62,7 @@ def _print_profiles_and_panes(fleet: Fleet) -> None:
     for host in with_profiles:
         echo(one_line(f"profiles on {host.host}: {', '.join(host.profiles)}", 500), indent="  ")
     for agent in panes:
-        echo(f"to view {agent.name}: {agent.attach}", indent="  ")
+        print(one_line(f"to view {agent.name}: {agent.attach}", 1_000))  # unwrapped, for copying
 
 
 def _print_agents(agents: list[AgentView]) -> None:

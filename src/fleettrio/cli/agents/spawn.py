@@ -249,4 +249,4 @@ def _print_next_steps(client: Client, result: ControlResult, outcome: str) -> No
         when = {"ready": "is being delivered", "pending": later}.get(outcome, "waits until the agent can take it")
         note(f"the prompt {when}: fleettrio show {result.brief[-8:]}")
     if outcome != "pending" and (agent := _announced(client, result.gid)) and agent.attach:
-        note(f"to view the agent: {agent.attach}")
+        print(f"to view the agent: {one_line(agent.attach, 1_000)}", file=sys.stderr)  # unwrapped, for copying

@@ -44,6 +44,7 @@ from fleettrio.integrations.harnesses import find_integration
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.panes.tmux import TmuxError
+from fleettrio.panes.tmux_program import attach_line
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 from fleettrio.schema.spawns import Orphan
 from fleettrio.transports.process import find_program
@@ -121,7 +122,7 @@ def attach_command(paths: Paths, entity: Entity) -> str:
     """Return the command that opens an agent's pane, or "" if it does not run in the private tmux server."""
     server, _, pane = entity.target.rpartition(":")
     is_ours = entity.transport == "tmux" and server.rpartition("/")[2] == server_name(paths)
-    return f"tmux -L {server_name(paths)} attach -t {pane}" if is_ours and entity.status != "away" else ""
+    return attach_line(server_name(paths), pane) if is_ours and entity.status != "away" else ""
 
 
 def session_name(spawn_id: Gid, name: str) -> str:
