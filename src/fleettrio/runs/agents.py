@@ -152,7 +152,7 @@ class Agent:
         self._client = None
 
     def _wait(self, msg_id: str, limit_s: float) -> Waited:
-        """Wait once. A reply that another thread has just fetched can be missing from the result for a moment."""
+        """Wait once. A reply can be missing from the result while the daemon cannot store it."""
         deadline = time.monotonic() + _REPLY_S
         while True:
             waited: Waited = self._call("wait", Wait([msg_id], limit_s=limit_s, questions=False))

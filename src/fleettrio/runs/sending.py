@@ -15,6 +15,7 @@ from fleettrio._util.sizes import format_size
 from fleettrio.attachments.base import Call, FileError, Progress, no_progress
 from fleettrio.attachments.omissions import describe, name_list
 from fleettrio.attachments.projects.branches import resolve
+from fleettrio.attachments.projects.names import default_branch, tags_of
 from fleettrio.attachments.projects.packs import write_pack
 from fleettrio.attachments.projects.pieces import persist
 from fleettrio.attachments.projects.sending import folder_in, limit_of, offer_project, upload
@@ -72,10 +73,10 @@ def send_run(
     host = prepared.host
     _check_host(repo, plan, host)
     files = _included_files(repo)
-    branch = _default_branch(repo)
+    branch = default_branch(repo)
     tips = [*dict.fromkeys((repo.head, *branch.values()))]
     offer, offered = offer_project(call, repo, host, prepared.profiles[0].name if plan.cwd else "", plan.cwd, tips)
-    tags, annotated = _tags(repo)
+    tags, annotated = tags_of(repo)
     request = RunRequest(
         name=plan.name,
         project=offer.project,
@@ -146,24 +147,6 @@ def _included_files(repo: ScratchRepository) -> dict[str, tuple[int, bytes]]:
     found = {name: (repo.tree / name).stat() for name in sorted(ignored) if (repo.tree / name).is_file()}
     _check_size(sum(status.st_size for status in found.values()))
     return {name: (stat.S_IMODE(status.st_mode), (repo.tree / name).read_bytes()) for name, status in found.items()}
-
-
-def _default_branch(repo: ScratchRepository) -> dict[str, str]:
-    remote = "refs/remotes/origin/"
-    named = repo.query("symbolic-ref", "-q", f"{remote}HEAD", empty_on=(1, 128)).removeprefix(remote)
-    for name in filter(None, (named, repo.settings.get("init.defaultbranch"), "main", "master", "trunk")):
-        if commit := resolve(repo, f"refs/heads/{name}") or resolve(repo, remote + name):
-            return {f"refs/heads/{name}": commit}
-    return {}
-
-
-def _tags(repo: ScratchRepository) -> tuple[dict[str, str], list[str]]:
-    """Return the commit of each tag in the history of HEAD, and the names of the annotated ones."""
-    listed = repo.query("for-each-ref", "--merged", repo.head, "--format=%(refname) %(objectname)", "refs/tags")
-    objects = dict(line.split(" ") for line in listed.split("\n") if line and line.isprintable())
-    peeled = "".join(f"{each}^{{commit}}\n" for each in objects.values())
-    tags = dict(zip(objects, repo.git("cat-file", "--batch-check=%(objectname)", data=peeled).split(), strict=True))
-    return tags, [name for name in tags if tags[name] != objects[name]]
 
 
 def _taken(repo: ScratchRepository, name: str) -> list[str]:
