@@ -41,6 +41,17 @@ class Conversation:
             self.answer(task, "two", "one", wait)
         return ["a first reply was held"] * self.held_replies
 
+    def lead(self):
+        """Give more distinct tasks than the budget allows, and receive each reply in either way."""
+        for number in range(35):
+            self.pause()
+            task = self.send("one", "two")
+            wait = self.hosts["one"].await_answer(task, "one") if self.rng.random() < 0.1 else None
+            if not self.deliver(task, "two"):
+                return [f"task {number} was held"]
+            self.answer(task, "two", "one", wait)
+        return ["a first reply was held"] * self.held_replies
+
     def review(self):
         """Exchange new messages and replies until the operator's budget is used up."""
         budget = self.rng.choice((7, 40, 70))

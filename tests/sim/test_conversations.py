@@ -7,12 +7,13 @@ from fleettrio.core.inbound.budgets import Budgets
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from tests.sim.conversations import Conversation
 
-SCENARIOS = (Conversation.delegate, Conversation.review, Conversation.never_stop)
+SCENARIOS = (Conversation.delegate, Conversation.lead, Conversation.review, Conversation.never_stop)
 MUTANTS = {
     "no reply completes a call": (LoopGuard, "_complete_call", lambda *_: False),
     "every reply completes a call": (LoopGuard, "_complete_call", lambda *_: True),
     "a first reply can be held": (LoopGuard, "_is_first_reply", lambda *_: False),
     "a review gets deeper": (exchanges, "RETURNS_PER_EXCHANGE", 0),
+    "delegation uses the budget": (exchanges, "MAX_UNASKED", 0),
     "budgets do not travel": (Budgets, "learn", lambda *_: []),
 }
 

@@ -15,6 +15,9 @@ Rules:
 5. Memory is bounded per host, so one host cannot evict another's conversations.
 6. The notices that requests get no answer are a conversation with the gateway, whoever the requests went to. A notice
    counts as a request and its reply, if that request was sent after the last delivered notice.
+7. In *delegation*, one agent gives the tasks and the other only answers them. A new task after a first reply then has
+   the count of the task before it, and every first reply returns the depth. The sender's host decides this alone. An
+   agent that thanks for each reply in new words looks the same, so only a limited number of tasks is exempt.
 """
 
 from __future__ import annotations
@@ -32,6 +35,8 @@ __all__ = ("SIDES_PER_HOST", "Exchanges")
 
 SIDES_PER_HOST = 2_048
 RETURNS_PER_EXCHANGE = 8
+MAX_UNASKED = 8
+"""After this many messages that were not first replies, an agent no longer counts as one that only answers."""
 _EVERYTHING = ""
 _NONE = -1
 
@@ -49,6 +54,21 @@ class _Side(msgspec.Struct, gc=False):
     returns: int = 0
     received_at: int = 0
     """When the last delivered message arrived."""
+    owed: int = 0
+    """The number of its requests whose first reply has not been delivered."""
+    unasked: int = 0
+    is_answered: bool = False
+    """Whether the last delivered message was a first reply, and no task has followed it."""
+    tasks: set[int] | None = None
+    """The hashes of its exempt tasks."""
+
+    def exempt(self, task: bytes, allowance: int) -> None:
+        """Take back the last round trip if this task continues a delegation."""
+        self.tasks = self.tasks or set()
+        if self.unasked < MAX_UNASKED and len(self.tasks) < allowance and hash(task) not in self.tasks:
+            self.tasks.add(hash(task))
+            self.received = max(_NONE, self.received - 2)
+        self.is_answered = False
 
     def count(self, claimed: int | None) -> int:
         if self.sent is None:
@@ -65,15 +85,31 @@ class Exchanges:
         self._last_input: OrderedDict[str, int] = OrderedDict()
         """The number of the latest operator input for each gid or trace id."""
 
-    def sent(self, sender: Gid, recipient: Gid, host: HostId, trace_id: TraceId, depth: int, msg_id: MsgId) -> int:
-        """Record that `sender`, which is at `depth`, writes to an agent on `host`. Return the message's count."""
+    def sent(
+        self,
+        sender: Gid,
+        recipient: Gid,
+        host: HostId,
+        trace_id: TraceId,
+        depth: int,
+        msg_id: MsgId,
+        task: bytes | None,
+        allowance: int,
+    ) -> int:
+        """Record that `sender`, which is at `depth`, writes to an agent on `host`. Return the message's count.
+
+        `task` is the content of a message that wants a reply. At most `allowance` of them are exempt.
+        """
         side = self._side(host, (sender, recipient, trace_id))
+        side.owed += task is not None
         if (
             side.sent is None
             or side.sent == _NONE
             or not side.received_at
             or msg_id_wall_ms(msg_id) >= side.received_at
         ):
+            if side.is_answered and task is not None:
+                side.exempt(task, allowance)
             side.sent = side.received + 1
         side.depth = depth
         return side.sent
@@ -82,7 +118,7 @@ class Exchanges:
         """Return the count of a received message whose header says `claimed`."""
         return 0 if claimed == 0 else self._side(row.from_host, (row.gid, row.sender, row.trace_id)).count(claimed)
 
-    def delivered(self, row: InboxRow, claimed: int | None, *, is_call: bool) -> int:
+    def delivered(self, row: InboxRow, claimed: int | None, *, is_call: bool, is_first_reply: bool) -> int:
         """Record a delivery, and return the depth at which it leaves the recipient.
 
         A call is never a response. Nor is a message without a count, since its host relies on depth to end a loop.
@@ -92,6 +128,12 @@ class Exchanges:
         if count > max(side.received, 0):
             side.returns = RETURNS_PER_EXCHANGE
         side.received, side.received_at = count, row.arrived_at
+        side.is_answered = is_first_reply and side.owed > 0 and claimed is not None
+        if side.is_answered:
+            side.owed -= 1
+            side.returns += 1
+        else:
+            side.unasked += 1
         if is_call or claimed is None or side.depth is None or not side.returns:
             return row.depth
         side.returns -= 1
@@ -127,5 +169,7 @@ class Exchanges:
         if side.since < self._input_seq:
             if any(self._last_input.get(part, 0) > side.since for part in (*name, _EVERYTHING)):
                 side.sent = side.received = _NONE
+                side.unasked = 0
+                side.tasks = None
             side.since = self._input_seq
         return side

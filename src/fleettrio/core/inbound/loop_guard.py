@@ -23,6 +23,7 @@ Invariants:
 7. A flow stays held only while one of its held rows is queued, so the number of rows bounds memory use.
 8. An outcome notice counts as a reply, except that it can be held: the requests of its loop may reach no other host's
    guard. A wake-up counts towards nothing and is never held (`core.model.notices`).
+9. Delegation uses none of the budget (`core.inbound.exchanges`), unless the operator has set one for the trace.
 """
 
 from __future__ import annotations
@@ -51,6 +52,8 @@ __all__ = ("LOOP", "LoopGuard")
 LOOP = "loop"
 MIN_SWEEP = 1_024
 """The size from which the tables of held flows and of arrivals are searched for finished messages."""
+TASKS_PER_EXCHANGE = 10
+"""How many delegated tasks are exempt, for each exchange of the configured budget."""
 _COUNTED_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.COORD})
 
 Flow = tuple[Gid, Gid, TraceId]
@@ -126,18 +129,20 @@ class LoopGuard:
             return envelope
         depth = (envelope.depth or 1) - 1
         repeats, after_call = 0, None
+        task = None
         if envelope.kind == Kind.REPLY:
             depth = min(depth, self._depths.next_hop(sender).depth - 1)
         else:
             key = (envelope.msg_id, recipient)
-            repeats = self._repeats.sent(
-                key, sender, host, _content(envelope, body), now.wall, is_call=bool(envelope.call)
-            )
+            content = _content(envelope, body)
+            repeats = self._repeats.sent(key, sender, host, content, now.wall, is_call=bool(envelope.call))
+            task = content if envelope.expects_reply else None
             after_call = self._after_call.pop((sender, recipient), None)
         budget, budget_at = self.budgets.get(trace_id)
+        allowance = 0 if budget else TASKS_PER_EXCHANGE * self._limits.budget
         return msgspec.structs.replace(
             envelope,
-            exchange=self._exchanges.sent(sender, recipient, host, trace_id, depth, envelope.msg_id),
+            exchange=self._exchanges.sent(sender, recipient, host, trace_id, depth, envelope.msg_id, task, allowance),
             repeats=repeats or None,
             after_call=None if after_call is envelope.call else after_call,
             budget=budget,
@@ -229,7 +234,11 @@ class LoopGuard:
             is_exchange = row.kind in _COUNTED_KINDS and self._is_between_agents(row)
             counted.append(row)
             depths.append(
-                self._exchanges.delivered(row, arrival.exchange, is_call=arrival.is_call) if is_exchange else row.depth
+                self._exchanges.delivered(
+                    row, arrival.exchange, is_call=arrival.is_call, is_first_reply=arrival.is_first_reply
+                )
+                if is_exchange
+                else row.depth
             )
         self._depths.delivered(*counted, depths=depths)
 

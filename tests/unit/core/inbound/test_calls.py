@@ -3,6 +3,8 @@
 import msgspec
 import pytest
 
+from fleettrio.core.inbound import repeats
+from fleettrio.core.inbound.exchanges import MAX_UNASKED
 from fleettrio.core.inbound.loop_guard import LOOP, LoopGuard
 from fleettrio.core.model import requests as ask
 from fleettrio.daemon.api.views.holds import with_hold
@@ -94,6 +96,7 @@ def test_agents_that_call_each_other_in_turn_are_held(fleet, is_call, expected):
 @pytest.mark.parametrize(("body", "expected"), [(None, 25), (b"thanks", 2)])
 def test_call_that_is_not_awaited_counts_like_any_message(fleet, body, expected):
     world, alpha, beta = fleet
+    start_with_budget(world, alpha, 50)
 
     def step(_):
         world.clock.advance(2)  # stay below the rate limit
@@ -104,6 +107,7 @@ def test_call_that_is_not_awaited_counts_like_any_message(fleet, body, expected)
 
 def test_completed_calls_do_not_hide_the_exchange_between_them(fleet):
     world, alpha, beta = fleet
+    start_with_budget(world, alpha, 50)
 
     def step(number):
         waits = number % 2 == 1
@@ -123,6 +127,51 @@ def test_abandoned_calls_count_as_repeated_bodies_and_are_rate_limited(fleet, bo
         return deliver(world, beta, task, "two")
 
     assert count_until_held(abandon) == expected
+
+
+# --- delegation
+
+
+def delegate(world, alpha, beta, **fields):
+    world.clock.advance(2)  # stay below the rate limit
+    return call(world, alpha, "one", beta, "two", waits=False, **fields)
+
+
+def test_new_tasks_whose_replies_wake_their_sender_count_only_after_500(fleet):
+    assert next(number for number in range(600) if not delegate(*fleet)) == 500 + 25
+
+
+def test_task_that_is_repeated_now_and_then_is_exempt_only_once(fleet, monkeypatch):
+    monkeypatch.setattr(repeats, "WINDOW_MS", 1)
+    assert count_until_held(lambda number: delegate(*fleet, body=b"%d" % (number % 2))) == 2 + 25
+
+
+def test_batches_whose_replies_wake_their_sender_add_no_depth(fleet):
+    world, alpha, beta = fleet
+    start_with_budget(world, alpha, None)
+    for _ in range(3):
+        tasks = [alpha.send(f"two@{beta.name}", sender="one") for _ in range(10)]
+        assert all(deliver(world, beta, task, "two") for task in tasks)
+        assert all(deliver(world, alpha, beta.reply(task, "two"), "one") for task in tasks)
+        world.clock.advance(20)
+    assert depth_of(alpha, "one") == 1
+
+
+@pytest.mark.parametrize("replies_last", [False, True])
+def test_agents_that_answer_and_also_give_each_other_tasks_are_held(fleet, replies_last):
+    world, alpha, beta = fleet
+
+    def step(_):
+        world.clock.advance(4)
+        if not replies_last:
+            return delegate(*fleet) and call(world, beta, "two", alpha, "one", waits=False)
+        task = alpha.send(f"two@{beta.name}", sender="one")
+        is_free = deliver(world, beta, task, "two") and deliver(
+            world, alpha, beta.send("one@alpha", sender="two"), "one"
+        )
+        return is_free and deliver(world, alpha, beta.reply(task, "two"), "one")
+
+    assert 25 <= count_until_held(step) <= 25 + MAX_UNASKED
 
 
 # --- replies
