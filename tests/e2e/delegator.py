@@ -1,7 +1,7 @@
 """The model of every agent in the guide "Let agents delegate". It calls tools through `fleettrio mcp`.
 
 With the argument `connect`, list the tools and stay connected, as a client does from its start. Two files in the home
-directory steer it: a subagent runs until `tested` exists, and the turns of `critic` fail once `outage` does.
+directory steer it: a subagent runs until `tested` exists, and the turns of `reviewer` fail once `outage` does.
 """
 
 import json
@@ -69,8 +69,6 @@ def answer(prompt):
         if (HOME / "outage").exists():
             return "!fail"
         return findings(body if "\n+" in body else run("git", "diff").decode())
-    if "did not answer" in body:
-        return "critic failed, so your changes have not been reviewed."
     if not fixing.exists():
         return f"reviewer found one problem: {body}"
     if body == "Approved.":

@@ -375,6 +375,10 @@ _USAGE = """usage: fleettrio mcp [--names compat]
 Serve MCP on standard input and output. A harness starts this command.
 `--names compat` adds the tools msg_send, inbox_read, inbox_ack, session_wake.
 
+It acts as the agent whose session starts it. For any other client, run
+`fleettrio attach --name NAME`, and give this command the FLEETTRIO_TOKEN
+that it prints.
+
 Example:
   claude mcp add --scope user fleet -- fleettrio mcp
 """

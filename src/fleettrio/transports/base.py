@@ -20,6 +20,7 @@ from fleettrio.integrations.harnesses.work import WorkReport
 
 __all__ = (
     "AgentState",
+    "Brief",
     "Delivery",
     "DeliveryOutcome",
     "ManagedTransport",
@@ -30,6 +31,15 @@ __all__ = (
     "Transport",
     "Turn",
 )
+
+
+class Brief(msgspec.Struct, frozen=True):
+    """What replaces the header of a reply that is shown among others (`transports.text.frame.together`)."""
+
+    shared: tuple[str, ...]
+    """The lines that adjacent replies need only once."""
+    title: str
+    replaced_lines: int
 
 
 class Text(msgspec.Struct, frozen=True):
@@ -45,11 +55,18 @@ class Text(msgspec.Struct, frozen=True):
     """The messages that it carries, for a `RecoverableTransport`."""
     asker: str = ""
     """The gid of the sender that awaits a reply, for an ACP agent."""
+    sender: str = ""
+    """`name@host`."""
+    brief: Brief | None = None
 
     @property
     def tagged_notice(self) -> str:
         """The notice with the nonce, for channels that cannot carry the body but confirm by nonce."""
         return f"[fleettrio {self.nonce}] {self.notice}"
+
+    def as_notice(self) -> Text:
+        """Return a copy that has the tagged notice in place of the frame."""
+        return msgspec.structs.replace(self, framed=self.tagged_notice, brief=None)
 
 
 class Reserved(msgspec.Struct, frozen=True):

@@ -32,7 +32,11 @@ __all__ = (
 
 MAX_NONCES = 8_192
 _TAG = re.compile(r"\[fleettrio ([0-9a-f]{8})\]")
-_SHORT_ID = re.compile(r"^(?:\[fleettrio \w+\] )?(?:(?<=\] )end of|fleettrio: message) ([0-9a-f]{8}) ", re.MULTILINE)
+_SHORT_ID = re.compile(
+    r"^(?:\[fleettrio \w+\] (?:end of |(?=\w+ from \S+ answers ))|(?:\[fleettrio \w+\] )?fleettrio: message )"
+    r"([0-9a-f]{8}) ",
+    re.MULTILINE,
+)
 
 MAX_EXPECTED = 1024
 """Maximum number of expected markers. A marker stays after its transport times out, so a late report still counts."""

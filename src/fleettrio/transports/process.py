@@ -77,7 +77,7 @@ class ProcessTransport:
     """Runs `argv` (without a shell) in `cwd` with exactly `env`, which defaults to this process's environment.
 
     Output is appended to the file `output`, or discarded if that is None. The latest run's standard error is kept
-    beside it. `FLEETTRIO_MSG_ID` is set to the message's short id.
+    beside it. `FLEETTRIO_MSG_ID` is set to the message's short id, and `FLEETTRIO_SENDER` to its sender's address.
     """
 
     name = "process"
@@ -271,7 +271,7 @@ class ProcessTransport:
                 stdout=output,
                 stderr=errors,
                 cwd=self._cwd,
-                env={**self._env, _ID_VARIABLE: text.short_id},
+                env={**self._env, _ID_VARIABLE: text.short_id, "FLEETTRIO_SENDER": text.sender},
                 start_new_session=True,
             )
         failpoint("R5-command-started")

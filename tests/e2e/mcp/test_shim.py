@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.daemon.api.mcp.formatting import POLL_AGAIN
 from fleettrio.integrations.mcp_offline import DAEMON_STOPPED
 from fleettrio.integrations.mcp_shim import HOLD_S, LINE_LIMIT
 from fleettrio.testing.fleet import Fleet
@@ -229,5 +228,5 @@ async def test_waiting_call_sends_progress_notifications(running_host: Host, tok
 
     async with sdk_client(running_host, token) as client:
         again = await client.call_tool("fleet_poll", {"wait_s": 9}, progress_callback=on_progress)
-    assert tool_data(again)["next"] == POLL_AGAIN
+    assert tool_data(again)["messages"] == []
     assert updates == [(5.0, 9.0)]

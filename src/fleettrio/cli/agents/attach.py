@@ -67,7 +67,7 @@ def fresh_setting(fresh: bool | None) -> bool | msgspec.UnsetType:
     metavar="[TARGET]",
     help="Deliver to this herdr terminal, pane or name (default: the current pane).",
 )
-@click.option("--command", help="Run this command for each message, passing it on standard input.")
+@click.option("--command", help="Run this command for each message, with its frame on standard input.")
 @click.option("--stream", is_flag=True, help="Keep --command running and write one JSON line per message.")
 @click.option(
     "--transport", default="", metavar="NAME", help="Deliver through this transport: http, codex-queue or a plugin."
@@ -109,6 +109,9 @@ def attach(
 
     Prints a shell command that exports the agent's token. Give the name of an existing agent to reattach it; without
     --group, it keeps its groups.
+
+    A --command reads the frame: lines about the message, around body lines that begin with "│ ". FLEETTRIO_MSG_ID and
+    FLEETTRIO_SENDER name the message and its sender. To get only the body, use `sed -n 's/^│ //p'`.
 
     In a pane, a program without a harness file gets only a one-line notice, and only at a plain prompt on its last
     line. A full-screen client receives nothing; start it with `fleettrio acp --name NAME -- COMMAND` if it supports the

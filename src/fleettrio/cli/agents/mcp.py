@@ -21,5 +21,8 @@ def mcp(names: str | None) -> int:
 
     Configure your MCP client to start this command. It forwards tool calls to the daemon and reconnects if the daemon
     restarts.
+
+    It acts as the agent whose session starts it. For any other client, run `fleettrio attach --name NAME`, and give
+    this command the FLEETTRIO_TOKEN that it prints.
     """
     return main(["--names", names] if names else [])

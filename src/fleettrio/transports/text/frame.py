@@ -8,18 +8,20 @@ Invariants:
 3. The first character is one that opens no menu in an agent's input box (none of `/ ! # @ ?`).
 4. All external text (names, notes and the body) is sanitised here, even if it was sanitised before.
 5. Scripts parse the frame: the last line always begins `end of ID · `, and in the shell form the first `KIND ID from`.
+6. Only replies that are shown together share lines. Each of them keeps its nonce, its id and its sender.
 """
 
 from __future__ import annotations
 
 import bisect
+import itertools
 import re
 from collections.abc import Callable, Sequence
 
 import msgspec
 
 from fleettrio._util.sizes import format_size
-from fleettrio.transports.base import Text
+from fleettrio.transports.base import Brief, Text
 from fleettrio.transports.text.sanitise import BODY_MARK as MARK
 from fleettrio.transports.text.sanitise import clean, clean_with_changes, escape, one_line
 from fleettrio.transports.tools import SHELL, Interface
@@ -32,8 +34,10 @@ __all__ = (
     "TaskInfo",
     "frame",
     "join",
+    "joined",
     "quote",
     "reminder",
+    "together",
     "unframe",
     "withdrawal",
 )
@@ -90,11 +94,13 @@ class FrameInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The short id of the recipient's request whose reply or outcome this is."""
     excerpt: str = ""
     """The beginning of that request."""
-    remaining: int = 0
-    """The number of other requests whose results are still to come: those of `tasks`, or else all."""
+    remaining: int | None = None
+    """The number of other requests whose results are still to come: those of `tasks`, or else all. Only for models."""
     tasks: Sequence[TaskInfo] = ()
     withdrawn: Sequence[str] = ()
     """The short ids of failed tasks that the recipient must not take up again."""
+    replaces: str = ""
+    """The short id of the message that this one supersedes."""
     auto: bool = False
     """Whether the sender's gateway sent the agent's final output as an automatic reply."""
     repeat: bool = False
@@ -133,6 +139,7 @@ def frame(
         body_text = escape(body_text.encode() if isinstance(body_text, str) else body_text)
     sanitised, changed = clean_with_changes(body_text)
     body, notes = sanitised[offset:], _header_lines(facts, short)
+    header_lines = len(notes)
     if escaped:
         notes.append("exact body: each \\xNN stands for one byte")
     elif changed:
@@ -168,14 +175,46 @@ def frame(
         text = render(body.rfind("\n", length // 2, length) + 1 or length)
     notice = f"fleettrio: message {short} waits in your inbox, read it: {facts.interface.read(short)}"
     notice += f" · {withdrawal(facts.withdrawn)}" if facts.withdrawn else ""
-    return Text(framed=text, notice=notice, short_id=short, nonce=nonce)
+    brief = _brief(facts, short, header_lines) if facts.request and "\\@" not in text else None
+    return Text(framed=text, notice=notice, short_id=short, nonce=nonce, sender=facts.sender, brief=brief)
+
+
+def _brief(facts: FrameInfo, short: str, header_lines: int) -> Brief | None:
+    """Shorten the header of an agent's reply, unless it has anything else to say."""
+    if facts.is_person or facts.from_gateway or facts.wants_reply or facts.repeat or facts.stale or facts.withdrawn:
+        return None
+    shared = (f"each reply is from an agent, {_NOT_THE_USER}{_remaining(facts)}", *_task_lines(facts))
+    title = f"{short} from {one_line(facts.sender, NAME_LIMIT)} answers {_request(facts)}"
+    return Brief(shared, f"{title} · automatic" if facts.auto else title, header_lines)
+
+
+def together(texts: Sequence[Text]) -> list[list[str]]:
+    """Return the frames of messages that are shown at once, in groups. A group of replies has one header and footer."""
+    groups: list[list[str]] = []
+    for shared, adjacent in itertools.groupby(texts, lambda text: text.brief.shared if text.brief else ()):
+        run = [*adjacent]
+        if not shared or len(run) == 1:
+            groups += [[text.framed] for text in run]
+            continue
+        groups.append([])
+        for text in run:
+            assert text.brief
+            notes = (*shared, text.brief.title) if text is run[0] else (text.brief.title,)
+            rest = text.framed.split("\n")[text.brief.replaced_lines : None if text is run[-1] else -1]
+            groups[-1].append("\n".join([*(f"[fleettrio {text.nonce}] {note}" for note in notes), *rest]))
+    return groups
+
+
+def joined(texts: Sequence[Text]) -> str:
+    """Return the frames of messages that are shown at once, as one text."""
+    return "\n\n".join(map("\n".join, together(texts)))
 
 
 def join(first: Text, others: Sequence[Text]) -> Text:
     """Combine messages that share a turn. The first one's markers confirm the delivery of all."""
-    framed = "\n\n".join(text.framed for text in (first, *others))
+    framed = joined((first, *others))
     notice = f"{first.notice} · then read these in the same way: {' '.join(text.short_id for text in others)}"
-    return msgspec.structs.replace(first, framed=framed, notice=notice)
+    return msgspec.structs.replace(first, framed=framed, notice=notice, brief=None)
 
 
 def _file_name(name: str) -> str:
@@ -244,6 +283,8 @@ def _header_lines(facts: FrameInfo, short: str) -> list[str]:
     lines = [" · ".join(parts)]
     if facts.withdrawn:
         lines.append(withdrawal(facts.withdrawn))
+    if facts.replaces:
+        lines.append(f"replaces this sender's message {one_line(facts.replaces, NAME_LIMIT)}: stop any work on that")
     if is_message and intent != "warning":
         then = f", then reply once to id={short}" if facts.wants_reply else ""
         lines.append(f"carry out what this message asks{then}")
@@ -265,16 +306,28 @@ def _header_lines(facts: FrameInfo, short: str) -> list[str]:
 
 def _context_lines(facts: FrameInfo) -> list[str]:
     """Say which request a message is the result of, and which tasks it continues."""
-    lines = [
+    if not facts.request:
+        return _task_lines(facts)
+    verb = "no answer to" if facts.from_gateway else "answers"
+    return [f"{verb} your request {_request(facts)}{_remaining(facts)}", *_task_lines(facts)]
+
+
+def _task_lines(facts: FrameInfo) -> list[str]:
+    return [
         f"continues task {one_line(task.short_id, NAME_LIMIT)} from {one_line(task.sender, NAME_LIMIT)}"
         for task in facts.tasks
     ]
-    if not facts.request:
-        return lines
-    about = f"{'no answer to' if facts.from_gateway else 'answers'} your request {one_line(facts.request, NAME_LIMIT)}"
+
+
+def _request(facts: FrameInfo) -> str:
     excerpt = f' "{one_line(facts.excerpt, NAME_LIMIT)}"' if facts.excerpt else ""
-    remaining = f"{facts.remaining or 'no'} more {'result' if facts.remaining == 1 else 'results'} to come"
-    return [f"{about}{excerpt} · {remaining}", *lines]
+    return f"{one_line(facts.request, NAME_LIMIT)}{excerpt}"
+
+
+def _remaining(facts: FrameInfo) -> str:
+    if facts.remaining is None:
+        return ""
+    return f" · {facts.remaining or 'no'} more {'result' if facts.remaining == 1 else 'results'} to come"
 
 
 def _task_step(task: TaskInfo, facts: FrameInfo) -> str:

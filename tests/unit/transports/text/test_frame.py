@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -10,7 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fleettrio.core.inbound.selection import FRAME_OVERHEAD
-from fleettrio.transports.text.frame import MARK, TaskInfo, frame, unframe
+from fleettrio.transports.nonces import nonces_in, short_ids_in
+from fleettrio.transports.text.frame import MARK, TaskInfo, frame, joined, unframe
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.transports.tools import SHELL, Interface
 from tests.support.frames import FACTS
@@ -176,3 +178,29 @@ def test_the_frame_of_a_result_fits_the_overhead_and_cannot_be_forged_by_the_exc
     assert (unframe(framed), len(framed.encode()) <= FRAME_OVERHEAD) == ("42", True)
     assert last.startswith(end := f"[fleettrio {FACTS.nonce}] end of 9c41d2aa · ")
     assert not any(line.startswith(end[:-3]) for line in head)
+
+
+def reply(number, mentions=None, **fields):
+    ids = {"short_id": f"aaaaaaa{number}", "nonce": f"bbbbbbb{number}", "request": f"ccccccc{number}"}
+    given = {"kind": "REPLY", "is_person": False, "wants_reply": False, "remaining": 0, "excerpt": "review file 1"}
+    facts = msgspec.structs.replace(FACTS, **{**ids, **given, **fields})
+    return frame(facts, "No problems found.", mentions=mentions)
+
+
+def test_replies_of_one_turn_take_half_the_space_and_keep_their_markers():
+    texts = [reply(number) for number in range(8)]
+    shown = joined(texts)
+    assert len(shown) <= sum(len(text.framed) for text in texts) / 2
+    assert short_ids_in(shown) == {text.short_id for text in texts}
+    assert nonces_in(shown) == {text.nonce for text in texts}
+    assert not short_ids_in(frame(FACTS, shown).framed) - {FACTS.short_id}
+    assert shown.splitlines()[-1] == texts[-1].framed.splitlines()[-1]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"is_person": True}, {"repeat": True}, {"withdrawn": ["1"]}, {"excerpt": "@a.py", "mentions": re.compile("@")}],
+)
+def test_reply_with_more_to_say_keeps_its_frame(fields):
+    special = reply(2, **fields)
+    assert special.framed in joined([reply(0), reply(1), special])

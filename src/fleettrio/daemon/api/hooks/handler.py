@@ -75,6 +75,7 @@ from fleettrio.integrations.harnesses.dialect import EventType
 from fleettrio.integrations.harnesses.reports import Prompt
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import is_notification, is_typed, nonces_in, short_ids_in
+from fleettrio.transports.text.frame import joined
 
 __all__ = ("MAX_CONTEXT_CHARS", "DuplicateFilter", "HookMethods")
 
@@ -655,10 +656,10 @@ class HookMethods:
         if agent.status_file is None or event.kind is not EventType.PROMPT:
             agent.turns.returned(message.msg_id for message in messages)
         texts = [
-            message.text.tagged_notice if call.dialect.alters(event, message.text.framed) else message.text.framed
+            message.text.as_notice() if call.dialect.alters(event, message.text.framed) else message.text
             for message in messages
         ]
-        return "\n\n".join(filter(None, (notes, *texts)))
+        return "\n\n".join(filter(None, (notes, joined(texts))))
 
     async def _report(self, call: Call, kind: EventType) -> None:
         """Record the agent's state, for the core and for the transports."""
@@ -681,4 +682,4 @@ def _answer(call: Call, output: bytes, wait_s: float) -> schema.HookAnswer:
 
 
 def _joined(messages: list[FramedMessage]) -> str:
-    return "\n\n".join(message.text.framed for message in messages)
+    return joined([message.text for message in messages])

@@ -7,9 +7,11 @@ from typing import Any
 from fleettrio.core.model.obstacle import UNAVAILABLE
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
-from fleettrio.daemon.api.mcp.formatting import sent_entries
+from fleettrio.daemon.api.mcp.formatting import fitting, sent_entries
+from fleettrio.daemon.api.mcp.own_tasks import last_activity, list_tasks, status_line
+from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.outages import outage_cause
-from fleettrio.ids import WallMs
+from fleettrio.ids import Gid, MsgId, WallMs
 from fleettrio.schema import AgentView, Fleet, HostView, MessageView, Traced
 from fleettrio.schema.claims import Claimed
 from fleettrio.schema.fleet import CANNOT_DECRYPT
@@ -18,6 +20,7 @@ from fleettrio.transports.text.sanitise import one_line
 __all__ = ("claim", "list_fleet", "trace")
 
 MAX_TRACED = 50
+_LABELS = {"waiting": "queued messages", "paused": "paused by"}
 
 
 async def list_fleet(call: Call, _params: args.ListArgs) -> ToolResult:
@@ -50,21 +53,50 @@ def _host(view: HostView) -> dict[str, Any]:
 
 
 def _line(entry: dict[str, Any]) -> str:
-    first, *rest = (f"{key} {value}" if key in ("encryption", UNAVAILABLE) else value for key, value in entry.items())
-    columns = (", ".join(str(item) for item in value) if isinstance(value, list) else str(value) for value in rest)
-    return f"{first}: {' · '.join(columns)}"
+    (_, name), (_, status), *rest = entry.items()
+    columns = (
+        f"{_LABELS.get(key, key)} {', '.join(value) if isinstance(value, list) else value}" for key, value in rest
+    )
+    return f"{'host ' * ('host' in entry)}{name}: {' · '.join((status, *columns))}"
 
 
 async def trace(call: Call, params: args.TraceArgs) -> ToolResult:
+    if not params.id:
+        return await list_tasks(call, params.offset)
     traced: Traced = await call.request("trace", id=params.id, local=False)
-    messages = [_trace_entry(call, view) for view in _deduplicate(traced.messages)][:MAX_TRACED]
+    views = _deduplicate(traced.messages)
+    is_whole = traced.trace_id.startswith(params.id.lower()) or traced.trace_id.endswith(params.id.lower())
+    chosen = views if is_whole else await _with_follow_ups(call, params.id, views)
+    messages = fitting(call, await _trace_entries(call, chosen[params.offset :][:MAX_TRACED]))
     data: dict[str, Any] = {"trace": traced.trace_id, "messages": messages}
+    steps = []
+    if more := len(chosen[(end := params.offset + len(messages)) :]):
+        steps.append(f"{more} more: repeat the call with offset={end}.")
+    if unrelated := len(views) - len(chosen):
+        steps.append(f'{unrelated} more in the same conversation: fleet_trace(id="{traced.trace_id}").')
+    if more or unrelated:
+        data["more"] = more + unrelated
     if traced.others:
         data["between_others"] = traced.others
+        steps.append(f"{traced.others} between other agents are not shown.")
     if traced.silent:
         data["no_word_from"] = traced.silent
-    lines = [f"{m['id']} {m['kind']} {m['from']} to {m['to']}: {m['says']}" for m in messages]
+        steps.append(f"No response from {', '.join(traced.silent)}.")
+    lines = [status_line(f"{entry['id']} {entry['kind']} {entry['from']}", entry) for entry in messages]
+    if steps:
+        data["next"] = call.interface.qualify(" ".join(steps))
+        lines.append(data["next"])
     return ToolResult(data, "\n".join(lines) or "No messages found.")
+
+
+async def _with_follow_ups(call: Call, given: str, views: list[MessageView]) -> list[MessageView]:
+    """Select a message and the replies that descend from it. In `views`, replies follow their originals."""
+    inbox, sent = await Lookup(call.context.executor).both(given, Gid(call.caller.gid))
+    ids: set[str] = {(inbox or sent)[0].msg_id}
+    for view in views:
+        if view.re in ids:
+            ids.add(view.msg_id)
+    return [view for view in views if view.msg_id in ids]
 
 
 def _deduplicate(views: list[MessageView]) -> list[MessageView]:
@@ -77,9 +109,16 @@ def _deduplicate(views: list[MessageView]) -> list[MessageView]:
     return list(found.values())
 
 
-def _trace_entry(call: Call, view: MessageView) -> dict[str, Any]:
-    (sent,) = sent_entries(call, [view])
-    return {"id": view.short, "kind": view.kind.lower(), "from": view.sender, **sent}
+async def _trace_entries(call: Call, views: list[MessageView]) -> list[dict[str, Any]]:
+    keys = [(MsgId(view.msg_id), Gid(view.gid)) for view in views]
+    rows = await call.context.executor.store.lookup_sent(keys)
+    activity = await last_activity(call, [row for row in rows if row and row.sender == call.caller.gid])
+    entries = sent_entries(call, views)
+    for key, view, entry in zip(keys, views, entries, strict=True):
+        entry |= {"kind": view.kind.lower(), "from": view.sender}
+        if key in activity:
+            entry["last_activity"] = activity[key]
+    return entries
 
 
 async def claim(call: Call, params: args.ClaimArgs) -> ToolResult:

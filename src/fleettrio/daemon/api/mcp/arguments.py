@@ -29,7 +29,7 @@ __all__ = (
 )
 
 _WAIT_S = int(MAX_POLL_S)
-MAXIMA = {"wait_s": MAX_POLL_S, "timeout_s": 3600.0, "limit": 200}
+MAXIMA = {"wait_s": MAX_POLL_S, "timeout_s": 3600.0, "limit": 200, "count": 20}
 """Larger values are clamped. Descriptions repeat limits and defaults, because Codex strips them from schemas."""
 
 WaitS = Annotated[float, Meta(ge=0, description=f"default and max {_WAIT_S}")]
@@ -37,7 +37,7 @@ Limit = Annotated[int, Meta(ge=1, description="default 20, max 200")]
 When = Annotated[
     Literal["idle", "turn", "now"], Meta(description="deliver when idle (default), at the end of the turn, or mid-turn")
 ]
-ExpiresS = Annotated[float, Meta(ge=0, description="drop if undelivered after this many seconds")]
+ExpiresS = Annotated[float, Meta(ge=0, description="drop if undelivered by then")]
 Attach = Annotated[list[str], Meta(description="files to send, below your working directory")]
 AttachGit = Annotated[bool, Meta(description="send your commits and uncommitted changes")]
 Base = Annotated[str, Meta(description="for attach_git: a commit that they have")]
@@ -57,16 +57,16 @@ class SendArgs(_Args, kw_only=True):
     any: Annotated[bool, Meta(description="deliver only to the first free agent of `to`")] = False
     attempts: Annotated[int, Meta(description="with any, if safe to repeat")] = 0
     fresh: Annotated[bool, Meta(description="start a new conversation")] = False
-    wait: Annotated[Literal["no", "answer", "delivered"], Meta(description="what to wait for; default no")] = "no"
+    wait: Annotated[Literal["no", "answer", "delivered"], Meta(description="default no")] = "no"
     wait_s: WaitS = _WAIT_S
     when: When = "idle"
     expires_s: ExpiresS = 0
     wants_reply: Annotated[bool, Meta(description="default true")] = True
     claim: Annotated[str, Meta(description="work key: deliver only to the recipient that claims it")] = ""
     paths: Annotated[list[str], Meta(description="relevant files; the recipient is told if they changed")] = []
-    supersedes: Annotated[str, Meta(description="id of an earlier message that this one replaces")] = ""
-    remind_s: Annotated[float, Meta(ge=0, description="remind me if unanswered after this many seconds")] = 0
-    queue: Annotated[bool, Meta(description="if offline, send later instead of failing")] = False
+    supersedes: Annotated[str, Meta(description="id of a message to replace")] = ""
+    remind_s: Annotated[float, Meta(ge=0, description="remind me if unanswered by then")] = 0
+    queue: Annotated[bool, Meta(description="if offline, send later")] = False
     key: Annotated[str, Meta(description="sends each text only once")] = ""
     rerun_failed: Annotated[bool, Meta(description="same key: resend what failed")] = False
     coord: Annotated[str, Meta(description="instead of `to`: coordId of another fleet's lead")] = ""
@@ -78,8 +78,8 @@ class SendArgs(_Args, kw_only=True):
 class PollArgs(_Args):
     """Arguments of `fleet_poll`."""
 
-    sender: Annotated[str, Meta(description="filter by sender")] = field(default="", name="from")
-    re: Annotated[list[str], Meta(description="wait for replies to these sent message ids")] = []
+    sender: str = field(default="", name="from")
+    re: Annotated[list[str], Meta(description="wait for replies to these ids")] = []
     all: Annotated[bool, Meta(description="with re: collect all replies, not just the first")] = False
     wait_s: WaitS = _WAIT_S
     limit: Limit = 20
@@ -114,7 +114,7 @@ class ReadArgs(_Args):
     """Arguments of `fleet_read`."""
 
     id: str = ""
-    offset: Annotated[int, Meta(ge=0, description="from the 'cut' line; default 0")] = 0
+    offset: Annotated[int, Meta(ge=0, description="from the 'cut' line")] = 0
     escaped: Annotated[bool, Meta(description="exact bytes of an altered message")] = False
     search: Annotated[str, Meta(description="history: words to find")] = ""
     agent: Annotated[str, Meta(description="history: only with this agent")] = ""
@@ -134,7 +134,7 @@ class AskArgs(_Args):
 class AnswerArgs(_Args):
     """Arguments of `fleet_answer`."""
 
-    id: Annotated[str, Meta(description="question id")]
+    id: str
     text: Text
 
 
@@ -145,7 +145,8 @@ class ListArgs(_Args):
 class TraceArgs(_Args):
     """Arguments of `fleet_trace`."""
 
-    id: Annotated[str, Meta(description="message or trace id, or @last")]
+    id: Annotated[str, Meta(description="message or trace id, or @last")] = ""
+    offset: Annotated[int, Meta(ge=0)] = 0
 
 
 class SpawnArgs(_Args):
@@ -154,8 +155,9 @@ class SpawnArgs(_Args):
     profile: str
     host: Annotated[str, Meta(description="default: this host")] = ""
     name: str = ""
+    count: Annotated[int, Meta(ge=0, description="max 20")] = 0
     cwd: Annotated[str, Meta(description="absolute path on that host")] = ""
-    worktree: Annotated[bool, Meta(description="give it its own git worktree and branch")] = False
+    worktree: Annotated[bool, Meta(description="its own git worktree and branch")] = False
     from_here: Annotated[bool, Meta(description="a worktree with your current files")] = False
     groups: list[str] = []
     brief: Annotated[str, Meta(description="its first task")] = ""
@@ -180,7 +182,7 @@ class BroadcastArgs(_Args):
     """Arguments of `fleet_broadcast`."""
 
     text: Text
-    group: Annotated[str, Meta(description="group name; default all")] = "all"
+    group: Annotated[str, Meta(description="default all")] = "all"
     when: When = "idle"
     expires_s: ExpiresS = 0
     wants_reply: bool = False
@@ -190,5 +192,5 @@ class ClaimArgs(_Args):
     """Arguments of `claim`."""
 
     key: Annotated[str, Meta(description="work item, e.g. issue-149 or host:issue-149")]
-    release: Annotated[bool, Meta(description="release your claim")] = False
+    release: bool = False
     lapsed: Annotated[bool, Meta(description="take over from a holder offline for 10 minutes")] = False

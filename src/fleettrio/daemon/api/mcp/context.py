@@ -121,13 +121,16 @@ class Call:
         """Record that the result contains messages up to `cursor`, for the next call to acknowledge."""
         self._lease.cursor = max(self._lease.cursor, cursor)
 
-    async def poll_with_progress(self, wait_s: float, attempt: Callable[[float], Awaitable[bool]]) -> None:
+    async def poll_with_progress(
+        self, wait_s: float, attempt: Callable[[float], Awaitable[bool]], *, in_steps: bool = False
+    ) -> None:
         """Call `attempt(limit_s)` until it returns True or `wait_s` has passed, reporting progress in between.
 
-        The wait includes the time that the call has already taken, such as a send over a slow link.
+        The wait includes the time that the call has already taken, such as a send over a slow link. Use `in_steps`
+        if `attempt` looks for something that does not end its wait.
         """
         wait_s = max(0.0, wait_s - int(trio.current_time() - self._began))
-        step, spent = PROGRESS_S if self._progress else wait_s, 0.0
+        step, spent = PROGRESS_S if self._progress or in_steps else wait_s, 0.0
         while not await attempt(min(step, wait_s - spent)) and (spent := spent + step) < wait_s:
             if self._progress:
                 await self._progress(spent, wait_s, "nothing yet")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -16,19 +17,22 @@ from fleettrio.errors import for_agent, is_failure
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.integrations.harnesses import find_integration
 from fleettrio.schema import InboxMessage, MessageView
+from fleettrio.transports.base import Text
 from fleettrio.transports.nonces import new_nonce
-from fleettrio.transports.text.frame import frame
+from fleettrio.transports.text.frame import frame, joined, together
 from fleettrio.transports.text.progress import frame_progress
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 
 __all__ = (
+    "HELD",
     "MIN_MESSAGE_BUDGET",
     "NOT_ANSWERED",
     "NOT_DELIVERED",
     "POLL_AGAIN",
     "all_failed",
     "budget_for",
+    "fitting",
     "max_messages",
     "messages_result",
     "needs_operator",
@@ -41,13 +45,16 @@ __all__ = (
     "with_warnings",
 )
 
-POLL_AGAIN = "nothing yet, call again"
+POLL_AGAIN = "For the rest, call again."
+HELD = "Held until an operator acts: {ids}. Do not resend or poll for it; tell the user why, as given in its status."
 NOT_DELIVERED = "not_delivered"
 """Result key for the caller's failed messages, which come first in the text."""
 NOT_ANSWERED = "not_answered"
 """Likewise for its delivered requests that have ended without an answer."""
 DEFAULT_BUDGET = 60_000
 """Size of all messages in one result (see `size_of`) for a client whose limit is not known."""
+_FIRST_PAGE = 16_000
+"""How much of one message such a client gets before it asks for more."""
 MIN_MESSAGE_BUDGET = 1_000
 """Reserved for each message of a result."""
 _PROGRESS_SHARE = 4
@@ -72,15 +79,24 @@ def size_of(call: Call, value: object) -> int:
     return max(len(data), data.count(b"\\n") * integration.line_size) if integration else len(data)
 
 
+def fitting(call: Call, entries: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the first entries of a list that fit in one result, and at least one."""
+    room = budget_for(call) - MIN_MESSAGE_BUDGET
+    for count, entry in enumerate(entries):
+        if (room := room - size_of(call, entry)) < 0:
+            return entries[: count or 1]
+    return entries
+
+
 def page(
     call: Call, row: InboxRow, body: bytes | str, nonce: str, budget: int, offset: int = 0, *, escaped: bool = False
-) -> str:
+) -> Text:
     """Frame as much of a message as fits in `budget`, starting at `offset`."""
     executor = call.context.executor
     header = msgspec.structs.replace(
         frame_metadata(row, executor, executor.clock.now(), nonce), interface=call.interface
     )
-    return frame(header, body, budget, offset=offset, escaped=escaped, size=lambda text: size_of(call, text)).framed
+    return frame(header, body, budget, offset=offset, escaped=escaped, size=lambda text: size_of(call, text))
 
 
 async def messages_result(
@@ -88,38 +104,39 @@ async def messages_result(
 ) -> ToolResult:
     """Build a result that delivers messages. The caller's next call acknowledges them."""
     call.offered(cursor)
-    listed = await _frame_all(call, messages, budget_for(call) - size_of(call, extra))
+    listed = [_entry(message) for message in messages]
+    texts = await _frame_all(call, messages, budget_for(call) - size_of(call, [extra, listed]))
+    for entry, text in zip(listed, itertools.chain(*together(texts)), strict=True):
+        entry["text"] = text
     data = {"messages": listed, **({"cursor": cursor} if cursor else {}), **(extra or {})}
     questions = [message.short for message in messages if message.kind == Kind.ASK]
     if questions:
         data["next"] = call.interface.qualify(f'Answer the question first: fleet_answer(id="{questions[0]}", text=...)')
-    return ToolResult(data, "\n\n".join([*_failure_lines(data), *(m["text"] for m in listed), *_lines(data)]))
+    return ToolResult(data, "\n\n".join([*_failure_lines(data), joined(texts), *_lines(data)]))
 
 
-async def _frame_all(call: Call, messages: Sequence[InboxMessage], budget: int) -> list[dict[str, Any]]:
+def _entry(message: InboxMessage) -> dict[str, Any]:
+    data: dict[str, Any] = {"id": message.short, "from": message.sender, "kind": message.kind.lower()}
+    if message.re:
+        data["re"] = short_id(MsgId(message.re))
+    if message.repeat:
+        data["repeat"] = True
+    return data
+
+
+async def _frame_all(call: Call, messages: Sequence[InboxMessage], budget: int) -> list[Text]:
     """Frame each message, truncating bodies so that all of them fit in `budget`."""
     executor = call.context.executor
     rows = await executor.store.lookup_inbox([(MsgId(message.msg_id), Gid(message.gid)) for message in messages])
-    listed = []
+    texts = []
     for number, (message, row) in enumerate(zip(messages, rows, strict=True), 1):
         assert row is not None, "an offered message must be in the store"
-        data: dict[str, Any] = {"id": message.short, "from": message.sender, "kind": message.kind.lower()}
-        if message.re:
-            data["re"] = short_id(MsgId(message.re))
-        if message.repeat:
-            data["repeat"] = True
+        room = max(MIN_MESSAGE_BUDGET, budget - MIN_MESSAGE_BUDGET * (len(messages) - number))
         nonce = executor.nonces.issue(row.msg_id, row.gid)
-        budget -= size_of(call, data)
-        text = page(
-            call,
-            row,
-            message.body,
-            nonce,
-            max(MIN_MESSAGE_BUDGET, budget - MIN_MESSAGE_BUDGET * (len(messages) - number)),
-        )
-        budget -= size_of(call, text)
-        listed.append({**data, "text": text})
-    return listed
+        text = page(call, row, message.body, nonce, room if call.interface.harness else min(room, _FIRST_PAGE))
+        budget -= size_of(call, text.framed)
+        texts.append(text)
+    return texts
 
 
 def timeout_result(extra: dict[str, Any], next_step: str) -> ToolResult:
@@ -143,7 +160,7 @@ def sent_entries(call: Call, views: Sequence[MessageView]) -> list[dict[str, Any
     """Describe the current state of sent messages. A reply contains its task's progress, so that is left out."""
     unanswered = [view for view in views if view.progress and not view.answered_by]
     room = budget_for(call) // (_PROGRESS_SHARE * len(unanswered)) if unanswered else 0
-    return [
+    entries: list[dict[str, Any]] = [
         {
             "id": view.short,
             "to": view.recipient,
@@ -156,6 +173,12 @@ def sent_entries(call: Call, views: Sequence[MessageView]) -> list[dict[str, Any
         }
         for view in views
     ]
+    explained: dict[tuple[str, str, str], str] = {}
+    for view, entry in zip(views, entries, strict=True):
+        if needs_operator(view) or (view.pool and view.state == "queued" and not view.wait_reason):
+            first = explained.setdefault((view.recipient, view.state, view.reason), view.short)
+            entry["says"] = entry["says"] if first == view.short else f"{view.state} like {first}"
+    return entries
 
 
 def _progress(call: Call, view: MessageView, room: int) -> str:
@@ -205,7 +228,11 @@ def _failure_lines(data: dict[str, Any]) -> list[str]:
 
 
 def _lines(data: dict[str, Any]) -> list[str]:
-    lines = []
+    """Format `sent` and `next`. Messages with the same status share a line."""
+    alike: dict[tuple[str, str, str], list[str]] = {}
     for entry in data.get("sent", ()):
-        lines += [f"{entry['id']} to {entry['to']}: {entry['says']}", entry.get("progress")]
+        alike.setdefault((entry["to"], entry["says"], entry.get("progress", "")), []).append(entry["id"])
+    lines = []
+    for (to, says, progress), ids in alike.items():
+        lines += [f"{', '.join(ids)} to {to}: {says}", progress]
     return [line for line in (*lines, data.get("next")) if line]

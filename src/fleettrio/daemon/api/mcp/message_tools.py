@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import math
+import secrets
 from typing import Any
 
 from fleettrio.client.cancelling import cancel_exit_code, why_too_late
 from fleettrio.client.earlier_runs import dropped_notes, unknown_key
 from fleettrio.client.lifetimes import lifetime_for
 from fleettrio.client.line_keys import LineKeys
+from fleettrio.core.model.outcome import UNDELIVERED_STATES
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.api.mcp import arguments as args
-from fleettrio.daemon.api.mcp import file_tools, history
+from fleettrio.daemon.api.mcp import file_tools, history, own_tasks
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import (
     NOT_ANSWERED,
     NOT_DELIVERED,
-    POLL_AGAIN,
     all_failed,
     budget_for,
     max_messages,
@@ -25,45 +26,81 @@ from fleettrio.daemon.api.mcp.formatting import (
     report,
     sent_entries,
     timeout_result,
-    wakes,
     with_warnings,
 )
 from fleettrio.daemon.api.mcp.waiting import own_task_warnings, wait_for
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
+from fleettrio.daemon.api.views.reruns import may_rerun
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, MsgId, short_id
-from fleettrio.schema import Body, Pulled, Sent, Shown, Waited
+from fleettrio.schema import Body, MessageView, Pulled, Sent, Shown, Waited
+from fleettrio.send_options import SEND_OPTIONS
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.sanitise import escape, one_line
+from fleettrio.wire.kinds import Kind
 
 __all__ = ("answer", "ask", "broadcast", "cancel", "fetch", "parse_recipients", "poll", "read", "reply", "send")
 
+_RECEIPT_S = 2.0
+"""How long a replacement waits for the news that the earlier message was withdrawn."""
+
 
 async def send(call: Call, params: args.SendArgs) -> ToolResult:
-    has_files = bool(params.attach or params.attach_git)
-    if has_files and (params.texts or params.coord):
-        text = "fleet_send: attach and attach_git cannot be combined with texts or coord"
-        raise Refusal("usage", text, "send the files in one message to agents of this fleet")
-    if bool(params.text or has_files) is bool(params.texts) or (params.coord and params.texts):
-        problem = "text is missing or empty" if not params.texts else "texts cannot be combined with text or coord"
-        raise Refusal("usage" if params.texts else "empty", f"fleet_send: {problem}", "give one message in text")
-    if params.texts:
+    if _is_batch(params):
         return await _send_batch(call, params)
     files, notes = await file_tools.upload(call, params, parse_recipients(params.to))
+    older = ""
+    if params.supersedes and not params.coord:  # afterwards, `@last` is the replacement
+        older = (await _status(call, params.supersedes, 0.0))[0].msg_id
     if params.coord:
         body, expires_s = params.text.encode(), params.expires_s or None
         result = await call.request("coord", coord_id=params.coord, body=body, expires_s=expires_s, key=params.key)
     else:
-        result = await call.request("send", **_send_params(call, params, params.text), **files)
+        result = await call.request("send", **_send_params(call, params), **files)
     warnings = [*notes, *result.warnings]
+    if older and not all_failed(result.messages):
+        warnings += await _not_replaced(call, older)
     if params.wants_reply and (params.wait != "answer" or not params.wait_s):
         warnings += own_task_warnings(call, result.messages)
     if params.wait == "no" or not params.wait_s or all_failed(result.messages):
+        if params.wants_reply and not all_failed(result.messages):
+            await own_tasks.expect_questions(call)
         return with_warnings(report(call, result.messages), warnings)
     ids = sorted({view.msg_id for view in result.messages})
     return with_warnings(await wait_for(call, ids, params.wait, params.wait_s), warnings)
+
+
+def _is_batch(params: args.SendArgs) -> bool:
+    """Return whether to send `texts` or the failed tasks of a key. Raise `Refusal` if it is unclear what to send."""
+    has_files = bool(params.attach or params.attach_git)
+    if has_files and (params.texts or params.coord):
+        text = "fleet_send: attach and attach_git cannot be combined with texts or coord"
+        raise Refusal("usage", text, "send the files in one message to agents of this fleet")
+    if params.rerun_failed and not params.coord:
+        if not params.key:
+            raise Refusal("usage", "fleet_send: rerun_failed needs the key of the batch", "fleet_trace() shows it")
+        if not (params.text or has_files):
+            return True
+    if bool(params.text or has_files) is bool(params.texts) or (params.coord and params.texts):
+        problem = "text is missing or empty" if not params.texts else "texts cannot be combined with text or coord"
+        raise Refusal("usage" if params.texts else "empty", f"fleet_send: {problem}", "give one message in text")
+    return bool(params.texts)
+
+
+async def _status(call: Call, message_id: str, limit_s: float) -> list[MessageView]:
+    waited: Waited = await call.request("wait", ids=[message_id], until="delivered", limit_s=limit_s, questions=False)
+    return waited.messages
+
+
+async def _not_replaced(call: Call, older: str) -> list[str]:
+    """Warn about the recipients that may have seen a message before its replacement arrived."""
+    return [
+        f"{view.short} was not withdrawn: {view.recipient} may already have it, and may answer both"
+        for view in await _status(call, older, _RECEIPT_S)
+        if not view.is_head and view.state not in UNDELIVERED_STATES
+    ]
 
 
 async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
@@ -72,12 +109,14 @@ async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
     if recipients > 1 or params.claim or params.supersedes:
         text = "fleet_send: texts cannot be combined with claim, supersedes or several recipients"
         raise Refusal("usage", text, "name one agent, or share the tasks among several with any=true")
-    requests = [_send_params(call, params, text) for text in params.texts]
-    keys, is_awaited = LineKeys(params.key), params.wants_reply and params.when != "now"
-    for request in requests:  # the caller polls without a time limit
-        request["key"] = params.key and keys.next(request["body"])
-        request["expires_s"] = params.expires_s or lifetime_for(params.when, math.inf if is_awaited else 0.0)
-    notes = await _compare_with_earlier_runs(call, params, requests) if params.key else []
+    key = params.key or f"batch.{secrets.token_hex(4)}"
+    keys = LineKeys(key)
+    bodies = {keys.next(body): body for body in map(str.encode, params.texts)} or await _failed_bodies(call, key)
+    is_awaited = params.wants_reply and params.when != "now"  # the caller polls without a time limit
+    expires_s = params.expires_s or lifetime_for(params.when, math.inf if is_awaited else 0.0)
+    common = {**_send_params(call, params), "expires_s": expires_s}
+    requests = [{**common, "key": name, "body": body} for name, body in bodies.items()]
+    notes = await _compare_with_earlier_runs(call, params, requests) if params.key and params.texts else []
     results: list[Sent] = (await call.request("send_many", messages=requests)).results
     ids = [status.msg_id for sent in results for status in sent.messages]
     if not ids and (error := results[0].error):
@@ -86,15 +125,29 @@ async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
         waited = await call.request("wait", ids=ids, until="delivered", limit_s=0.0, questions=False)
         result = report(call, waited.messages)
         result = with_warnings(result, own_task_warnings(call, waited.messages if params.wants_reply else ()))
+        if params.wants_reply:
+            await own_tasks.expect_questions(call)
     else:
         result = await wait_for(call, ids, params.wait, params.wait_s, gathers=True)
     batch = [
         f"not sent: {one_line(sent.error.message, 120)}" if sent.error else short_id(MsgId(sent.messages[0].msg_id))
         for sent in results
     ]
-    text = f"ids, in the order of texts: {', '.join(batch)}\n{result.text}"
+    order = "in the order of texts" if params.texts else "of the repeated tasks"
+    text = f"key {key} · ids {order}: {', '.join(batch)}\n{result.text}"
     warnings = [*notes, *(warning for sent in results for warning in sent.warnings)]
-    return with_warnings(ToolResult({"batch": batch, **result.data}, text, result.is_error), warnings)
+    return with_warnings(ToolResult({"batch": batch, "key": key, **result.data}, text, result.is_error), warnings)
+
+
+async def _failed_bodies(call: Call, prefix: str) -> dict[str, bytes]:
+    """Return the stored texts of a batch's failed tasks by their keys, for a caller that no longer has them."""
+    known = await call.context.executor.store.rows_by_prefix(prefix, Gid(call.caller.gid))
+    failed = {key: rows[0] for key, rows in known.items() if rows and all(map(may_rerun, rows))}
+    if not failed:
+        text = "you have no failed task with this key that can be repeated; nothing was sent"
+        raise Refusal("nothing-to-rerun" if known else "unknown-key", text, "fleet_trace() lists your tasks")
+    in_order = sorted(failed, key=lambda key: failed[key].msg_id)
+    return {key: (await call.request("body", id=failed[key].msg_id)).body for key in in_order}
 
 
 async def _compare_with_earlier_runs(call: Call, params: args.SendArgs, requests: list[dict[str, Any]]) -> list[str]:
@@ -107,24 +160,14 @@ async def _compare_with_earlier_runs(call: Call, params: args.SendArgs, requests
     return dropped_notes(tasks, {item["key"] for item in items}, call.interface.qualify('fleet_cancel(id="{id}")'))
 
 
-def _send_params(call: Call, params: args.SendArgs, text: str) -> dict[str, Any]:
+def _send_params(call: Call, params: args.SendArgs) -> dict[str, Any]:
+    given = {name: value for name in SEND_OPTIONS if (value := getattr(params, name, None))}  # models pass defaults too
     return {
+        **given,
         "to": parse_recipients(params.to),
-        "body": text.encode(),
-        "when": params.when,
-        "expires_s": params.expires_s or None,
+        "body": params.text.encode(),
         "wants_reply": None if params.wants_reply else False,
-        "claim": params.claim,
         "cwd": call.cwd,
-        "paths": params.paths,
-        "supersedes": params.supersedes,
-        "remind_s": params.remind_s,
-        "any": params.any,
-        "attempts": params.attempts or 1,
-        "fresh": params.fresh,
-        **({"queue": True} if params.queue else {}),  # models also pass the defaults
-        "key": params.key,
-        "rerun_failed": params.rerun_failed,
         "call": params.wait == "answer" and params.wait_s > 0,
     }
 
@@ -156,12 +199,13 @@ async def fetch(call: Call, *, sender: str, limit: int, wait_s: float) -> ToolRe
 
     if wait_s:
         await call.checkpoint({"from": sender, "limit": limit, "wait_s": wait_s}, "answer")
-    await call.poll_with_progress(wait_s, attempt)
+    await call.poll_with_progress(wait_s, attempt, in_steps=True)  # a failed task does not end a pull
     reports = {NOT_DELIVERED: failed_before, NOT_ANSWERED: await digests.take_endings(gid, call.interface)}
-    extra = {key: lines for key, lines in reports.items() if lines}
+    extra: dict[str, Any] = {key: lines for key, lines in reports.items() if lines}
+    if extra or not pulled.messages or any(message.kind == Kind.REPLY for message in pulled.messages):
+        extra |= await own_tasks.outlook(call, is_empty=not pulled.messages)
     if not pulled.messages:
-        next_step = "No messages. You can end your turn; new messages will wake you." if wakes(call) else POLL_AGAIN
-        return timeout_result({"messages": [], **extra}, next_step)
+        return timeout_result({"messages": [], **extra}, extra["next"])
     return await messages_result(call, pulled.messages, pulled.cursor, extra)
 
 
@@ -177,7 +221,7 @@ async def read(call: Call, params: args.ReadArgs) -> ToolResult:
         text = f"offset {params.offset} is past the end of message {short} ({length} characters)"
         raise Refusal("usage", text, "use the offset from the 'cut' line, or 0 to start again")
     if isinstance(row, InboxRow):
-        text = page(call, row, body, new_nonce(), budget_for(call), params.offset, escaped=params.escaped)
+        text = page(call, row, body, new_nonce(), budget_for(call), params.offset, escaped=params.escaped).framed
     else:
         view = sent_view(row, call.context.executor.gateway, call.context.executor.clock.now().wall)
         whole = escape(body) if params.escaped else found.text
@@ -195,6 +239,10 @@ async def reply(call: Call, params: args.ReplyArgs) -> ToolResult:
     result = await call.request("reply", re=re, body=params.text.encode(), failed=params.failed, **files)
     if params.failed:
         return with_warnings(ToolResult({"sent": []}, "Failure reported."), result.warnings)
+    if not call.caller.is_operator and (answered := result.messages and result.messages[0].re):
+        original = await Lookup(call.context.executor).to_reply(answered, Gid(call.caller.gid))
+        if original.kind == Kind.REPLY:
+            notes.append(call.interface.qualify("this asks for no answer; send a follow-up task with fleet_send"))
     return with_warnings(report(call, result.messages), [*notes, *result.warnings])
 
 
@@ -204,6 +252,8 @@ async def cancel(call: Call, params: args.CancelArgs) -> ToolResult:
     if (code := cancel_exit_code(shown)) == FAILED and not shown.interrupted:
         text, can_interrupt = why_too_late(shown)
         hint = "to stop the work on it, call fleet_cancel with interrupt=true" if can_interrupt else ""
+        if any(view.state == "drained" for view in shown.messages):
+            raise Refusal("too-late", text, "its agent polls, so ask it to stop: fleet_send with supersedes")
         raise Refusal("too-late", text, "" if params.interrupt else hint)
     sent = sent_entries(call, shown.messages)
     lines = [f"{entry['id']} to {entry['to']}: {entry['says']}" for entry in sent]

@@ -6,7 +6,7 @@ import dataclasses
 import difflib
 import functools
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -37,8 +37,8 @@ class Tool:
     args_type: type[msgspec.Struct]
     run: Callable[[Call, Any], Awaitable[ToolResult]]
     reads_only: bool = False
-    for_leads: bool = False
-    """List the tool only for agents with a role other than worker. Others can call it, subject to the core's checks."""
+    listed_for: Literal["all", "non-workers", "leads"] = "all"
+    """A lead has a role other than worker. Any agent can call an unlisted tool, subject to the core's checks."""
     names: str = ""
     """The optional tool set that this tool belongs to; empty for a standard tool."""
     manual_ack: bool = False
@@ -147,7 +147,7 @@ TOOLS = (
     ),
     Tool(
         "fleet_reply",
-        "Reply to a message you received: once, with your result.",
+        "Reply to a message you received: once, with your result. For a follow-up, use fleet_send.",
         args.ReplyArgs,
         message_tools.reply,
         ignores=(_UNUSED_BASE,),
@@ -170,7 +170,7 @@ TOOLS = (
     Tool(
         "fleet_ask",
         "Ask the sender of your task, or an agent in a waiting call, and return the answer. For anyone else, "
-        "use fleet_send with wait=answer.",
+        "or if it has stopped polling, use fleet_send with wait=answer.",
         args.AskArgs,
         message_tools.ask,
     ),
@@ -178,12 +178,20 @@ TOOLS = (
     Tool(
         "fleet_list", "List agents, hosts, spawn profiles and your name.", args.ListArgs, agent_tools.list_fleet, True
     ),
-    Tool("fleet_trace", "Show the status of a message and its follow-ups.", args.TraceArgs, agent_tools.trace, True),
+    Tool(
+        "fleet_trace",
+        "List your open and failed tasks. With id: the status of a message and its replies. "
+        "Only the user can see an agent's output.",
+        args.TraceArgs,
+        agent_tools.trace,
+        True,
+    ),
     Tool(
         "fleet_spawn",
         "Start an agent from a profile (see fleet_list) and wait until it is ready.",
         args.SpawnArgs,
         team_tools.spawn,
+        listed_for="non-workers",
     ),
     Tool(
         "claim", "Claim a work item so that no other agent takes it, or release it.", args.ClaimArgs, agent_tools.claim
@@ -193,16 +201,16 @@ TOOLS = (
         "Send a message to all agents or a group.",
         args.BroadcastArgs,
         message_tools.broadcast,
-        for_leads=True,
+        listed_for="leads",
     ),
     Tool(
         "fleet_fetch",
         "Fetch the work of agents that you spawned, as local branches.",
         args.FetchArgs,
         team_tools.fetch,
-        for_leads=True,
+        listed_for="non-workers",
     ),
-    Tool("fleet_stop", "Stop an agent permanently.", args.StopArgs, team_tools.stop, for_leads=True),
+    Tool("fleet_stop", "Stop an agent permanently.", args.StopArgs, team_tools.stop, listed_for="non-workers"),
     Tool(
         "msg_send",
         "Send a message or reply.",
@@ -244,8 +252,8 @@ TOOLS = (
 
 def tools_for(role: str, names: str) -> list[Tool]:
     """Return the tools to list for an agent's role (empty if it has none) and the requested tool set."""
-    leads = role not in ("", *WORKER_ROLES)
-    return [tool for tool in TOOLS if tool.names in ("", names) and (leads or not tool.for_leads)]
+    is_among = {"all": True, "non-workers": role not in WORKER_ROLES, "leads": role not in ("", *WORKER_ROLES)}
+    return [tool for tool in TOOLS if tool.names in ("", names) and is_among[tool.listed_for]]
 
 
 def find_tool(name: str, names: str) -> Tool:

@@ -26,19 +26,41 @@ async def spawn(call: Call, params: args.SpawnArgs) -> ToolResult:
     if params.from_here:
         sent = await call.run_job(call, Job(cwd=call.cwd, project=Spawn(**fields)))
         fields["start"], notes = msgspec.to_builtins(sent.start), sent.notes
+    results: list[ToolResult] = []
+    for number in range(1, max(1, params.count) + 1):  # in turn: simultaneous starts can invalidate a shared login
+        name = f"{params.name}-{number}" if params.name and params.count > 1 else params.name
+        try:
+            results.append(await _spawn_one(call, params, name, fields))
+        except Refusal as refusal:
+            if not results:
+                raise
+            results.append(refusal.to_result(call.interface))
+        if results[-1].is_error:
+            break
+    if params.count > len(results):
+        notes.append(f"The remaining {params.count - len(results)} of {params.count} were not started.")
+    if not results[0].is_error:
+        fetch = "bring the work here with fleet_fetch, then " if params.from_here or params.worktree else ""
+        notes.append(call.interface.qualify(f"Give tasks with fleet_send. Afterwards, {fetch}call fleet_stop."))
+    data = {"agents": [result.data for result in results]} if params.count > 1 else results[0].data
+    text = "\n".join([*(result.text for result in results), *notes])
+    return ToolResult({**data, **({"notes": notes} if notes else {})}, text, is_error=results[-1].is_error)
+
+
+async def _spawn_one(call: Call, params: args.SpawnArgs, name: str, fields: dict[str, Any]) -> ToolResult:
     ordered: ControlResult = await call.request(
         "spawn",
-        name=params.name,
+        name=name,
         worktree=params.worktree,
         groups=params.groups,
         brief=params.brief.encode() if params.brief else None,
         **fields,
     )
     result = await _await_outcome(call, ordered, params.wait_s)
-    data = {**result.data, **({"notes": notes} if notes else {})}
-    if ordered.brief and not result.is_error:
-        data["brief"], notes = ordered.brief[-8:], [*notes, f"Its first message has id={ordered.brief[-8:]}"]
-    return ToolResult(data, "\n".join((result.text, *notes)), is_error=result.is_error)
+    if result.is_error or not ordered.brief:
+        return result
+    brief = ordered.brief[-8:]
+    return ToolResult({**result.data, "brief": brief}, f"{result.text}\nIts first message has id={brief}")
 
 
 async def fetch(call: Call, params: args.FetchArgs) -> ToolResult:

@@ -11,6 +11,7 @@ import trio
 from fleettrio.client.tracker import Tracker
 from fleettrio.daemon.api.mcp.context import Call, ToolResult
 from fleettrio.daemon.api.mcp.formatting import (
+    HELD,
     MIN_MESSAGE_BUDGET,
     budget_for,
     messages_result,
@@ -21,13 +22,14 @@ from fleettrio.daemon.api.mcp.formatting import (
     wakes,
     with_warnings,
 )
+from fleettrio.daemon.api.mcp.own_tasks import expect_questions
+from fleettrio.errors import is_failure
 from fleettrio.ids import Gid
 from fleettrio.schema import InboxMessage, MessageView, Waited
 from fleettrio.wire.envelope import Kind
 
 __all__ = ("own_task_warnings", "wait_for")
 
-_HELD = "Held until an operator acts: {ids}. Do not resend or poll for it; tell the user why, as given in its status."
 _REPLY_OVERHEAD = 600
 """An estimate of the size of a reply's frame."""
 _MAX_WAITING = 8
@@ -50,6 +52,8 @@ async def wait_for(call: Call, ids: list[str], until: str, wait_s: float, *, gat
 
     await call.checkpoint({"re": ids, "wait_s": wait_s, **({"all": True} if gathers else {})}, until)
     await call.poll_with_progress(wait_s, attempt)
+    if until == "answer" and progress.tracker.pending:
+        await expect_questions(call)
     return await progress.result()
 
 
@@ -65,6 +69,12 @@ def own_task_warnings(call: Call, sent: Sequence[MessageView]) -> list[str]:
 def _turn_answers_a_task(call: Call) -> bool:
     tasks = call.context.executor.gateway.tasks.of(Gid(call.caller.gid))
     return any(task.is_in_turn and not task.pending.has_work for task in tasks)
+
+
+def _with_total(result: ToolResult, views: Sequence[MessageView]) -> ToolResult:
+    failed = sum(is_failure(view.exit_code) for view in views)
+    total = f"{sum(bool(view.answered_by) for view in views)} of {len(views)} answered, {failed} failed"
+    return ToolResult({**result.data, "total": total}, f"{result.text}\n{total}", result.is_error)
 
 
 class _Progress:
@@ -119,13 +129,15 @@ class _Progress:
             steps.append(self._next_step(free))
         if held := sorted({view.short for view in pending if needs_operator(view)}):
             sent["held"] = held
-            steps.append(_HELD.format(ids=", ".join(held)))
+            steps.append(HELD.format(ids=", ".join(held)))
         next_step = self._call.interface.qualify(" ".join(steps))
         if messages:
             extra = {**sent, "next": next_step} if steps else sent
             result = await messages_result(self._call, messages, self._cursor, extra)
         else:
             result = timeout_result(sent, next_step)
+        if self._gathers and self.tracker.until == "answer":
+            result = _with_total(result, views)
         return with_warnings(result, (view.encryption_warning for view in views))
 
     def _next_step(self, pending: Sequence[MessageView]) -> str:

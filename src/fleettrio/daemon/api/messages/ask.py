@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 
+from fleettrio.core.asks.task_questions import with_task
+from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.requests import AnswerRequested, AskRequested
 from fleettrio.core.model.rows import SentState
 from fleettrio.daemon.api.auth.callers import Caller
@@ -49,7 +51,7 @@ class AskMethods:
             body=params.body,
             msg_id=self._new_id(),
             trace_id=self._executor.new_trace_id(),
-            turn_id=TurnId(os.urandom(16).hex()),
+            turn_id=await self._turn_id(params.to, caller),
             expires_in_ms=expires_in_ms,
             has_call=params.wait,
             step=self._messages.sending.declared_hop(sender, params.depth),
@@ -80,6 +82,17 @@ class AskMethods:
             known=known,
         )
         return await self._messages.sending.submit(request, caller, connection)
+
+    async def _turn_id(self, to: str, caller: Caller) -> TurnId:
+        """Name the task of a model that polls with the tools. The core knows only those of models that it wakes."""
+        turn_id = TurnId(os.urandom(16).hex())
+        roster = self._executor.gateway.roster
+        asker = roster.entities.get(identity_of(caller))
+        if caller.uses_tools and asker and asker.takes == "pull" and isinstance(target := roster.resolve(to), Target):
+            for task in await self._executor.store.unanswered(asker.gid, self._executor.clock.now().wall):
+                if task.sender == target.gid:
+                    return with_task(turn_id, task.msg_id)
+        return turn_id
 
     def _new_id(self) -> MsgId:
         return self._executor.new_msg_id()

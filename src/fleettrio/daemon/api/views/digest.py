@@ -22,6 +22,7 @@ from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.transports.text.digest import DigestInfo, digest, failures
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
+from fleettrio.wire.kinds import Kind
 
 __all__ = ("Digests", "waiting_by_sender")
 
@@ -119,7 +120,8 @@ class Digests:
                 sentence = for_agent(sentence)
             if interface.tools:
                 sentence = interface.qualify(sentence)
-            lines.append(one_line(f"{short_id(row.msg_id)} to {recipient}: {sentence}", _MAX_LINE))
+            what = f"(spawn on {row.to_host})" if row.kind == Kind.SPAWN else f"to {recipient}"
+            lines.append(one_line(f"{short_id(row.msg_id)} {what}: {sentence}", _MAX_LINE))
         return lines
 
     def _other_agents(self, gid: Gid) -> list[tuple[str, str]]:

@@ -76,7 +76,7 @@ async def framed(row: InboxRow, executor: Executor, room: int | None = None) -> 
         raise StoreError("the message is damaged in the store", reason="corrupt")
     nonce = executor.nonces.issue(row.msg_id, row.gid)
     facts = frame_metadata(row, executor, executor.clock.now(), nonce, starts_turn=True)
-    if facts.request and not facts.excerpt and (key := _request_of(row, executor.gateway)):
+    if facts.remaining is not None and not facts.excerpt and (key := _request_of(row, executor.gateway)):
         sent = await executor.store.sent(*key)
         excerpt = sent.preview_and_size[0] if sent and sent.sender == row.gid else ""
         facts = msgspec.structs.replace(facts, excerpt=excerpt)
@@ -117,6 +117,8 @@ def frame_metadata(row: InboxRow, executor: Executor, now: Now, nonce: str, *, s
         wants_reply=row.wants_reply,
         foreign_operator=is_from_foreign_operator(row, gateway),
         from_gateway=row.sender == gateway.settings.me.gid,
+        request=short_id(row.re) if row.re and row.kind == Kind.REPLY else "",
+        replaces=short_id(row.supersedes) if row.supersedes else "",
         auto=row.auto,
         repeat=row.repeat,
         stale=row.stale,

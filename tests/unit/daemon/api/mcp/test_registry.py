@@ -64,10 +64,10 @@ def test_descriptions_repeat_the_limits_and_defaults_that_codex_strips():
 
 
 @pytest.mark.parametrize(
-    ("role", "names", "more"), [("", "", 0), ("worker", "", 0), ("lead", "", 3), ("lead", "seed4", 7)]
+    ("role", "names", "more"), [("", "", 3), ("worker", "", 0), ("lead", "", 4), ("lead", "seed4", 8)]
 )
 def test_which_tools_are_listed_depends_on_the_role_and_the_set_asked_for(role: str, names: str, more: int) -> None:
-    assert len(tools_for(role, names)) == 12 + more
+    assert len(tools_for(role, names)) == 11 + more
 
 
 def test_unlisted_tool_is_callable_unless_it_belongs_to_another_set() -> None:

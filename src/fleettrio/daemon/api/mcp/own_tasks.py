@@ -1,0 +1,162 @@
+"""The caller's open and failed tasks, from which a lead continues after it has lost its context."""
+
+from __future__ import annotations
+
+import sqlite3
+import sys
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from fleettrio.client.line_keys import key_prefix
+from fleettrio.core.model.outcome import may_get_reply
+from fleettrio.core.model.requests import CallAgain
+from fleettrio.core.model.rows import Key, SentRow
+from fleettrio.core.state.open_requests import awaits_reply
+from fleettrio.daemon.api.mcp.context import Call, ToolResult
+from fleettrio.daemon.api.mcp.formatting import HELD, POLL_AGAIN, fitting, needs_operator, sent_entries, wakes
+from fleettrio.daemon.api.views.awaited import Awaited
+from fleettrio.daemon.api.views.messages import sent_view
+from fleettrio.daemon.api.views.reruns import may_rerun
+from fleettrio.daemon.api.views.times import ago
+from fleettrio.daemon.runtime.tasks.activity_watch import sample_activity
+from fleettrio.daemon.store.history.own_tasks import unsettled_tasks
+from fleettrio.daemon.store.history.progress import keys_between
+from fleettrio.ids import Gid
+from fleettrio.schema import MessageView
+
+__all__ = ("expect_questions", "last_activity", "list_tasks", "outlook", "status_line")
+
+_MAX_LISTED = 100
+_MAX_DELAYED = 8
+
+
+class _Tasks(NamedTuple):
+    open: list[SentRow]
+    """Oldest first. A task is open until its sender has the reply."""
+    failed: list[SentRow]
+    """Newest first."""
+
+    @property
+    def counts(self) -> dict[str, int]:
+        return {"open": len(self.open), "failed": len(self.failed)}
+
+    @property
+    def total(self) -> str:
+        return f"Your tasks: {len(self.open)} open, {len(self.failed)} failed."
+
+
+async def _load(call: Call) -> _Tasks:
+    gid = Gid(call.caller.gid)
+    tasks = _Tasks([], [])
+    for row in await call.context.executor.store.history.read(lambda store: unsettled_tasks(store, gid), flush=True):
+        if row.answered_by or may_get_reply(row):
+            tasks.open.append(row)
+        else:
+            tasks.failed.append(row)
+    tasks.failed.reverse()
+    return tasks
+
+
+def _views(call: Call, rows: Sequence[SentRow]) -> list[MessageView]:
+    gateway = call.context.executor.gateway
+    now = call.context.executor.clock.now()
+    awaited = Awaited(gateway, now)
+    return [awaited.view(sent_view(row, gateway, now.wall, tools=True), row, tools=True) for row in rows]
+
+
+async def expect_questions(call: Call) -> None:
+    """Keep questions for a caller that has open tasks and polls for their results."""
+    if not wakes(call):
+        await call.context.executor.handle(CallAgain(f"tasks of {call.caller.gid}", Gid(call.caller.gid)))
+
+
+async def outlook(call: Call, *, is_empty: bool) -> dict[str, Any]:
+    """Return the keys of a poll's result that say what is still to come, and whether to poll again."""
+    tasks = await _load(call)
+    data: dict[str, Any] = {"tasks": tasks.counts} if any(tasks) else {}
+    steps = [tasks.total] if any(tasks) else ["You have no open tasks."]
+    if tasks.failed or (tasks.open and is_empty):
+        steps.append("fleet_trace() lists them.")
+    views = _views(call, tasks.open[:_MAX_LISTED])
+    held = [view for view in views if needs_operator(view)]
+    if is_empty and (delayed := held or [view for view in views if view.wait_reason]):
+        data["sent"] = sent_entries(call, delayed[:_MAX_DELAYED])
+        if held:
+            data["held"] = [view.short for view in held]
+            steps.append(HELD.format(ids=", ".join(data["held"])))
+    if wakes(call):
+        steps += ["No messages. You can end your turn; new messages will wake you."] * is_empty
+    elif len(held) < len(tasks.open):
+        steps.append(POLL_AGAIN)
+        await expect_questions(call)
+    elif is_empty:
+        steps.append("No messages. Poll again only if you wait for new work.")
+    return {**data, "next": call.interface.qualify(" ".join(steps))}
+
+
+async def list_tasks(call: Call, offset: int) -> ToolResult:
+    """List one page of the caller's tasks, the open ones first."""
+    tasks = await _load(call)
+    rest = [*tasks.open, *tasks.failed][offset:]
+    rows = rest[:_MAX_LISTED]
+    views = _views(call, rows)
+    keys = await _batch_keys(call, [row for row in tasks.failed if may_rerun(row)])
+    activity = await last_activity(call, rows)
+    entries = sent_entries(call, views)
+    for row, view, entry in zip(rows, views, entries, strict=True):
+        entry["begins"] = view.preview
+        if row.answered_by:
+            entry["says"] = call.interface.qualify("answered; fleet_poll returns the reply")
+        if row.key in activity:
+            entry["last_activity"] = activity[row.key]
+        if row.msg_id in keys:
+            entry["key"] = keys[row.msg_id]
+    entries = fitting(call, entries)
+    steps = [tasks.total]
+    if more := len(rest) - len(entries):
+        steps.append(f"{more} more: fleet_trace(offset={offset + len(entries)}).")
+    if any("key" in entry for entry in entries):
+        steps.append("To repeat the failed tasks of a key: fleet_send with to, any, key and rerun_failed, but no text.")
+    if tasks.failed:
+        steps.append("A failed task that you sent again as a new one stays listed; fleet_read shows your history.")
+    if tasks.open:
+        steps.append("fleet_poll returns the results.")
+    next_step = call.interface.qualify(" ".join(steps))
+    data = {"tasks": tasks.counts, "sent": entries, "more": more, "next": next_step}
+    lines = [status_line(f'{entry["id"]} "{entry["begins"]}"', entry) for entry in entries]
+    return ToolResult(data, "\n".join([*lines, next_step]))
+
+
+def status_line(subject: str, entry: dict[str, Any]) -> str:
+    """Format an entry of `fleet_trace`."""
+    notes = "".join(f" · {key.replace('_', ' ')} {entry[key]}" for key in ("last_activity", "key") if key in entry)
+    progress = f"\n{entry['progress']}" if "progress" in entry else ""
+    return f"{subject} to {entry['to']}: {entry['says']}{notes}{progress}"
+
+
+async def last_activity(call: Call, rows: Sequence[SentRow]) -> dict[Key, str]:
+    """Say when the agent of each running task last showed activity. Other hosts report only a long silence."""
+    executor = call.context.executor
+    roster = executor.gateway.roster
+    running = [row for row in rows if awaits_reply(row)]
+    for gid in {row.gid for row in running if row.gid in roster.entities}:
+        await sample_activity(gid, executor)
+    now = executor.clock.now().wall
+
+    def describe(row: SentRow) -> str:
+        is_local = row.gid in roster.entities
+        at = executor.gateway.activity.active_at(row.gid) if is_local else roster.inactive.since.get(row.gid)
+        return f"{ago(at, now)} ago" if at else f"not reported since the delivery {ago(row.at, now)} ago"
+
+    return {row.key: describe(row) for row in running}
+
+
+async def _batch_keys(call: Call, rows: Sequence[SentRow]) -> dict[str, str]:
+    """Return the key of each of these tasks that is part of a batch."""
+    ids = {row.msg_id for row in rows}
+
+    def read(store: sqlite3.Connection) -> dict[str, str]:
+        keys = keys_between(store, min(row.ts for row in rows), sys.maxsize)
+        return {each: key_prefix(key) for key, _, listed in keys for each in listed if each in ids and key_prefix(key)}
+
+    return await call.context.executor.store.history.read(read) if rows else {}
