@@ -125,6 +125,7 @@ def test_conversation_of_a_replaced_agent_keeps_its_name(laptop, box):
     attach(box, "worker")
     views = call(laptop, "overview").conversations
     assert [view.recipient for view in views if view.msg_id == task] == ["worker@box"]
+    assert {view.recipient for view in call(laptop, "trace", id=task).messages} == {"worker@box"}
 
 
 def test_long_list_counts_what_it_leaves_out(alone):

@@ -447,5 +447,5 @@ def _sandbox(agents: list[Entity]) -> Check:
     names = ", ".join(sorted(agent.name for agent in agents)[:_MAX_NAMES_SHOWN]) + ", …" * (
         len(agents) > _MAX_NAMES_SHOWN
     )
-    detail = f"not sandboxed: {names}; they run as your user and could read this host's key (docs/how-to/spawn.md)"
+    detail = f"not sandboxed: {names}; they run as your user and could read this host's key (docs/how-to/team.md)"
     return Check("sandbox", ok=True, detail=detail)

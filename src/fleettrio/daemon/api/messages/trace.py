@@ -33,6 +33,7 @@ from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.views.addresses import restore_names
 from fleettrio.daemon.api.views.broadcast import group_name
 from fleettrio.daemon.api.views.lookup import FIND_ID, Lookup
 from fleettrio.daemon.api.views.messages import Viewer, inbox_view, sent_view
@@ -325,6 +326,7 @@ class TraceMethods:
         if not (trace.messages or trace.journal or others):
             text = f"trace {trace_id} was not found"
             raise CallError(FAILED, "no-such-trace", text, *FIND_ID)
+        await restore_names(self._executor, trace.messages)
         messages = ordered_messages(trace.messages)
         lines = ordered_lines(trace.journal, messages)
         bridged = [host for host in trace.silent if host in self._gateway.roster.bridged]

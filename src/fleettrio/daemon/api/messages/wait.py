@@ -24,6 +24,7 @@ from fleettrio.daemon.api.messages.watch import CHECK_S, Watcher
 from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import abandon_on_cancel, mark_returned, result_within
+from fleettrio.daemon.api.views.addresses import restore_names
 from fleettrio.daemon.api.views.awaited import ORDINARY, Awaited, Status
 from fleettrio.daemon.api.views.broadcast import in_order
 from fleettrio.daemon.api.views.digest import Digests
@@ -124,8 +125,11 @@ class WaitMethods:
         loaded += await self._load_again(await self._earlier_replies(rows, offered), caller, is_framed)
         replies = {reply.msg_id: reply for reply in loaded}
         views, changes = await self._views(rows, caller), await self._views(changed, caller)
-        if removed := {row.gid for row in rows if not self._gateway.roster.knows(row.gid)}:
-            _restore_names(await self._store.history.former_names(removed), views, replies)
+        if not all(self._gateway.roster.knows(row.gid) for row in rows):
+            await restore_names(self._executor, views)
+            for view in views:
+                if (reply := replies.get(view.answered_by or "")) and reply.sender.startswith(f"{view.gid[:8]}@"):
+                    reply.sender = view.recipient
         return Watched(
             [Outcome(view, replies.get(view.answered_by or "")) for view in views],
             [view for view in changes if view.state == "held" and view.reason and view.reason == view.wait_reason],
@@ -317,16 +321,3 @@ class WaitMethods:
         if isinstance(target, Target):
             return target.gid
         raise CallError(FAILED, "no-such-sender", target.message, target.hint, target.tool_hint)
-
-
-def _restore_names(
-    names: Mapping[Gid, str], views: Sequence[schema.MessageView], replies: Mapping[str, schema.InboxMessage]
-) -> None:
-    """Name the removed recipients. The roster forgets a name at a restart, or once another agent has it."""
-    for view in views:
-        if name := names.get(Gid(view.gid)):
-            address = f"{name}@{view.recipient.partition('@')[2]}"
-            view.sentence = view.sentence.replace(view.recipient, address)
-            view.recipient = address
-            if reply := replies.get(view.answered_by or ""):
-                reply.sender = address
