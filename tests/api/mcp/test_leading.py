@@ -57,6 +57,7 @@ def test_replies_name_their_tasks_in_few_characters(lead, worker):
     result = lead("fleet_poll")
     assert re.findall(r"answers (\w{8})", result["shown"]) == ids
     assert [unframe(each["text"]) for each in result["messages"]] == ["No problems found."] * 8
+    assert all(f"end of {each['id']} " in each["text"].splitlines()[-1] for each in result["messages"])
     assert result["shown"].count("permissions") == 1
     assert len(result["shown"]) <= 943
     assert POLL_AGAIN not in result["next"]

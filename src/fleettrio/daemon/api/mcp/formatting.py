@@ -106,7 +106,9 @@ async def messages_result(
     call.offered(cursor)
     listed = [_entry(message) for message in messages]
     texts = await _frame_all(call, messages, budget_for(call) - size_of(call, [extra, listed]))
-    for entry, text in zip(listed, itertools.chain(*together(texts)), strict=True):
+    # A client that is not known may be a script, which expects a whole frame in each entry.
+    groups = together(texts) if call.interface.harness else [[text.framed for text in texts]]
+    for entry, text in zip(listed, itertools.chain(*groups), strict=True):
         entry["text"] = text
     data = {"messages": listed, **({"cursor": cursor} if cursor else {}), **(extra or {})}
     questions = [message.short for message in messages if message.kind == Kind.ASK]
