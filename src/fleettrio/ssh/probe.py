@@ -92,7 +92,8 @@ def probe(login: Login) -> Machine:
         state=state,
     )
     found = Facts(login.run(f"examining {where}", script))
-    if (disk := _DISK.search(found["disk"])) and (problem := filesystem_problem(state, disk[1])):
+    disk = _DISK.search(found["disk"])
+    if disk and (problem := filesystem_problem(state, disk[1], exists=bool(found["state"]))):
         hint = f"export FLEETTRIO_HOME in your login shell on {where}, with a directory on a local disk"
         raise ConnectError("unsupported-platform", f"on {where}, {problem}", hint)
     python, tmuxes = _python(found, platform), _tmuxes(found)

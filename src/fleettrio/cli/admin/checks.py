@@ -239,7 +239,7 @@ def _check_lock(paths: Paths) -> Check:
 def _check_store(paths: Paths) -> list[Check]:
     """Check the whole store file and its disk, and report the incidents that the daemon has recorded."""
     try:
-        require_store_support(paths.store)
+        require_store_support(paths.store, as_new=True)
     except StoreError as error:
         return [Check("store", ok=False, detail=str(error), fix=error.hint)]
     problems = incident_problems(StoreHealth(paths.store))

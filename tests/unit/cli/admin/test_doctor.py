@@ -18,6 +18,7 @@ from fleettrio import schema
 from fleettrio._util.locks import lock_path
 from fleettrio.cli.admin.lifecycle import daemon_environment
 from fleettrio.config.paths import resolve_paths
+from fleettrio.daemon.store.lock import hold_lock
 from fleettrio.identity.private_files import write_private
 from fleettrio.testing.ports import held_port
 from tests.support.cli.canned import status
@@ -173,6 +174,12 @@ def test_machine_that_cannot_keep_a_store_is_refused_before_any_change(cli, home
         assert (result.code, named in result.err) == (3, True), words
     found = checks(cli)["store"]
     assert (found.ok, named in found.detail, sorted(home.rglob("*"))) == (False, True, before)
+
+    store = resolve_paths(os.environ).store  # one that an earlier release created still opens
+    store.parent.mkdir(parents=True, exist_ok=True)
+    store.touch()
+    with hold_lock(store):
+        assert named in checks(cli)["store"].detail
 
 
 def test_doctor_detects_missing_extension(cli: Cli, key_file: pathlib.Path) -> None:
