@@ -17,6 +17,7 @@ from fleettrio.attachments.projects.pieces import persist
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.cli.agents.peek_view import quote
 from fleettrio.cli.agents.spawn import resolve_cwd
+from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.group import SectionedCommand
 from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.options import DURATION, json_option, not_blank
@@ -27,6 +28,7 @@ from fleettrio.cli.runs.questions import Questions
 from fleettrio.cli.runs.review import show_review
 from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.view import as_document, counted, print_quoted, status_of
+from fleettrio.deploy.downloads.tmux import ensure_tmux
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.fetching import read_run
 from fleettrio.runs.finding import forget
@@ -184,6 +186,9 @@ def run(
         session = stack.enter_context(contextlib.closing(Session()))
         with progress_bar("sending the project") as progress:
             prepared = send_run(session.call, repo, plan, note, progress)
+        if prepared.host == session.host and any(profile.is_builtin for profile in prepared.profiles):
+            with reporting() as reporter:
+                ensure_tmux(reporter)
         started, view = _start(session, repo, prepared, may_ask=not as_json)
     for agent in view.agents:
         if agent.state == "left-out":
