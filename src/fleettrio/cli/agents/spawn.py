@@ -60,7 +60,7 @@ def _refuse_client_options(ctx: click.Context, _param: click.Parameter, prompt: 
     "  fleettrio spawn claude@box --from-here --count 3 --group crew\n"
     "  fleettrio spawn coder@beta 'please fix issue 149' --cwd /srv/app --worktree\n"
     "  fleettrio spawn coder --name w9 --no-wait\n\n"
-    "\b\nA profile for a script, which reads each framed task on standard input.\n"
+    "\b\nIn this profile, `fleettrio reply --exec` pipes each frame to a script.\n"
     "Add it to the file that `fleettrio config path config` names:\n"
     "  [[profile]]\n"
     '  name = "counter"\n'

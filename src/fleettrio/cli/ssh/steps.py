@@ -22,6 +22,7 @@ from fleettrio.deploy.broker.settings import DEFAULT_PORT
 from fleettrio.deploy.services.catalogue import platform_manager
 from fleettrio.errors import StoreError
 from fleettrio.identity.keys import make_operator_token
+from fleettrio.integrations.harnesses import DEFAULT_HARNESSES
 from fleettrio.schema import Empty, Ping, Status
 from fleettrio.ssh.description import Description
 from fleettrio.ssh.install import install
@@ -169,7 +170,7 @@ class _Steps:
         with connect() as client:
             profiles = next(each.profiles for each in client.call("list", Empty()).hosts if each.host == name)
         first = "in a git repository," if profiles else f"install Claude Code on {name}; then, in a git repository,"
-        profile = one_line(profiles[0], 32) if profiles else "claude"
+        profile = one_line(profiles[0], 32) if profiles else DEFAULT_HARNESSES[0]
         echo(f"next: {first} hand over a list of tasks with `fleettrio run tasks.md --on {name}`,")
         echo(f"or start one agent with `fleettrio spawn {profile}@{name} --from-here`")
 
