@@ -28,7 +28,7 @@ from fleettrio.transports.http import HttpTransport
 from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.plugins import open_plugin
-from fleettrio.transports.process import ProcessTransport
+from fleettrio.transports.process import ProcessTransport, end_command
 from fleettrio.transports.stream import StreamTransport
 from fleettrio.transports.text.stream_dialects import dialect_of
 from fleettrio.transports.tmux import TmuxTransport
@@ -46,7 +46,7 @@ __all__ = (
     "pull_transport",
     "remove_orphaned_output",
     "terminate_orphans",
-    "terminate_stream",
+    "terminate_program",
     "transport_key",
     "transport_names",
 )
@@ -186,7 +186,7 @@ def _configured_transport(
         case "herdr":
             return HerdrTransport(entity.target, harness, session=entity.session, echoes=echoes)
         case "process":
-            output = resolve_paths(env).state_dir / "output" / f"{entity.gid}.log"
+            output = _output_file(entity, env)
             return ProcessTransport(
                 _argv(entity), env=_child_env(env, token, entity.name), cwd=entity.cwd, output=output
             )
@@ -242,9 +242,16 @@ def remove_orphaned_output(gids: Container[str], env: Mapping[str, str]) -> None
             file.unlink(missing_ok=True)
 
 
-async def terminate_stream(entity: Entity, env: Mapping[str, str]) -> None:
-    """Terminate the process of a stream agent, whether or not a transport is open for it."""
-    await _terminate(_stream_folder(entity, env))
+async def terminate_program(entity: Entity, env: Mapping[str, str]) -> None:
+    """Terminate the process of a stream or command agent, whether or not a transport is open for it."""
+    if entity.transport == "stream":
+        await _terminate(_stream_folder(entity, env))
+    elif entity.transport == "process":
+        await end_command(_output_file(entity, env))
+
+
+def _output_file(entity: Entity, env: Mapping[str, str]) -> Path:
+    return resolve_paths(env).state_dir / "output" / f"{entity.gid}.log"
 
 
 async def _terminate(folder: Path) -> None:

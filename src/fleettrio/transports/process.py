@@ -41,7 +41,15 @@ from fleettrio.transports.durable_files import reserve_space, save_record
 from fleettrio.transports.steering import SteeringError
 from fleettrio.transports.text.sanitise import error_line
 
-__all__ = ("ERASED_MARK", "ProcessTransport", "erase_output", "find_program", "limit_output", "open_output")
+__all__ = (
+    "ERASED_MARK",
+    "ProcessTransport",
+    "end_command",
+    "erase_output",
+    "find_program",
+    "limit_output",
+    "open_output",
+)
 
 READ_BOUND_S = 10.0
 """How long a command may take to read its message before the delivery is unconfirmed."""
@@ -337,6 +345,13 @@ def _read_pid_file(path: Path) -> _Run | None:
         return None
     except msgspec.DecodeError:  # a power failure has damaged the record, and ended its command
         return _Run(pid=os.getpid(), started=-1)  # no process has this start time
+
+
+async def end_command(output: Path) -> None:
+    """End the command of the agent with this output file, whether or not a transport is open for it."""
+    run = _read_pid_file(output.with_suffix(".pid"))
+    if run and run.pid and (process := Process(run.pid, run.started)).is_alive:
+        await end_process(process)
 
 
 def open_output(path: Path) -> int:

@@ -10,7 +10,7 @@ from fleettrio.attachments.projects.sending import send_project
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.schema import Spawn
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import attach, call
+from tests.support.e2e.calls import attach, call, send
 from tests.support.e2e.teams import spawn_here, worktree_of, worktrees
 
 
@@ -90,6 +90,14 @@ def test_a_failed_set_up_fails_the_spawn_and_leaves_nothing(laptop, box, repo):
     [result] = done.json()["agents"]
     assert (done.code, result["reason"], worktrees(box)) == (FAILED, "spawn: setup", before)
     assert "no compiler" in result["detail"]
+
+
+def test_stop_ends_the_command_of_a_spawned_script(laptop, agent, tmp_path):
+    task = send(laptop, agent, f"echo $$ > {tmp_path}/pid; exec sleep 600").msg_id
+    pid = wait_until("it runs", lambda: (tmp_path / "pid").exists() and (tmp_path / "pid").read_text())
+    laptop.ok("stop", agent)
+    assert (status := status_of(int(pid))) is None or status.is_zombie
+    assert laptop.cli("wait", task).code == FAILED
 
 
 def test_stop_ends_a_set_up(laptop, box, repo, name, tmp_path):

@@ -42,7 +42,7 @@ from fleettrio.schema.relaunch import Relaunched
 from fleettrio.transports.abilities import SessionOwner
 from fleettrio.transports.acp import STARTING_POLL_S
 from fleettrio.transports.base import AgentState
-from fleettrio.transports.factory import open_transport, terminate_stream
+from fleettrio.transports.factory import open_transport, terminate_program
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.transports.worker_token import worker_token
@@ -303,8 +303,8 @@ class LaunchRunner:
         note, may_be_running = "", False
         with isolated("stop", row.spawn_id) as outcome:
             try:
-                if entity is not None and entity.transport == "stream":  # before its worktree is inspected
-                    await terminate_stream(entity, self.env)
+                if entity is not None:  # before its worktree is inspected
+                    await terminate_program(entity, self.env)
                 await self._end_tree(row)
                 note = await self.launcher.end(
                     self._started_as(row),
