@@ -40,6 +40,7 @@ _VERB = re.compile(
     r"|Translate|Update|Upgrade|Write) "
 )
 """How a task often starts, and the rest of a sentence does not."""
+_ORDER = re.compile(rf"##+ +(?:\d+[.)] )?{_VERB.pattern}")
 _COLUMN_NAME = re.compile(r'(?i)"?(?:tasks?|titles?|todo|text|description)"?')
 _NOT_PLAIN = {
     r"\s": "is indented, but belongs to no list item",
@@ -150,6 +151,7 @@ def read_layout(text: str) -> Layout:
     lines = list(_lines(_normalise(text)))
     if not any(line.marker for line in lines):
         return Layout([*_plain_items(lines)])
+    _check_headings(lines)
     unused: list[int] = []
     doubtful: list[int] = []
     return Layout([*_list_items(_blocks(lines, doubtful), unused)], True, unused, doubtful)
@@ -251,6 +253,21 @@ def _list_items(blocks: Iterator[list[_Line]], unused: list[int]) -> Iterator[It
             sections[-1].lines.append(first.text)
             pending += [first.number] * bool(first.text)
     unused += pending
+
+
+def _check_headings(lines: list[_Line]) -> None:
+    """Refuse a list whose headings seem to be the tasks, if one has no item. Nobody would be given that task."""
+    lines = [line for line in lines if line.text and not _is_disabled(line)]
+    for above, line in itertools.pairwise(lines):
+        is_order = line.number == above.number + 1 and line.text.endswith(":") and _VERB.match(line.text)
+        if is_order and not line.is_code and _VERB.match(above.text):
+            raise TaskFileError(above.number, "may be a task, but is not an item of the list")
+    orders = [at for at, line in enumerate(lines) if not line.is_code and _ORDER.match(line.text)]
+    for at in orders:
+        level = _level(lines[at])
+        end = next((later for later in range(at + 1, len(lines)) if 0 < _level(lines[later]) <= level), len(lines))
+        if not any(line.marker for line in lines[at + 1 : end]) and (len(orders) > 1 or end == at + 1):
+            raise TaskFileError(lines[at].number, "may be a task, but is a heading without items")
 
 
 def _level(line: _Line) -> int:

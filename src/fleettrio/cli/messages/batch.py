@@ -477,7 +477,8 @@ def _print_for_terminal(task: Task, error: NotSent | None) -> None:
 
 def _print_line_for_terminal(task: Task, text: str, earlier_ts: int, warned: Sequence[str]) -> None:
     """Print a line of text with each answer to it, or the reason that there is none."""
-    print(one_line(f"── line {task.number}: {text}", width()))
+    title = text.partition("\n\n")[0]
+    print(one_line(f"── line {task.number}: {title}{' …' * (title != text)}", width()))
     if earlier_ts:
         print(f"sent {format_duration(max(0, int(time.time() - earlier_ts / 1000)))} ago, by an earlier run")
     for reply in task.tracker.replies:
