@@ -5,9 +5,10 @@ from __future__ import annotations
 import collections
 import hashlib
 
-__all__ = ("MAX_PREFIX", "LineKeys", "key_prefix")
+__all__ = ("MAX_PREFIX", "LineKeys", "given_key", "key_prefix")
 
 MAX_PREFIX = 200
+_DIGEST_DIGITS = 39
 
 
 class LineKeys:
@@ -21,7 +22,13 @@ class LineKeys:
         """Return the key for the next occurrence of `text`."""
         digest = hashlib.blake2b(text, digest_size=16).digest()
         self._seen[digest] += 1
-        return f"{self._prefix}-{self._seen[digest]}{int.from_bytes(digest):039}"
+        return f"{self._prefix}-{self._seen[digest]}{int.from_bytes(digest):0{_DIGEST_DIGITS}}"
+
+
+def given_key(key: str) -> str:
+    """Return the key that the sender chose: the prefix if `LineKeys` made this one, or else all of it."""
+    prefix = key_prefix(key)
+    return prefix if prefix and len(key) > len(prefix) + _DIGEST_DIGITS else key
 
 
 def key_prefix(key: str) -> str:

@@ -142,3 +142,65 @@ def test_polling_worker_can_ask_a_sender_that_is_not_in_a_call(alpha, lead, work
         call(alpha, "answer", id=asked[False]["id"], body=b"dear")
         answers = [tool("fleet_poll", re=[asked[is_lead]["id"]])["messages"][0] for is_lead in (True, False)]
     assert [unframe(answer["text"]) for answer in answers] == ["red", "dear"]
+
+
+def fail_next(worker):
+    (task,) = worker.take()
+    worker.reply(task.msg_id, failed=True)
+    return task.short
+
+
+@pytest.mark.parametrize("by_key", [True, False])
+def test_failed_task_can_be_repeated_but_not_endlessly(lead, worker, by_key):
+    pool = {"to": worker.name, "any": True}
+    again = {"key": "z", "rerun_failed": True} if by_key else {"text": "never"}
+    lead("fleet_send", **pool, texts=["never"], key="z")
+    for _ in range(26):
+        fail_next(worker)
+        lead("fleet_send", **pool, **again)
+    (held,) = lead("fleet_poll", wait_s=0)["held"]
+    assert held in lead("fleet_send", **pool, text="other")["shown"]
+    lead("fleet_cancel", id=held)
+    assert [task.body for task in worker.take()] == [b"other"]
+
+
+@pytest.mark.parametrize("key", ["job", "job-1"])
+def test_single_task_is_rerun_with_the_listed_pool_and_key(lead, worker, key):
+    lead("fleet_send", to=worker.name, any=True, text="one", key=key)
+    fail_next(worker)
+    (listed,) = lead("fleet_trace")["sent"]
+    assert listed["key"] == key
+    lead("fleet_send", to=listed["pool"], any=True, key=key, rerun_failed=True)
+    assert [task.body for task in worker.take()] == [b"one"]
+    assert lead("fleet_trace")["tasks"] == {"open": 1, "failed": 0}
+
+
+def test_failed_task_is_cleared_by_replacing_or_cancelling_it(lead, worker):
+    lead("fleet_send", to=worker.name, text="one", key="k")
+    assert "warnings" not in lead("fleet_send", to=worker.name, text="two", supersedes=fail_next(worker))
+    assert lead("fleet_cancel", id=fail_next(worker))["cleared"]
+    assert lead("fleet_trace")["tasks"] == {"open": 0, "failed": 0}
+    assert lead("fleet_send", to=worker.name, key="k", rerun_failed=True)["reason"] == "nothing-to-rerun"
+
+
+def test_pool_without_members_ends_the_polling(alpha, lead, worker):
+    _, queued = lead("fleet_send", to=worker.name, any=True, texts=TEXTS[:2])["batch"]
+    call(alpha, "detach", name=worker.name, forget=True)
+    step = lead("fleet_poll", wait_s=0)["next"]
+    assert ("fleet_spawn" in step, POLL_AGAIN in step) == (True, False)
+    assert "fleet_spawn" in lead("fleet_poll", re=[queued], wait_s=0)["next"]
+
+
+def test_refused_batch_names_tool_arguments(lead, worker):
+    assert "any=true" in lead("fleet_send", to=worker.name, texts=TEXTS, attempts=2)["hint"]
+
+
+def test_list_has_a_profile_that_was_just_added(alpha, lead):
+    file = alpha.paths.config_file
+    before = file.read_text()
+    file.write_text(f'{before}\n[[profile]]\nname = "added"\nruntime = "process"\nroots = ["/"]\ncommand = ["cat"]\n')
+    try:
+        assert any("added" in host.get("profiles", ()) for host in lead("fleet_list")["hosts"])
+    finally:
+        file.write_text(before)
+        lead("fleet_list")

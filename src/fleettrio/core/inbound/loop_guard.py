@@ -40,7 +40,9 @@ from fleettrio.core.inbound.rate_limit import Rate, RateLimiter
 from fleettrio.core.inbound.repeats import WINDOW_MS, Pair, Repeats, pair_of
 from fleettrio.core.model.actions import Action, AppendJournal
 from fleettrio.core.model.depth import MAX_DEPTH, Depths
+from fleettrio.core.model.endings import FAILURES
 from fleettrio.core.model.notices import PROBE, WAKE_UP, request_of
+from fleettrio.core.model.outcome import has_failed, may_get_reply
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.settings import Settings
 from fleettrio.core.state.ledger import Ledger
@@ -136,6 +138,8 @@ class LoopGuard:
             key = (envelope.msg_id, recipient)
             content = _content(envelope, body)
             repeats = self._repeats.sent(key, sender, host, content, now.wall, is_call=bool(envelope.call))
+            if repeats and repeats + 1 >= self._limits.repeats:
+                repeats -= self._repeats.discount_failures(key, self._has_failed, self._limits.budget // 2)
             task = content if envelope.expects_reply else None
             after_call = self._after_call.pop((sender, recipient), None)
         budget, budget_at = self.budgets.get(trace_id)
@@ -312,6 +316,12 @@ class LoopGuard:
         if copies >= self._limits.repeats:
             return f"the same message {copies} times within {WINDOW_MS // 60_000} minutes"
         return _too_deep(row) if row.depth >= MAX_DEPTH else ""
+
+    def _has_failed(self, key: Key) -> bool:
+        row = self._sent(key)
+        if row is None or row.answered_by or may_get_reply(row):
+            return False
+        return row.reason in FAILURES or has_failed(row)
 
     def _budget(self, row: InboxRow) -> int:
         return self.budgets.get(row.trace_id)[0] or self._limits.budget

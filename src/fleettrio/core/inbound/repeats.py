@@ -6,11 +6,13 @@ Rules:
 2. Only the sender's host knows this, so a SEND carries that host's count in `repeats`. The recipient's host uses the
    lower of that and its own, which leaves out attempts that never arrived.
 3. Memory is bounded per host, so one host cannot evict another's bodies.
+4. A copy that has failed does not count, so that a task can be sent again. Only a limited number in a row is exempt.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Callable
 
 from fleettrio.core.model.rows import Key
 from fleettrio.ids import Gid, HostId, MsgId, WallMs
@@ -38,6 +40,8 @@ class Repeats:
         self._bodies: dict[HostId, OrderedDict[_Name, _Copies]] = {}
         self._requests: OrderedDict[Key, tuple[_Copies, WallMs, Gid | None]] = OrderedDict()
         """For each recent message: the copies among which it may count, its time and, for a call, its sender."""
+        self._failures: OrderedDict[Key, int] = OrderedDict()
+        """For each recent rerun, the number of failed copies that were discounted before it."""
 
     def sent(self, key: Key, sender: Gid, host: HostId, body: bytes, at: WallMs, *, is_call: bool) -> int:
         """Record a message to an agent on `host`, and return the number of earlier copies."""
@@ -63,6 +67,22 @@ class Repeats:
         if request := self._requests.pop(key, None):
             request[0].pop(key[0], None)
 
+    def discount_failures(self, key: Key, has_failed: Callable[[Key], bool], allowance: int) -> int:
+        """Stop counting the failed copies of the message that was just sent, and return their number."""
+        copies = self._requests[key][0]
+        earlier = [(msg_id, key[1]) for msg_id in copies if msg_id != key[0]]
+        failed = [*filter(has_failed, earlier)]
+        total = len(failed) + max((self._failures.get(each, 0) for each in earlier), default=0)
+        if not failed or total > allowance:
+            return 0
+        for each in failed:
+            del copies[each[0]]
+            self._requests.pop(each, None)
+        self._failures[key] = total
+        if len(self._failures) > BODIES_PER_HOST:
+            self._failures.popitem(last=False)
+        return len(failed)
+
     def not_awaited(self, key: Key) -> Gid | None:
         """Count a message whose sender is not waiting for the reply. Return the sender if it was sent as a call."""
         if key not in self._requests:
@@ -74,6 +94,7 @@ class Repeats:
     def clear(self) -> None:
         self._bodies.clear()
         self._requests.clear()
+        self._failures.clear()
 
     def _earlier(self, host: HostId, name: _Name, msg_id: MsgId, at: WallMs) -> _Copies:
         if (bodies := self._bodies.get(host)) is None:

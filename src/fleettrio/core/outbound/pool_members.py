@@ -132,6 +132,11 @@ class Members:
         has_just_finished = now.mono < self._records.get(gid, _NO_RECORD).finished_at + RETURN_S
         return obstacle_of(self._roster.find(gid), may_reconnect=has_just_finished or self.rests.is_busy(gid, now))
 
+    def undelivered(self, target: Target) -> Collection[MsgId]:
+        """Return the tasks that a member has yet to acknowledge, if they leave it no room for another."""
+        tasks = self._record(target).open
+        return tasks if len(tasks) >= self._room(target.gid) else ()
+
     def is_disconnected(self, member: Target | SentRow) -> bool:
         entity = self._roster.find(member.gid)
         return entity is not None and entity.disconnected

@@ -160,10 +160,10 @@ async def run_local_socket(
         await messages.waiting.on_disconnect(connection, hung_up=not stopping.is_set())
         await files.on_disconnect(connection)
 
-    mcp = McpEndpoint(McpContext(methods, executor, sessions, on_disconnect))
+    mcp = McpEndpoint(McpContext(methods, executor, sessions, on_disconnect, launches.refresh_profiles))
     methods["attach"] = mcp.preloading(methods["attach"])
     shared = token_socket.restricted(methods)
-    shared_mcp = McpEndpoint(McpContext(shared, executor, sessions, on_disconnect))
+    shared_mcp = McpEndpoint(McpContext(shared, executor, sessions, on_disconnect, launches.refresh_profiles))
     socket = functools.partial(
         serve,
         callers=_callers(config, executor.gateway, executor.store.former_gids, uses, operator_token, launches.profiles),

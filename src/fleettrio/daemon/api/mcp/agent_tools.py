@@ -24,6 +24,7 @@ _LABELS = {"waiting": "queued messages", "paused": "paused by"}
 
 
 async def list_fleet(call: Call, _params: args.ListArgs) -> ToolResult:
+    await call.context.refresh_profiles()
     fleet: Fleet = await call.request("list")
     now = call.context.executor.clock.now().wall
     agents = [_agent(view, now) for view in fleet.agents]
@@ -116,6 +117,8 @@ async def _trace_entries(call: Call, views: list[MessageView]) -> list[dict[str,
     entries = sent_entries(call, views)
     for key, view, entry in zip(keys, views, entries, strict=True):
         entry |= {"kind": view.kind.lower(), "from": view.sender}
+        if view.pool and view.gid:
+            entry["pool"] = view.pool
         if key in activity:
             entry["last_activity"] = activity[key]
     return entries

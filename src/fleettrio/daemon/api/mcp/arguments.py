@@ -67,7 +67,7 @@ class SendArgs(_Args, kw_only=True):
     supersedes: Annotated[str, Meta(description="id of a message to replace")] = ""
     remind_s: Annotated[float, Meta(ge=0, description="remind me if unanswered by then")] = 0
     queue: Annotated[bool, Meta(description="if offline, send later")] = False
-    key: Annotated[str, Meta(description="sends each text only once")] = ""
+    key: Annotated[str, Meta(description="makes a retried call safe")] = ""
     rerun_failed: Annotated[bool, Meta(description="same key: resend what failed")] = False
     coord: Annotated[str, Meta(description="instead of `to`: coordId of another fleet's lead")] = ""
     attach: Attach = []

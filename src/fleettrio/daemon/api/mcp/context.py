@@ -41,6 +41,7 @@ class McpContext(msgspec.Struct, frozen=True):
     sessions: Sessions
     close_session: Callable[[Connection], Awaitable[None]]
     """Closes a core session without acknowledging its messages."""
+    refresh_profiles: Callable[[], Awaitable[None]]
 
 
 class ToolResult(msgspec.Struct, frozen=True):

@@ -10,6 +10,7 @@ import msgspec
 
 from fleettrio.core.inbound.push import SCREEN
 from fleettrio.core.model.rows import InboxRow
+from fleettrio.core.outbound.pool import NO_MEMBER
 from fleettrio.daemon.api.mcp.context import Call, ToolResult
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.runtime.tasks.framing import frame_metadata
@@ -29,10 +30,12 @@ __all__ = (
     "MIN_MESSAGE_BUDGET",
     "NOT_ANSWERED",
     "NOT_DELIVERED",
+    "NO_MEMBERS",
     "POLL_AGAIN",
     "all_failed",
     "budget_for",
     "fitting",
+    "has_empty_pool",
     "max_messages",
     "messages_result",
     "needs_operator",
@@ -47,6 +50,7 @@ __all__ = (
 
 POLL_AGAIN = "For the rest, call again."
 HELD = "Held until an operator acts: {ids}. Do not resend or poll for it; tell the user why, as given in its status."
+NO_MEMBERS = "No agent is in {pools}: add one with fleet_spawn, or abandon its tasks with fleet_cancel."
 NOT_DELIVERED = "not_delivered"
 """Result key for the caller's failed messages, which come first in the text."""
 NOT_ANSWERED = "not_answered"
@@ -156,6 +160,12 @@ def wakes(call: Call) -> bool:
 def needs_operator(view: MessageView) -> bool:
     """Return whether a message or its reply is held until an operator acts. Only then is a model told `held`."""
     return view.state == "held" and view.reason in (*NEEDS_OPERATOR, SCREEN)
+
+
+def has_empty_pool(call: Call, view: MessageView) -> bool:
+    """Return whether a task is queued for a pool without members, so that waiting alone does not help."""
+    members = call.context.executor.gateway.pools.members
+    return view.wait_reason == NO_MEMBER and not members.of(view.pool.split(","), Gid(view.sender_gid))
 
 
 def sent_entries(call: Call, views: Sequence[MessageView]) -> list[dict[str, Any]]:

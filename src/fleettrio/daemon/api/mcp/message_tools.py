@@ -9,7 +9,7 @@ from typing import Any
 from fleettrio.client.cancelling import cancel_exit_code, why_too_late
 from fleettrio.client.earlier_runs import dropped_notes, unknown_key
 from fleettrio.client.lifetimes import lifetime_for
-from fleettrio.client.line_keys import LineKeys
+from fleettrio.client.line_keys import LineKeys, given_key
 from fleettrio.core.model.outcome import UNDELIVERED_STATES
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.api.mcp import arguments as args
@@ -80,7 +80,9 @@ def _is_batch(params: args.SendArgs) -> bool:
         raise Refusal("usage", text, "send the files in one message to agents of this fleet")
     if params.rerun_failed and not params.coord:
         if not params.key:
-            raise Refusal("usage", "fleet_send: rerun_failed needs the key of the batch", "fleet_trace() shows it")
+            raise Refusal(
+                "usage", "fleet_send: rerun_failed needs the key of the task or batch", "fleet_trace() shows it"
+            )
         if not (params.text or has_files):
             return True
     if bool(params.text or has_files) is bool(params.texts) or (params.coord and params.texts):
@@ -96,6 +98,8 @@ async def _status(call: Call, message_id: str, limit_s: float) -> list[MessageVi
 
 async def _not_replaced(call: Call, older: str) -> list[str]:
     """Warn about the recipients that may have seen a message before its replacement arrived."""
+    if (failed := await own_tasks.clear_failed(call, older)) and all(map(may_rerun, failed)):
+        return []
     return [
         f"{view.short} was not withdrawn: {view.recipient} may already have it, and may answer both"
         for view in await _status(call, older, _RECEIPT_S)
@@ -139,10 +143,16 @@ async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
     return with_warnings(ToolResult({"batch": batch, "key": key, **result.data}, text, result.is_error), warnings)
 
 
-async def _failed_bodies(call: Call, prefix: str) -> dict[str, bytes]:
-    """Return the stored texts of a batch's failed tasks by their keys, for a caller that no longer has them."""
-    known = await call.context.executor.store.rows_by_prefix(prefix, Gid(call.caller.gid))
-    failed = {key: rows[0] for key, rows in known.items() if rows and all(map(may_rerun, rows))}
+async def _failed_bodies(call: Call, given: str) -> dict[str, bytes]:
+    """Return the stored texts of a key's failed tasks by their keys, for a caller that no longer has them."""
+    store = call.context.executor.store
+    gid = Gid(call.caller.gid)
+    stored = {**await store.rows_by_prefix(given, gid), **await store.rows_by_key({given}, gid)}
+    known = {key: rows for key, rows in stored.items() if rows and given_key(key) == given}
+    cleared = await store.dismissed()
+    failed = {
+        key: rows[0] for key, rows in known.items() if all(map(may_rerun, rows)) and rows[0].msg_id not in cleared
+    }
     if not failed:
         text = "you have no failed task with this key that can be repeated; nothing was sent"
         raise Refusal("nothing-to-rerun" if known else "unknown-key", text, "fleet_trace() lists your tasks")
@@ -247,9 +257,10 @@ async def reply(call: Call, params: args.ReplyArgs) -> ToolResult:
 
 
 async def cancel(call: Call, params: args.CancelArgs) -> ToolResult:
-    """Recall a message, or interrupt the turn that received it. It is an error if that comes too late."""
+    """Recall a message, interrupt the turn that received it, or clear its failure. Fails if that is too late."""
     shown: Shown = await call.request("cancel", id=params.id, interrupt=params.interrupt)
-    if (code := cancel_exit_code(shown)) == FAILED and not shown.interrupted:
+    is_cleared = not params.interrupt and bool(await own_tasks.clear_failed(call, shown.messages[0].msg_id))
+    if (code := cancel_exit_code(shown)) == FAILED and not (shown.interrupted or is_cleared):
         text, can_interrupt = why_too_late(shown)
         hint = "to stop the work on it, call fleet_cancel with interrupt=true" if can_interrupt else ""
         if any(view.state == "drained" for view in shown.messages):
@@ -259,6 +270,9 @@ async def cancel(call: Call, params: args.CancelArgs) -> ToolResult:
     lines = [f"{entry['id']} to {entry['to']}: {entry['says']}" for entry in sent]
     lines += [f"interrupted {address}" for address in shown.interrupted]
     data: dict[str, Any] = {"sent": sent, "cancelled": not code, "interrupted": shown.interrupted}
+    if is_cleared:
+        data["cleared"] = True
+        lines.append("It had ended without an answer, and is no longer among your failed tasks.")
     return ToolResult(data, "\n".join(lines))
 
 

@@ -7,14 +7,24 @@ import sys
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from fleettrio.client.line_keys import key_prefix
-from fleettrio.core.model.outcome import may_get_reply
+from fleettrio.client.line_keys import given_key
+from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
 from fleettrio.core.model.requests import CallAgain
 from fleettrio.core.model.rows import Key, SentRow
 from fleettrio.core.state.open_requests import awaits_reply
 from fleettrio.daemon.api.mcp.context import Call, ToolResult
-from fleettrio.daemon.api.mcp.formatting import HELD, POLL_AGAIN, fitting, needs_operator, sent_entries, wakes
+from fleettrio.daemon.api.mcp.formatting import (
+    HELD,
+    NO_MEMBERS,
+    POLL_AGAIN,
+    fitting,
+    has_empty_pool,
+    needs_operator,
+    sent_entries,
+    wakes,
+)
 from fleettrio.daemon.api.views.awaited import Awaited
+from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.daemon.api.views.reruns import may_rerun
 from fleettrio.daemon.api.views.times import ago
@@ -24,10 +34,11 @@ from fleettrio.daemon.store.history.progress import keys_between
 from fleettrio.ids import Gid
 from fleettrio.schema import MessageView
 
-__all__ = ("expect_questions", "last_activity", "list_tasks", "outlook", "status_line")
+__all__ = ("clear_failed", "expect_questions", "last_activity", "list_tasks", "outlook", "status_line")
 
 _MAX_LISTED = 100
 _MAX_DELAYED = 8
+_FAILED = (Outcome.ENDED, Outcome.FAILED, Outcome.EXPIRED)
 
 
 class _Tasks(NamedTuple):
@@ -64,6 +75,17 @@ def _views(call: Call, rows: Sequence[SentRow]) -> list[MessageView]:
     return [awaited.view(sent_view(row, gateway, now.wall, tools=True), row, tools=True) for row in rows]
 
 
+async def clear_failed(call: Call, message_id: str) -> list[SentRow]:
+    """Stop listing a task that has failed, unless a recipient may still answer it. Return the rows that failed."""
+    executor = call.context.executor
+    rows = [row for row in await Lookup(executor).all_sent(message_id, Gid(call.caller.gid)) if not row.is_head]
+    failed = [row for row in rows if row.wants_reply and outcome_of(row) in _FAILED]
+    if not failed or any(map(may_get_reply, rows)):
+        return []
+    await executor.store.dismiss({failed[0].msg_id: 0}, executor.clock.now().wall)
+    return failed
+
+
 async def expect_questions(call: Call) -> None:
     """Keep questions for a caller that has open tasks and polls for their results."""
     if not wakes(call):
@@ -84,9 +106,12 @@ async def outlook(call: Call, *, is_empty: bool) -> dict[str, Any]:
         if held:
             data["held"] = [view.short for view in held]
             steps.append(HELD.format(ids=", ".join(data["held"])))
+    stranded = [view.pool for view in views if has_empty_pool(call, view)]
+    if stranded:
+        steps.append(NO_MEMBERS.format(pools=", ".join(sorted(set(stranded)))))
     if wakes(call):
         steps += ["No messages. You can end your turn; new messages will wake you."] * is_empty
-    elif len(held) < len(tasks.open):
+    elif len(held) + len(stranded) < len(tasks.open):
         steps.append(POLL_AGAIN)
         await expect_questions(call)
     elif is_empty:
@@ -100,7 +125,7 @@ async def list_tasks(call: Call, offset: int) -> ToolResult:
     rest = [*tasks.open, *tasks.failed][offset:]
     rows = rest[:_MAX_LISTED]
     views = _views(call, rows)
-    keys = await _batch_keys(call, [row for row in tasks.failed if may_rerun(row)])
+    keys = await _keys(call, [row for row in tasks.failed if may_rerun(row) and not row.files])
     activity = await last_activity(call, rows)
     entries = sent_entries(call, views)
     for row, view, entry in zip(rows, views, entries, strict=True):
@@ -109,6 +134,8 @@ async def list_tasks(call: Call, offset: int) -> ToolResult:
             entry["says"] = call.interface.qualify("answered; fleet_poll returns the reply")
         if row.key in activity:
             entry["last_activity"] = activity[row.key]
+        if row.pool and not row.is_unassigned:
+            entry["pool"] = row.pool
         if row.msg_id in keys:
             entry["key"] = keys[row.msg_id]
     entries = fitting(call, entries)
@@ -116,9 +143,12 @@ async def list_tasks(call: Call, offset: int) -> ToolResult:
     if more := len(rest) - len(entries):
         steps.append(f"{more} more: fleet_trace(offset={offset + len(entries)}).")
     if any("key" in entry for entry in entries):
-        steps.append("To repeat the failed tasks of a key: fleet_send with to, any, key and rerun_failed, but no text.")
+        steps.append(
+            "To repeat the failed tasks of a key: fleet_send with to, key and rerun_failed, but no text. "
+            "For a pool's tasks, pass the pool as to, with any."
+        )
     if tasks.failed:
-        steps.append("A failed task that you sent again as a new one stays listed; fleet_read shows your history.")
+        steps.append("fleet_cancel clears a failed task that you have given up or sent again as a new one.")
     if tasks.open:
         steps.append("fleet_poll returns the results.")
     next_step = call.interface.qualify(" ".join(steps))
@@ -129,7 +159,9 @@ async def list_tasks(call: Call, offset: int) -> ToolResult:
 
 def status_line(subject: str, entry: dict[str, Any]) -> str:
     """Format an entry of `fleet_trace`."""
-    notes = "".join(f" · {key.replace('_', ' ')} {entry[key]}" for key in ("last_activity", "key") if key in entry)
+    notes = "".join(
+        f" · {key.replace('_', ' ')} {entry[key]}" for key in ("last_activity", "pool", "key") if key in entry
+    )
     progress = f"\n{entry['progress']}" if "progress" in entry else ""
     return f"{subject} to {entry['to']}: {entry['says']}{notes}{progress}"
 
@@ -151,12 +183,12 @@ async def last_activity(call: Call, rows: Sequence[SentRow]) -> dict[Key, str]:
     return {row.key: describe(row) for row in running}
 
 
-async def _batch_keys(call: Call, rows: Sequence[SentRow]) -> dict[str, str]:
-    """Return the key of each of these tasks that is part of a batch."""
+async def _keys(call: Call, rows: Sequence[SentRow]) -> dict[str, str]:
+    """Return the key of each of these tasks that has one."""
     ids = {row.msg_id for row in rows}
 
     def read(store: sqlite3.Connection) -> dict[str, str]:
         keys = keys_between(store, min(row.ts for row in rows), sys.maxsize)
-        return {each: key_prefix(key) for key, _, listed in keys for each in listed if each in ids and key_prefix(key)}
+        return {each: given_key(key) for key, _, listed in keys for each in listed if each in ids}
 
     return await call.context.executor.store.history.read(read) if rows else {}

@@ -8,16 +8,23 @@ import msgspec
 
 from fleettrio.attachments.omissions import name_list
 from fleettrio.attachments.projects.fetching import describe_fetched, fetch_failed
+from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import all_failed, report
 from fleettrio.daemon.api.mcp.waiting import wait_for
+from fleettrio.ids import short_id
 from fleettrio.integrations.mcp_files import Job
 from fleettrio.schema import ControlResult, Spawn
 from fleettrio.schema.keys import StrandedTasks
 from fleettrio.schema.teams import Members
 
 __all__ = ("fetch", "spawn", "stop")
+
+_AFTER_SKIPPING = (
+    "If a member has open tasks, wait for them with fleet_poll and stop the group again, "
+    "or abandon them by calling fleet_stop with its name."
+)
 
 
 async def spawn(call: Call, params: args.SpawnArgs) -> ToolResult:
@@ -77,7 +84,7 @@ async def stop(call: Call, params: args.StopArgs) -> ToolResult:
     if not params.target.startswith("group:"):
         ordered: ControlResult = await call.request("stop", target=params.target, reason=params.reason)
         result = await _await_outcome(call, ordered, params.wait_s)
-        return result if result.is_error else _with_queued(result, queued, {ordered.gid})
+        return result if result.is_error else _with_queued(call, result, queued, {ordered.gid})
     team: Members = await call.request("team", addresses=[params.target])
     fields = {"reason": params.reason, "as_member": True, **({"project": team.project} if team.project else {})}
     results: dict[str, ToolResult] = {}
@@ -92,12 +99,20 @@ async def stop(call: Call, params: args.StopArgs) -> ToolResult:
         "\n".join(f"{address}: {result.text}" for address, result in results.items()),
         is_error=any(result.is_error for result in results.values()),
     )
-    return _with_queued(combined, queued, {each.gid for each in team.members if not results[each.address].is_error})
+    if combined.is_error:
+        step = call.interface.qualify(_AFTER_SKIPPING)
+        combined = ToolResult({**combined.data, "next": step}, f"{combined.text}\n{step}", is_error=True)
+    return _with_queued(
+        call, combined, queued, {each.gid for each in team.members if not results[each.address].is_error}
+    )
 
 
-def _with_queued(result: ToolResult, queued: list[StrandedTasks], stopped: set[str]) -> ToolResult:
-    """Add the pool tasks whose members have all been stopped."""
-    if not (ids := [short for tasks in queued if stopped.issuperset(tasks.members) for short in tasks.ids]):
+def _with_queued(call: Call, result: ToolResult, queued: list[StrandedTasks], stopped: set[str]) -> ToolResult:
+    """Add the pool tasks whose members have all been stopped. Some of `queued` may have run in the meantime."""
+    rows = call.context.executor.gateway.outbox.tasks.values()
+    pending = {short_id(row.msg_id) for row in rows if outcome_of(row) is Outcome.PENDING}
+    ids = [short for tasks in queued if stopped.issuperset(tasks.members) for short in tasks.ids if short in pending]
+    if not ids:
         return result
     text = f"{result.text}\nStill queued, with no member left: {name_list(ids)}. fleet_cancel abandons a task."
     return ToolResult({**result.data, "queued": ids}, text, is_error=result.is_error)

@@ -13,7 +13,9 @@ from fleettrio.daemon.api.mcp.context import Call, ToolResult
 from fleettrio.daemon.api.mcp.formatting import (
     HELD,
     MIN_MESSAGE_BUDGET,
+    NO_MEMBERS,
     budget_for,
+    has_empty_pool,
     messages_result,
     needs_operator,
     report,
@@ -126,6 +128,8 @@ class _Progress:
         if free := [view for view in pending if not needs_operator(view)]:
             done = "Scheduled" if all(view.state == "scheduled" for view in free) else "Sent"
             steps.append("More replies are pending." if messages else f"{done}. Do not resend.")
+            if pools := sorted({view.pool for view in free if has_empty_pool(self._call, view)}):
+                steps.append(NO_MEMBERS.format(pools=", ".join(pools)))
             steps.append(self._next_step(free))
         if held := sorted({view.short for view in pending if needs_operator(view)}):
             sent["held"] = held

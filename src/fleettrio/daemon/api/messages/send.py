@@ -155,7 +155,7 @@ class SendMethods:
         sent = [schema.Sent() for _ in params.messages]
 
         def keep(number: int, result: schema.Sent | FleetTrioError) -> None:
-            sent[number] = not_sent(result) if isinstance(result, FleetTrioError) else result
+            sent[number] = not_sent(result, caller) if isinstance(result, FleetTrioError) else result
 
         items = [BatchItem(each, partial(keep, number)) for number, each in enumerate(params.messages)]
         await self._submit_batch(items, caller, connection, self._compact_result)
@@ -539,7 +539,10 @@ def _trace_of(rows: Sequence[SentRow]) -> TraceId:
     return rows[0].trace_id if rows else TraceId("")
 
 
-def not_sent(problem: FleetTrioError) -> schema.Sent:
+def not_sent(problem: FleetTrioError, caller: Caller) -> schema.Sent:
     """Convert an error to the `send_many` result of one message."""
     body = failure(problem)
-    return schema.Sent(error=schema.NotSent(body.data.reason, body.message, body.data.hint, body.data.exit))
+    tool_hint = problem.tool_hint if caller.uses_tools and isinstance(problem, CallError | CallFailed) else ""
+    return schema.Sent(
+        error=schema.NotSent(body.data.reason, body.message, tool_hint or body.data.hint, body.data.exit)
+    )

@@ -6,10 +6,11 @@ import msgspec
 
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.rows import SentRow
 from fleettrio.daemon.api.views.outages import unavailable_view, until_text
 from fleettrio.daemon.api.views.times import dated
-from fleettrio.ids import Gid, Now, WallMs
+from fleettrio.ids import Gid, Now, WallMs, short_id
 from fleettrio.schema import Resting
 from fleettrio.states import outage_text, rest_text
 
@@ -31,7 +32,9 @@ class PoolState(msgspec.Struct, frozen=True):
 
     @property
     def summary(self) -> str:
-        if self.able or not self.members:
+        if not self.members:
+            return "no member can take it; spawn one, or cancel the task"
+        if self.able:
             return f"{self.able} of {self.members} can work" + (self.causes and f"; {self.causes}")
         return f"none can work{self.until and f' until {self.until}'}; {self.causes}"
 
@@ -70,4 +73,7 @@ def _obstacle(member: Target, gateway: Gateway, now: WallMs) -> tuple[str, int] 
         return f"{address} is {obstacle.reason}", 0
     if rest := resting_view(member.gid, gateway, checked):
         return rest_text(address, rest.failures, dated(rest.until, now)), rest.until
+    tasks = gateway.pools.members.undelivered(member)
+    if tasks and all((row := gateway.outbox.tasks.get(each)) and row.reason == LOOP for each in tasks):
+        return f"{address} has {short_id(min(tasks))}, which is held as a message loop", 0
     return None

@@ -51,7 +51,7 @@ async def host(tmp_path):
 def tool_call(host: RuntimeHost, **handlers) -> Call:
     executor, gid = host.executor, host.gid("lead")
     methods = InspectMethods(executor).methods() | TraceMethods(executor).methods() | handlers
-    context = McpContext(methods, executor, Sessions(executor), AsyncMock())
+    context = McpContext(methods, executor, Sessions(executor), AsyncMock(), AsyncMock())
     return Call(
         context, Caller(gid, "lead"), Lease(gid, CONNECTION), Interface(), checkpoint=AsyncMock(), run_job=AsyncMock()
     )
