@@ -70,7 +70,7 @@ def example(part, parts):
     """Return a value with the required fields of a JSON Schema."""
     part = parts[part["$ref"].rpartition("/")[2]] if "$ref" in part else part
     if part.get("type") == "object":
-        return {field: example(part["properties"][field], parts) for field in part["required"]}
+        return {field: example(part["properties"][field], parts) for field in part.get("required", ())}
     if part.get("minItems"):
         return [example(part["items"], parts)]
     if "pattern" in part and re.match(part["pattern"], object_id := "0" * 40):
