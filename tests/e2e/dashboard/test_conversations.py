@@ -180,6 +180,7 @@ def test_long_conversation_keeps_position_selection_and_draft(fleet, page):
     press(page, "scroll-to-latest")
     expect(entry(page, last)).to_be_in_viewport()
     press(entry(page, first), "compose-reply")
+    expect(page.locator("#compose textarea")).to_be_focused()
     page.keyboard.type("!")
     later = reply(beta, token, notes[1].msg_id, "one more")
     expect(entry(page, later)).to_have_count(1)

@@ -120,7 +120,7 @@ def test_conversation_across_hosts_appears_live(fleet, page):
     press(second, "compose-reply")
     submit(page, "thanks")
     [thanks] = worker.take()
-    assert (thanks.re, thanks.body) == (answer.msg_id, b"thanks")
+    assert (thanks.trace_id, thanks.wants_reply, thanks.body) == (task.trace_id, True, b"thanks")
     expect(unread(page, answer)).to_have_count(0)
     expect(page.locator("[data-message]")).to_have_count(3)
 

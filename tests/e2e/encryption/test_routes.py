@@ -159,7 +159,8 @@ def test_a_body_of_exactly_the_limit_takes_every_route(fleet, far_courier):
     assert_delivered(DEFAULT_LIMIT)
     raise_limit(alpha)
     for host in recipients:  # the room that encryption needs does not raise the recipient's limit
-        send(alpha, f"reader@{host.name}", b"x" * (DEFAULT_LIMIT + 1))
+        msg_id = send(alpha, f"reader@{host.name}", b"x" * (DEFAULT_LIMIT + 1)).msg_id
         wait_until(f"{host.name} refuses it", lambda host=host: host.status().refused)
+        wait_state(alpha, msg_id, "failed")  # or the host could get it again after its restart
     raise_limit(*recipients)
     assert_delivered(HIGHEST_LIMIT)
