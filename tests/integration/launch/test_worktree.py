@@ -12,6 +12,7 @@ import trio
 
 from fleettrio._util.processes import environment_of
 from fleettrio.daemon.git.repository import compare_worktree, take_snapshot
+from fleettrio.daemon.git.unsaved import CHANGED
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.worktree import make_worktree
 from fleettrio.daemon.launch.worktree_removal import REMOVED, remove_worktree
@@ -138,7 +139,8 @@ async def test_worktree_with_unsaved_work_is_kept_and_the_work_is_named(host: La
     sh(path, steps)
     before = files_of(host.work)
     note = await remove_worktree(path)
-    assert files_of(host.work) == before
+    record = {host.work / "trees-git/w-1.unfetched": b""} if CHANGED in note else {}
+    assert files_of(host.work) == before | record
     assert named in note
     assert str(path) in note
 

@@ -44,8 +44,11 @@ def test_text_that_may_be_an_option_needs_two_dashes(cli, daemon, last_body, com
         result = cli(*command.split(), text)
         assert (result.code, daemon.calls) == (2, [])
         assert "--" in result.err.partition("hint:")[2].split()
-        assert cli(*command.split(), "--", text).code == 0
-        assert last_body(command) == text.encode()
+        result = cli(*command.split(), "--", text)
+        if command.startswith("spawn") and text not in ("---json", "--force is wrong"):  # a client's options
+            assert (result.code, daemon.calls) == (2, [])
+        else:
+            assert (result.code, last_body(command)) == (0, text.encode())
 
 
 def test_other_commands_refuse_every_unknown_dash_argument(cli):

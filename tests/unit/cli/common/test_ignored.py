@@ -96,6 +96,7 @@ def answering(daemon, monkeypatch):
         "keep": schema.Done(),
         "peek": CallError(3, "not-granted", "no grant", ""),
         "project.offer": lambda params: schema.projects.Offered("transfer", params.commits, 2**20, 2**10),
+        "project.name": schema.projects.Named([]),
         "on_host": lambda params: OnHostResult(msgspec.to_builtins(daemon.answers[params.method])),
     }
     return daemon
