@@ -283,6 +283,8 @@ class Ack(msgspec.Struct, forbid_unknown_fields=True):
 
     ids: Annotated[list[Line], Meta(max_length=200)]
     """Full message ids."""
+    background: bool | msgspec.UnsetType = msgspec.UNSET
+    """The caller does not wait for the response, which may take 10 ms longer so that its next call shares the write."""
 
 
 class Inbox(msgspec.Struct, forbid_unknown_fields=True):

@@ -119,7 +119,7 @@ class LongPolls:
             if row := self._inbox.ledger.get((msg_id, event.gid)):
                 self._inbox.pull_delivery.on_acknowledged(row, now)
                 actions += self._inbox.confirm_by_reply(row, now)
-        return [*actions, Resolve(event.call, None)]
+        return [*actions, Resolve(event.call, None, is_urgent=event.is_urgent)]
 
     def ended(self, event: CallEnded, now: Now) -> list[Action]:
         """Release everything held by a cancelled call or a disconnected client."""

@@ -157,6 +157,7 @@ class DropBody(msgspec.Struct, frozen=True):
     msg_id: MsgId
     gid: Gid
     body: bytes = b""
+    may_wait: bool = False
 
 
 class RecordKey(msgspec.Struct, frozen=True):
@@ -322,6 +323,8 @@ class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     This has an effect only on the first side effect of a list.
     """
+    sealed: tuple[bytes, bytes, bytes] | None = None
+    """The header, body and leaf to sign, if the executor has already sealed the message and stored `sent`."""
 
 
 class Republish(msgspec.Struct, frozen=True):
@@ -426,6 +429,8 @@ class Resolve(msgspec.Struct, frozen=True):
     result: object
     needs_commit: bool = True
     """False if the result is true even when the store writes of its list fail."""
+    is_urgent: bool = True
+    """False if the client does not wait for the result. The commit may then wait for that of its next call."""
 
 
 class Fail(msgspec.Struct, frozen=True):

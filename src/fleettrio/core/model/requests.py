@@ -279,6 +279,7 @@ class Acknowledged(Request, frozen=True):
     needs_store: ClassVar[bool] = False
     gid: Gid
     msg_ids: tuple[MsgId, ...]
+    is_urgent: bool = True
 
 
 class CallEnded(Event, frozen=True):

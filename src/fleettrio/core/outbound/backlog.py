@@ -224,8 +224,14 @@ class Backlog:
         return actions
 
     def on_state_changed(self, row: SentRow, now: Now) -> list[Action]:
-        """Stop keeping a message that the broker has confirmed, or that has an outcome."""
-        return self._release(row, now) if row.key in self._stored and row.state not in _UNSENT else []
+        """Stop keeping a message that the broker has confirmed, or that has an outcome.
+
+        This needs no commit of its own. If a crash loses it with the confirm, the message is resent (invariant 2).
+        But messages that are due could then overtake those that wait for an earlier commit.
+        """
+        if row.key not in self._stored or row.state in _UNSENT:
+            return []
+        return self._release(row, now, may_wait=not self.due)
 
     def _keep(self, row: SentRow, body: bytes) -> None:
         self._forget(row.key)
@@ -237,8 +243,9 @@ class Backlog:
         self._bytes -= len(body)
         return body
 
-    def _release(self, row: SentRow, now: Now) -> list[Action]:
-        return [DropBody(*row.key, self._forget(row.key)), *self._outbox.set_owed(row, Owed.NOTHING, now)]
+    def _release(self, row: SentRow, now: Now, *, may_wait: bool = False) -> list[Action]:
+        dropped = DropBody(*row.key, self._forget(row.key), may_wait)
+        return [dropped, *self._outbox.set_owed(row, Owed.NOTHING, now, may_wait=may_wait)]
 
     # --- store failures
 

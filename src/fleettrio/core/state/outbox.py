@@ -461,9 +461,9 @@ class Outbox:
         """Finish a question whose asker has stopped waiting. `owes` names a notification for the recipient's host."""
         return self._change(row, now, state=state, reason=reason, detail=detail, said_by=Source.TURN, owes=owes)
 
-    def set_owed(self, row: SentRow, owes: Owed, now: Now) -> list[Action]:
+    def set_owed(self, row: SentRow, owes: Owed, now: Now, *, may_wait: bool = False) -> list[Action]:
         """Record what still has to be sent to the recipient's host, or that nothing has."""
-        return self._change(row, now, owes=owes, at=row.at)
+        return self._change(row, now, may_wait, owes=owes, at=row.at)
 
     def mark_files_sent(self, row: SentRow, now: Now) -> list[Action]:
         """Record that the message's files no longer depend on this host."""

@@ -56,6 +56,7 @@ from fleettrio.daemon.runtime.calls import PendingCalls, Requester
 from fleettrio.daemon.runtime.files.task import FileTask
 from fleettrio.daemon.runtime.outcomes import OutcomeStats
 from fleettrio.daemon.runtime.permissions import PermissionRequests
+from fleettrio.daemon.runtime.sealing import seal_recorded
 from fleettrio.daemon.runtime.session_ports import BrokerAction, SessionPorts, Sink, publish, settle, to_broker
 from fleettrio.daemon.store.crash_guard import InFlightSlot
 from fleettrio.daemon.store.handoff import Ticket
@@ -70,6 +71,7 @@ from fleettrio.wire.bodies import SteeredBody
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import MsgIds
 from fleettrio.wire.kinds import RECEIPT_KINDS
+from fleettrio.wire.sealing import Sealer
 from fleettrio.wire.signing import Refusal
 
 __all__ = (
@@ -163,6 +165,7 @@ class Executor(Requester):
         self._notifications = notifications
         self._logs_states = is_debug_logged()
         self._msg_ids = MsgIds()
+        self._sealer = Sealer()
         self._after_commit: list[do.Action] | None = None
         """The side effects of the newest list that is waiting for its commit."""
         self._deadline_changed = trio.Event()
@@ -345,6 +348,8 @@ class Executor(Requester):
             self._after_commit += filter(_is_receipt, effects)
             effects = [action for action in effects if not _is_receipt(action)]
         if records:
+            if not can_wait and do.Publish in map(type, effects):
+                seal_recorded(records, effects, self.encryption, self._sealer, now)
             try:
                 ticket, error = self.store.submit(records, now.wall, may_wait=can_wait), None
             except StoreError as refused:
@@ -374,6 +379,8 @@ class Executor(Requester):
         if effects and type(first := effects[0]) is do.Publish and first.shares_commit:
             follow_ups += filter(None, [self.dispatch(effects.pop(0))])
             await trio.lowlevel.cancel_shielded_checkpoint()  # the publisher adds its rows to the group
+        elif len(effects) == 1 and type(only := effects[0]) is do.Resolve and not only.is_urgent:
+            await ticket.linger()
         error = await ticket.failure()
         if self._after_commit is effects:
             self._after_commit = None

@@ -6,22 +6,55 @@ Invariants:
 2. Message ids start with their creation time. If an id sorts after the greatest id found in the file and has not been
    submitted since, it has no row. This is exact regardless of clock skew. Any other id requires a query.
 3. Both caches are bounded and evict the oldest entry first. Ids up to an evicted id then require a query.
+4. Each idempotency key in the file sets one bit, which is never cleared. Only a key whose bit is set requires a query.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 
-from fleettrio.core.model.actions import RecordInbox, StoreAction, StoreMessage
+from fleettrio.core.model.actions import RecordInbox, RecordKey, StoreAction, StoreMessage
 from fleettrio.core.model.rows import DELIVERED_STATES, Key
 from fleettrio.daemon.store.tables import StoredMessage
 from fleettrio.ids import MsgId
 
-__all__ = ("WriteCache",)
+__all__ = ("MAX_KEYS", "UsedKeys", "WriteCache")
 
 MAX_BODIES, MAX_BYTES = 8_192, 32 * 1024 * 1024
 MAX_IDS = 8_192
+MAX_KEYS = 65_536
+"""Reading more idempotency keys than this would delay the first send too much, so they are all looked up instead."""
+_KEY_BITS = 1 << 21
+
+
+class UsedKeys:
+    """A filter of the idempotency keys that any sender may have used."""
+
+    def __init__(self) -> None:
+        self._bits = bytearray(_KEY_BITS // 8)
+        self._is_complete = False
+        self.is_primed = False
+
+    def prime(self, stored: Sequence[str]) -> None:
+        """Add the first `MAX_KEYS` keys in the file."""
+        self.is_primed = True
+        for key in stored:
+            self.add(key)
+        self._is_complete = len(stored) < MAX_KEYS
+
+    def add(self, key: str) -> None:
+        byte, bit = _position(key)
+        self._bits[byte] |= 1 << bit
+
+    def may_have(self, key: str) -> bool:
+        byte, bit = _position(key)
+        return not self._is_complete or bool(self._bits[byte] >> bit & 1)
+
+
+def _position(key: str) -> tuple[int, int]:
+    return divmod(zlib.crc32(key.encode(errors="replace")) % _KEY_BITS, 8)
 
 
 class WriteCache:
@@ -30,6 +63,7 @@ class WriteCache:
     def __init__(self) -> None:
         self._messages: OrderedDict[Key, StoreMessage] = OrderedDict()
         self._bytes = 0
+        self.used_keys = UsedKeys()
         self._ids: OrderedDict[Key, None] = OrderedDict()
         self._bound = MsgId("")
         """Ids up to and including this one may be in the file."""
@@ -56,6 +90,8 @@ class WriteCache:
                     self._bytes -= replaced.row.size
                 self._messages[key] = action
                 self._bytes += action.row.size
+            elif type(action) is RecordKey:
+                self.used_keys.add(action.key)
         while len(ids) > MAX_IDS:
             (msg_id, _), _ = ids.popitem(last=False)
             self._bound = max(msg_id, self._bound)

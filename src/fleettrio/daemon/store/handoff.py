@@ -29,6 +29,7 @@ SMALL_GROUP = 24
 """The most actions that are gathered. While a larger group is written, the daemon has other work to do."""
 QUICK_S, BLOCK_S = 0.002, 0.004
 HOLD_S = 0.1
+LINGER_S = 0.01
 WAIT_S = 0.25
 """The longest that a deferred transaction waits for another commit."""
 COMMIT_LIMIT_S = 30.0
@@ -78,7 +79,7 @@ class Ticket:
 
     async def failure(self) -> StoreError | None:
         """Wait for the commit even if cancelled, and return its error. Raise `disk_stalled` after `COMMIT_LIMIT_S`."""
-        if self._handoff:
+        if self._handoff and not self.is_done:
             await self._handoff.commit_gathered()
         if not self.is_done:
             with trio.move_on_after(COMMIT_LIMIT_S, shield=True) as limit:
@@ -86,6 +87,11 @@ class Ticket:
             if limit.cancelled_caught:
                 raise disk_stalled()
         return self._error
+
+    async def linger(self) -> None:
+        """Wait up to `LINGER_S`, even if cancelled, for another transaction to start the commit."""
+        with trio.move_on_after(LINGER_S, shield=True):
+            await self._event.wait()
 
     @property
     def is_done(self) -> bool:

@@ -50,6 +50,7 @@ __all__ = (
     "sent",
     "sent_rows",
     "unanswered",
+    "used_keys",
 )
 
 MIN_ID_CHARS = 4
@@ -288,6 +289,11 @@ _KEY = "SELECT msg_ids FROM idempotency WHERE key = ? AND sender = ?"
 def key(connection: sqlite3.Connection, name: str, sender: Gid) -> tuple[MsgId, ...] | None:
     values = connection.execute(_KEY, (name, sender)).fetchone()
     return None if values is None else tuple(MsgId(msg_id) for msg_id in json.loads(values[0]))
+
+
+def used_keys(connection: sqlite3.Connection, limit: int) -> list[str]:
+    """Return up to `limit` idempotency keys, of all senders."""
+    return [name for (name,) in connection.execute("SELECT key FROM idempotency LIMIT ?", (limit,))]
 
 
 def rows_by_key(connection: sqlite3.Connection, names: Iterable[str], sender: Gid) -> dict[str, tuple[SentRow, ...]]:

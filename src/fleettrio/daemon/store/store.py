@@ -25,7 +25,7 @@ from fleettrio.core.model.actions import StoreAction
 from fleettrio.core.model.rows import Entity, Erasure, InboxRow, JournalRow, Key, SentRow
 from fleettrio.daemon.clock import SystemClock
 from fleettrio.daemon.store import attention, erasing, former_gids, journal, queries
-from fleettrio.daemon.store.cache import WriteCache
+from fleettrio.daemon.store.cache import MAX_KEYS, WriteCache
 from fleettrio.daemon.store.crash_guard import CrashGuard, open_crash_guard
 from fleettrio.daemon.store.downgrade import secure_copies
 from fleettrio.daemon.store.errors import damaged, store_error
@@ -310,7 +310,13 @@ class Store:
 
     async def rows_by_key(self, keys: Collection[str], sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
         """Return the outbox rows recorded under each of the sender's idempotency keys."""
-        return await self._read(partial(queries.rows_by_key, names=keys, sender=sender))
+        used = self._cache.used_keys
+        if not used.is_primed:
+            used.prime(await self._read(partial(queries.used_keys, limit=MAX_KEYS)))
+        found: dict[str, tuple[SentRow, ...]] = dict.fromkeys(keys, ())
+        if uncertain := [*filter(used.may_have, keys)]:
+            found |= await self._read(partial(queries.rows_by_key, names=uncertain, sender=sender))
+        return found
 
     async def rows_by_prefix(self, prefix: str, sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
         """Return the outbox rows recorded under each of the sender's keys of the form `PREFIX-NUMBER`."""

@@ -183,14 +183,13 @@ class WaitMethods:
         return schema.Done()
 
     async def ack(self, params: Ack, caller: Caller, connection: Connection) -> schema.Done:
-        gid = identity_of(caller)
-        await self._executor.request(
-            ask.Acknowledged(NEW_CALL, gid, tuple(map(MsgId, params.ids))), session=connection.session
-        )
+        event = ask.Acknowledged(NEW_CALL, identity_of(caller), tuple(map(MsgId, params.ids)), not params.background)
+        await self._executor.request(event, session=connection.session)
         return schema.Done()
 
     async def _ack_batch(self, items: Sequence[BatchItem], caller: Caller, connection: Connection) -> None:
-        done = await self.ack(Ack([msg_id for item in items for msg_id in item.params.ids]), caller, connection)
+        ids = [msg_id for item in items for msg_id in item.params.ids]
+        done = await self.ack(Ack(ids, all(item.params.background for item in items)), caller, connection)
         for item in items:
             item.answer(done)
 
