@@ -109,12 +109,12 @@ class Members:
     def share(self, taker: Target, holder: Gid) -> int:
         """Return how many of the holder's overdue tasks a free member may take over.
 
-        That is half of them if it has nothing to do, or all that it has room for if the holder's workers have stopped.
+        That is half of them if it has nothing to do. Those beyond the holder's room all return to the queue.
         """
         held, has = len(self._records.get(holder, _NO_RECORD).open), len(self._record(taker).open)
         spare = self._room(taker.gid) - has
         if held > self._room(holder):
-            return spare
+            return max(spare, held - self._room(holder))
         return 0 if has else min(spare, max(1, (held + 1) // 2))
 
     def may_become_free(self, member: Target | SentRow, now: Now) -> bool:
