@@ -14,11 +14,13 @@ from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.core.model.timers import at_wall
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = ("CREATED_SETTING", "LEDGER_LOST", "SETTING", "ClockGuard")
+__all__ = ("CREATED_SETTING", "LEDGER_LOST", "RESTORED_SETTING", "SETTING", "ClockGuard")
 
 SETTING = "highest-wall"
 CREATED_SETTING = "born"
 """The keys of the high-water mark and the store creation time in the `setting` table."""
+RESTORED_SETTING = "restored"
+"""Present if the store has taken the place of one that knew more."""
 LEDGER_LOST = "ledger-lost"
 """Reason code: the message predates this store, so an earlier delivery cannot be ruled out."""
 SLACK_MS = 30_000

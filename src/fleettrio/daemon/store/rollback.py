@@ -19,7 +19,7 @@ from pathlib import Path
 
 from fleettrio.core.model.rows import CALL, STARTING, Owed
 from fleettrio.core.outbound.pool import TASK
-from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, SETTING
+from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, RESTORED_SETTING, SETTING
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.lock import open_store_file
 from fleettrio.ids import WallMs
@@ -154,6 +154,7 @@ def make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
     """
     copied_at = int(read_setting(connection, SETTING) or 0)
     write_setting(connection, CREATED_SETTING, now)
+    write_setting(connection, RESTORED_SETTING, 1)
     connection.execute(_DOUBT_SENT, (LEDGER_LOST, STARTING, copied_at))
     connection.execute(_DOUBT_TASKS, (LEDGER_LOST,))
     connection.execute(_DROP_TASKS)
