@@ -267,12 +267,13 @@ class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
         self,
         handler: Callable[[AsyncMessage], Awaitable[str | bytes | None] | str | bytes | None],
         concurrency: int = 1,
-        prefetch: int = 1,
+        prefetch: int | None = None,
     ) -> None:
         """Call `handler` with each incoming message, until SIGTERM or until the client is closed.
 
         What it returns is the reply, and an exception fails the task with its text. Up to `concurrency` calls run at
-        once, each in its own task, and pools hand this worker up to `prefetch` tasks for each.
+        once, each in its own task, and pools hand this worker up to `prefetch` tasks for each. By default
+        that is 1 for a slow handler, and up to 64 for a quick one.
         """
         operations = self._operations
         with contextlib.closing(operations.worker(concurrency, prefetch)) as worker, stopped_by_sigterm(worker):

@@ -130,11 +130,14 @@ class Client(BaseClient[Message, Claim]):
             while True:
                 yield run(self._operations.next_message())
 
-    def serve(self, handler: Callable[[Message], str | bytes | None], concurrency: int = 1, prefetch: int = 1) -> None:
+    def serve(
+        self, handler: Callable[[Message], str | bytes | None], concurrency: int = 1, prefetch: int | None = None
+    ) -> None:
         """Call `handler` with each incoming message, until SIGTERM or until the client is closed.
 
         What it returns is the reply, and an exception fails the task with its text. Up to `concurrency` calls run at
-        once, in this thread and further ones, and pools hand this worker up to `prefetch` tasks for each.
+        once, in this thread and further ones, and pools hand this worker up to `prefetch` tasks for each. By default
+        that is 1 for a slow handler, and up to 64 for a quick one.
         """
         if inspect.iscoroutinefunction(handler):
             raise TypeError("the handler is async; serve it with the client of connect_async()")

@@ -454,7 +454,7 @@ class Operations(Generic[M, K]):
         yield from self.pool.call("ack", Ack([_id_of(message)]))
         self.pool.settle(_id_of(message))
 
-    def worker(self, concurrency: int, prefetch: int) -> Worker:
+    def worker(self, concurrency: int, prefetch: int | None) -> Worker:
         """Prepare a `serve` call."""
 
         def answer(msg_id: str, body: bytes) -> Operation[None]:

@@ -5,11 +5,13 @@
 
 Invariants:
 1. A result is kept until the daemon has confirmed it, and a message that is offered again meanwhile is not run again.
-2. Beyond its free slots, the worker fetches only as many messages as it finished in the last `AHEAD_S`. Slow tasks
+2. Beyond its free slots, the worker fetches only as many messages as it has lately finished in `AHEAD_S`. Slow tasks
    therefore wait in its inbox, where they can be cancelled or go to an idle member.
 3. A message that may have been delivered before runs alone, once all earlier results are stored. If it crashes the
    worker, the daemon then blames that message and no other.
 4. Replies are acknowledged without being handled, since a call that waits for one gets the stored copy.
+5. Without a given prefetch, `client.pace` sets the room and the size of a fetch. The worker fetches only for a free
+   slot, and makes one call for each batch. Neither a result nor a message waits behind a slow task beyond `BATCH_S`.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ import collections
 import contextlib
 import functools
 import logging
+import math
 import os
 import signal
 import socket
@@ -30,14 +33,16 @@ from types import FrameType
 from fleettrio.client.batch import MAX_BYTES
 from fleettrio.client.effects import Operation, Ready
 from fleettrio.client.errors import CallFailed, ClientClosed, ClientError, ConnectionLost, DaemonMissing
+from fleettrio.client.pace import AHEAD_S, Pace
 from fleettrio.client.pool import Channel, Pool, Use
 from fleettrio.limits import MAX_FETCH, MAX_POLL_S, MAX_ROOM
 from fleettrio.schema import InboxMessage
 from fleettrio.schema.work import Result, Work, Worked
 
-__all__ = ("AHEAD_S", "RETURN_S", "Worker", "handling", "reply_body", "stopped_by_sigterm")
+__all__ = ("BATCH_S", "RETURN_S", "Worker", "handling", "reply_body", "stopped_by_sigterm")
 
-AHEAD_S, RETURN_S = 1.0, 2.0
+RETURN_S = 2.0
+BATCH_S = 0.1
 _RETRY_S = 1.0
 _TRANSIENT = ("store", "busy", "failed")
 """The reasons of the errors that are retried. The last is that of a failed read."""
@@ -56,11 +61,13 @@ class Worker:
         self,
         pool: Pool,
         concurrency: int,
-        prefetch: int,
+        prefetch: int | None,
         *,
         answer: Callable[[str, bytes], Operation[object]],
         on_failure: Callable[[str], object],
     ) -> None:
+        self._pace = Pace() if prefetch is None else None
+        prefetch = 1 if prefetch is None else prefetch
         if min(concurrency, prefetch) < 1 or concurrency * prefetch > MAX_ROOM:
             text = f"concurrency and prefetch must be at least 1, and their product at most {MAX_ROOM}"
             raise ValueError(f"{text}, not {concurrency} and {prefetch}")
@@ -75,14 +82,14 @@ class Worker:
         self._held: set[str] = set()
         """The ids of the messages that are fetched, running, or have a result."""
         self._fetched: collections.deque[tuple[InboxMessage, float]] = collections.deque()
-        self._running: set[int] = set()
-        """The slots that have a message."""
+        self._running: dict[int, float] = {}
+        """The slots that have a message, and since when."""
         self._results: list[Result] = []
         self._returned: list[str] = []
         """Like the results, these are kept until the daemon has confirmed them."""
         self._alone = ""
         """The id of the message that runs alone, until its result is stored."""
-        self._finished_at: collections.deque[float] = collections.deque(maxlen=self._room)
+        self._finished_at: collections.deque[float] = collections.deque(maxlen=MAX_ROOM)
         self._channel: Channel | None = None
         self._announced = 0
         """The room that the daemon knows."""
@@ -106,7 +113,7 @@ class Worker:
                     return None
                 self._alone = message.msg_id
             self._fetched.popleft()
-            self._running.add(slot)
+            self._running[slot] = time.monotonic()
             return message
 
     def finish(self, slot: int, message: InboxMessage, result: Result) -> Operation[None]:
@@ -118,15 +125,20 @@ class Worker:
             except ClientError as problem:  # for example, the asker has stopped waiting
                 log.warning("cannot answer: %s", problem)
         with self._lock:
-            self._running.remove(slot)
-            self._finished_at.append(time.monotonic())
+            now = time.monotonic()
+            began = self._running.pop(slot)
+            self._finished_at.append(now)
             self._results.append(result)
+            if self._pace:
+                self._pace.record(now - began)
+                if self._fetched and not (self._alone or self._fetched[0][0].repeat):
+                    return
         self._wake()
 
     def leave(self, slot: int) -> None:
         """End a slot, which stops the worker. A message whose handler was interrupted is delivered again."""
         with self._lock:
-            self._running.discard(slot)
+            self._running.pop(slot, None)
         self.stop()
 
     def stop(self) -> None:
@@ -206,20 +218,39 @@ class Worker:
 
     def _request(self, now: float) -> Work:
         free = 0 if self._is_stopping else self._slots - len(self._running)
-        due = self._fetched[0][1] + RETURN_S if len(self._fetched) > free else now + MAX_POLL_S
+        return_s = BATCH_S if self._pace else RETURN_S
+        due = self._fetched[0][1] + return_s if len(self._fetched) > free else now + MAX_POLL_S
         surplus = len(self._fetched) - free if self._is_stopping or due <= now else 0
         self._returned += [self._fetched.pop()[0].msg_id for _ in range(surplus)]
         returned = self._returned[:MAX_ROOM]
         self._held.difference_update(returned)
-        while self._finished_at and self._finished_at[0] < now - AHEAD_S:
-            self._finished_at.popleft()
-        wanted = min(self._room, self._slots + len(self._finished_at)) - len(self._running) - len(self._fetched)
+        if self._pace:
+            due = min(due, self._adapt(self._pace, now))
+        wanted = self._capacity(now) - len(self._running) - len(self._fetched)
         limit = 0 if self._is_stopping or returned else min(MAX_FETCH, max(0, wanted) + self._unleased)
         results = self._next_results()
         is_awaited = bool(results) and (bool(self._fetched) or len(results) < len(self._results))
         wait_s = 0.0 if is_awaited or returned else max(0.0, due - now)
         room = 0 if self._is_stopping else self._room
         return Work(room=room, results=results, returned=returned, limit=limit, wait_s=wait_s)
+
+    def _adapt(self, pace: Pace, now: float) -> float:
+        """Set the room, and return when to look for a slow task."""
+        began = min(self._running.values(), default=now)
+        pace.update(now - began)
+        self._room = min(MAX_ROOM, self._slots * pace.prefetch)
+        if self._fetched:
+            return now + BATCH_S
+        return began + AHEAD_S if self._running and pace.prefetch > 1 else math.inf
+
+    def _capacity(self, now: float) -> int:
+        """Return how many unfinished messages the worker may have after its next fetch."""
+        if self._pace:
+            has_free_slot = len(self._running) + len(self._fetched) < self._slots
+            return min(self._room, self._slots * self._pace.fetch) if has_free_slot else 0
+        while self._finished_at and self._finished_at[0] < now - AHEAD_S:
+            self._finished_at.popleft()
+        return min(self._room, self._slots + len(self._finished_at))
 
     def _next_results(self) -> list[Result]:
         """Return the oldest results that fit in one request."""

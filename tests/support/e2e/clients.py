@@ -107,11 +107,11 @@ def caller(host, new_token):
 def serve(host, form, background, connect, caller):
     """Start a worker whose handler may block, and return its client and the future of its `serve` call."""
 
-    def serve(handler, concurrency=1, prefetch=1, groups=()):
+    def serve(handler, concurrency=1, prefetch=None, groups=()):
         client = connect(host, groups=groups)
         in_thread = functools.partial(anyio.to_thread.run_sync, handler)
         served = background(client.serve, handler if form == "blocking" else in_thread, concurrency, prefetch)
-        wait_until("the worker runs", lambda: room_of(caller, client.address) == concurrency * prefetch)
+        wait_until("the worker runs", lambda: room_of(caller, client.address) == concurrency * (prefetch or 1))
         return client, served
 
     return serve

@@ -83,6 +83,7 @@ class PullDelivery:
         """Offered rows that their senders want back (invariant 7)."""
         self.workers: dict[str, tuple[Gid, int]] = {}
         """The entity and the room of each session that is a worker."""
+        self._workers_by_gid: dict[Gid, dict[str, None]] = {}
         self._fetched_at: dict[Gid, Seconds] = {}
         """When each entity's client last fetched or acknowledged messages."""
         self._ledger = ledger
@@ -93,9 +94,27 @@ class PullDelivery:
         self._selector = selector
         self._on_delivered = on_delivered
 
+    def put_worker(self, session: str, gid: Gid, room: int) -> None:
+        self.drop_worker(session)
+        self.workers[session] = gid, room
+        self._workers_by_gid.setdefault(gid, {})[session] = None
+
+    def drop_worker(self, session: str) -> Gid | None:
+        """Forget a session's worker, if it has one, and return its entity."""
+        if session not in self.workers:
+            return None
+        gid, _ = self.workers.pop(session)
+        del self._workers_by_gid[gid][session]
+        if not self._workers_by_gid[gid]:
+            del self._workers_by_gid[gid]
+        return gid
+
+    def room_of(self, gid: Gid) -> int:
+        return sum(self.workers[session][1] for session in self._workers_by_gid.get(gid, ()))
+
     def held_by_workers(self, gid: Gid) -> Iterator[InboxRow]:
         """Iterate over the messages that the workers of `gid` have on lease."""
-        for session in [session for session, (owner, _) in self.workers.items() if owner == gid]:
+        for session in self._workers_by_gid.get(gid, ()):
             yield from (self._ledger.rows[key] for key in self._leased_to(session))
 
     def _leased_to(self, session: str) -> Iterator[Key]:

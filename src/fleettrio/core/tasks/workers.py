@@ -5,6 +5,7 @@ Invariants:
    confirmed it, so the worker need not wait for that.
 2. Every result ends its task. One that cannot be sent as a reply fails the task with the cause.
 3. `Entity.room` is the sum over the entity's connected workers, so it is 0 after a restart until they reconnect.
+   When a worker raises its room further than before, that is announced at once, because a batch may be waiting.
 4. `Entity.serving` is sampled every `SERVING_S`, so that short tasks do not each cause two announcements. It makes the
    agent appear as `working`, but only its room limits the tasks that it gets.
 5. Any agent can report a failure in place of a reply. That acknowledges the message, and no later turn answers it.
@@ -57,7 +58,8 @@ class Workers:
         self._presence = presence
         self._inbox = inbox
         self._timers = timers
-        self._sessions = inbox.pull_delivery.workers
+        self._largest_rooms: dict[str, int] = {}
+        """By session."""
         self._reply = reply
         self._fail = fail
         self.handlers: Handlers = {WorkReported: self._on_reported}
@@ -68,8 +70,9 @@ class Workers:
             self._announce(gid, now)
 
     def call_ended(self, event: CallEnded, now: Now) -> list[Action]:
-        if event.gone and (worker := self._sessions.pop(event.session, None)):
-            self._announce(worker[0], now)
+        if event.gone and (gid := self._inbox.pull_delivery.drop_worker(event.session)):
+            del self._largest_rooms[event.session]
+            self._announce(gid, now)
         return []
 
     def _on_reported(self, event: WorkReported, now: Now) -> list[Action]:
@@ -77,16 +80,26 @@ class Workers:
         if entity is None or entity.takes != "pull":
             hint = "use the token of an agent that was attached with `--takes pull`"
             return [Fail(event.call, USAGE, "usage", "only an agent that fetches its messages can be a worker", hint)]
-        before, self._sessions[event.session] = self._sessions.get(event.session), (event.gid, event.room)
+        before = self._inbox.pull_delivery.workers.get(event.session)
+        actions: list[Action] = []
         if before != (event.gid, event.room) or bool(event.room) > bool(entity.room):  # an attach resets the entity
-            for gid in dict.fromkeys((before[0] if before else event.gid, event.gid)):
-                self._announce(gid, now)
+            actions += self._set_room(event, now)
+            if before and before[0] != event.gid:
+                self._announce(before[0], now)
         warnings: list[str] = []
-        actions = [action for result in event.results for action in self._finish(result, warnings, now)]
+        actions += [action for result in event.results for action in self._finish(result, warnings, now)]
         if event.returned:
             actions += self._inbox.pull_delivery.take_back(event.session, event.gid, event.returned, now)
             actions += self._inbox.intake.release([event.gid], now)
         return [*actions, Resolve(event.call, tuple(warnings))]
+
+    def _set_room(self, event: WorkReported, now: Now) -> list[Action]:
+        self._inbox.pull_delivery.put_worker(event.session, event.gid, event.room)
+        if event.room > self._largest_rooms.setdefault(event.session, event.room):
+            self._largest_rooms[event.session] = event.room
+            return self._presence.announce(event.gid, now) if self._sample(event.gid, now) else []
+        self._announce(event.gid, now)
+        return []
 
     def _finish(self, result: WorkResult, warnings: list[str], now: Now) -> list[Action]:
         task, failure = result.original, result.failure
@@ -109,13 +122,19 @@ class Workers:
         return []
 
     def _announce(self, gid: Gid, now: Now) -> None:
-        room = min(MAX_ROOM, sum(room for owner, room in self._sessions.values() if owner == gid))
+        if self._sample(gid, now):
+            self._presence.changed(gid, now)
+
+    def _sample(self, gid: Gid, now: Now) -> bool:
+        """Update an entity from its workers, and return whether it has changed."""
+        room = min(MAX_ROOM, self._inbox.pull_delivery.room_of(gid))
         if serving := any(self._inbox.pull_delivery.held_by_workers(gid)):
             self._timers.set_if_unset((SERVING_TIMER, gid), Seconds(now.mono + SERVING_S))
         if (entity := self._roster.entities.get(gid)) and (entity.room, entity.serving) != (room, serving):
             since = entity.since if entity.serving == serving else now.wall
             self._roster.put(msgspec.structs.replace(entity, room=room, serving=serving, since=since))
-            self._presence.changed(gid, now)
+            return True
+        return False
 
 
 class WorkerFailures:

@@ -134,6 +134,18 @@ def test_short_task_is_not_announced():
     assert pool.beta.gateway.roster.rev == revision
 
 
+def test_only_a_workers_largest_room_so_far_is_announced_at_once():
+    pool = Pool(first=1)
+    (worker,) = pool.workers
+    tasks = pool.send(20)
+    known = []
+    for worker.room in (8, 1, 4, 16):
+        worker.work()
+        pool.world.settle()
+        known.append((pool.alpha.gateway.roster.find(worker.gid).room, *pool.shares(tasks)))
+    assert known == [(8, 8), (8, 8), (8, 8), (16, 16)]
+
+
 def test_each_result_frees_one_place():
     pool, worker, tasks = holding(8)
     later = pool.send(5)
@@ -234,6 +246,25 @@ def test_busy_member_takes_over_all_that_a_stopped_one_has_returned(host):
     pool.send(1)
     pool.wait(4)
     assert (pool.shares(tasks, first, second), first.states(tasks[:1])) == ([1, 5], ["offered"])
+
+
+@on_either_host
+@pytest.mark.parametrize("event", ["slows down", "dies"])
+def test_member_with_one_place_never_idles_while_tasks_exceed_another_members_room(host, event):
+    pool = Pool(host, first=8)
+    (first,) = pool.workers
+    tasks = pool.send(8)
+    first.room = 1
+    first.work(limit=1)
+    if event == "dies":
+        first.hang_up()
+    second = pool.join("second", 1, host)
+    pool.wait(5)
+    while fetched := second.fetch():
+        second.work(done=fetched)
+    assert pool.outcomes(tasks).count("answered") >= 6
+    pool.wait(3)
+    assert pool.shares(tasks, first, second) == [1, 7]
 
 
 def test_one_recall_names_all_the_tasks():
