@@ -433,7 +433,7 @@ class Operations(Generic[M, K]):
                 self.pool.check_process()
             has_time = time.monotonic() < awaited.deadline
         self._returned.append(reply.msg_id)
-        channel.post_ack(reply.msg_id)
+        channel.post_ack(reply.msg_id, self.pool.welcome.version)
         self.pool.settle(reply.msg_id)
         return self._message(reply)
 

@@ -28,6 +28,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from fleettrio import __version__
+from fleettrio._util.versions import predates
 from fleettrio.client.effects import Acquire, Offload, Operation, Ready, Semaphore, Sleep, run
 from fleettrio.client.errors import (
     STATUS_HINT,
@@ -125,9 +126,9 @@ class Channel:
                 raise DaemonEnded(f"the daemon stopped during a request ({self.pending})", hint=STATUS_HINT)
         return result
 
-    def post_ack(self, msg_id: str) -> None:
+    def post_ack(self, msg_id: str, version: str) -> None:
         """Acknowledge a message without waiting, so that a cancellation cannot separate this from returning it."""
-        self._post(self._codec.request("ack", Ack([msg_id])))
+        self._post(self._codec.request("ack", Ack([msg_id], msgspec.UNSET if predates(version, "0.5") else True)))
 
     def notify(self, method: str, params: msgspec.Struct) -> None:
         """Send a short request that gets no response, without blocking. The connection is spent if that fails."""
