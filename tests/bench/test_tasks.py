@@ -11,7 +11,7 @@ from fleettrio.bench.benchmarks import tasks
 from fleettrio.bench.host_pair import HostPair
 from tests.support.mirror import mirror_variables
 
-COMPARED = ("tasks.rate", "tasks.call", "tasks.rate.default")
+COMPARED = ("tasks.rate", "tasks.call", "tasks.rate.default", "tasks.rate.default.small")
 
 
 @pytest.fixture(autouse=True)
@@ -33,10 +33,10 @@ def without_celery(monkeypatch):
 
 
 def small_run(context):
-    rows = {row.id: row for row in tasks.measure(context, tasks=30, large=150, unbatched=4, calls=3)}
+    rows = {row.id: row for row in tasks.measure(context, tasks=30, large=150, small=4, calls=3)}
     assert rows.keys() == {*COMPARED, "tasks.cpu", "tasks.scaling", "tasks.memory"}
     assert all(row.measured for row in rows.values()), rows
-    assert {name for name, row in rows.items() if row.goal} == {"tasks.rate", "tasks.scaling", "tasks.memory"}
+    assert {name for name, row in rows.items() if row.goal} == {*COMPARED, "tasks.scaling", "tasks.memory"}
     return rows
 
 

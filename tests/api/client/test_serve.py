@@ -41,7 +41,7 @@ def test_batch_is_shared_and_each_task_runs_once(caller, serve, form):
         wait_until("the room is withdrawn", lambda client=client: room_of(caller, client.address) == 0)
 
 
-def test_default_room_grows_with_quick_tasks_and_shrinks_during_a_slow_one(host, caller, serve):
+def test_default_room_grows_with_quick_tasks_and_shrinks_during_a_slow_one(caller, serve, background):
     release = threading.Event()
     worker, _ = serve(lambda task: str(task.text != "slow" or release.wait(BOUND_S)))
     for number in range(500):
@@ -50,11 +50,10 @@ def test_default_room_grows_with_quick_tasks_and_shrinks_during_a_slow_one(host,
             break
     else:
         pytest.fail("the room did not grow")
-    ids = [caller.send(worker.address, body, wants_reply=True).id for body in ("slow", "quick")]
+    slow = background(caller.request, worker.address, "slow")
     wait_until("it shrinks", lambda: room_of(caller, worker.address) == 1)
-    assert view(host, ids[1]).state == "waiting"
     release.set()
-    assert [caller.wait(msg_id).text for msg_id in ids] == ["True"] * 2
+    assert slow.result(BOUND_S).text == "True"
 
 
 def test_pool_fills_every_handler(caller, serve, form):

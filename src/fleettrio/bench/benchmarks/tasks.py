@@ -1,7 +1,7 @@
 """Pool tasks through the public Python client, against Celery on the same broker.
 
 An agent on alpha sends tasks to four worker processes on beta, which echo them. The peer is
-`benchmarks/peers/celery_tasks.py`, with as many worker processes and the same prefetch.
+`benchmarks/peers/celery_tasks.py`, with as many worker processes. Both have their default prefetch, or the same one.
 """
 
 from __future__ import annotations
@@ -29,11 +29,15 @@ from fleettrio.bench.samples import Samples, quantile
 from fleettrio.client.errors import ClientError
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("BATCH_TITLE", "measure", "measure_batch")
+__all__ = ("BATCH_ID", "BATCH_TITLE", "measure", "measure_batch")
 
+BATCH_ID = "tasks.rate.default.small"
 BATCH_TITLE = "Python tasks between two hosts"
 _OURS, _POOL = "fleettrio", "role:worker"
 _WORKERS, _PREFETCH = 4, 64
+_CELERY_DEFAULT_PREFETCH = 4
+_DEFAULT_GOAL = ratio_at_least(1.5)
+_CALL_GOAL = ratio_at_least(1 / 2.5)
 _WORKER = "import fleettrio\nwith fleettrio.connect() as client: client.serve(lambda m: m.text, prefetch={})"
 _MAX_ROUNDS = 3
 """A round of full size takes up to half a minute on two cores."""
@@ -42,33 +46,38 @@ _MAX_RESIDENT_MIB = 128
 
 
 def measure(
-    context: Context, tasks: int = 3_000, large: int = 30_000, unbatched: int = 300, calls: int = 50
+    context: Context, tasks: int = 3_000, large: int = 30_000, small: int = 1_000, calls: int = 50
 ) -> Iterator[Row]:
-    """Measure batches of `tasks`, one of `large`, batches of `unbatched` with a prefetch of 1, and sequential calls."""
+    """Measure the defaults with batches of each size and sequential calls, then batches of `tasks` with a prefetch."""
     with HostPair(context, agents=0) as pair, _Pool(context, pair, min(context.rounds, _MAX_ROUNDS)) as pool:
-        with pool.serving(_PREFETCH):
+        with pool.serving():
+            yield _rate_row(BATCH_ID, pool.batches(small), small, goal=_DEFAULT_GOAL)
             batches = pool.batches(tasks)
-            yield _rate_row("tasks.rate", batches, tasks, _PREFETCH, ratio_at_least(1))
+            yield _rate_row("tasks.rate.default", batches, tasks, goal=_DEFAULT_GOAL)
             title = "CPU of both daemons per task, including the history's index"
             yield batches.row("tasks.cpu", title, "µs", lambda batch: batch.sending_us + batch.receiving_us, _OURS)
             title = "single call to a pool: median"
-            yield pool.calls(calls).row("tasks.call", title, "ms", _median_ms, _OURS, CELERY.name)
+            yield pool.calls(calls).row("tasks.call", title, "ms", _median_ms, _OURS, CELERY.name, goal=_CALL_GOAL)
             if not batches.failure_of(_OURS):
                 context.progress.step(f"one batch of {large:,}")
                 yield from _large_rows(pair, pool.batch(large), batches, tasks)
-        with pool.serving(1):
-            yield _rate_row("tasks.rate.default", pool.batches(unbatched), unbatched, 1)
+        with pool.serving(_PREFETCH):
+            yield _rate_row("tasks.rate", pool.batches(tasks), tasks, _PREFETCH, ratio_at_least(1))
 
 
 def measure_batch(context: Context, pair: HostPair, tasks: int) -> Row:
-    """Measure only the rate in a single batch of `tasks`, on hosts that are already running."""
-    with _Pool(context, pair, rounds=1) as pool, pool.serving(_PREFETCH):
-        return _rate_row("tasks.rate", pool.batches(tasks), tasks, _PREFETCH)
+    """Measure only the default rate in a single batch of `tasks`, on hosts that are already running."""
+    with _Pool(context, pair, rounds=1) as pool, pool.serving():
+        return _rate_row(BATCH_ID, pool.batches(tasks), tasks)
 
 
-def _rate_row(row_id: str, batches: Rounds, tasks: int, prefetch: int, goal: Goal | None = None) -> Row:
-    title = f"{BATCH_TITLE}, batch of {tasks:,}, prefetch of {prefetch}"
+def _rate_row(row_id: str, batches: Rounds, tasks: int, prefetch: int | None = None, goal: Goal | None = None) -> Row:
+    title = f"{BATCH_TITLE}, batch of {tasks:,}, {_describe(prefetch)}"
     return batches.row(row_id, title, "tasks/s", rate, _OURS, CELERY.name, goal=goal)
+
+
+def _describe(prefetch: int | None) -> str:
+    return f"prefetch of {prefetch}" if prefetch else "default prefetch"
 
 
 def _large_rows(pair: HostPair, large: HopResult, batches: Rounds, tasks: int) -> Iterator[Row]:
@@ -98,22 +107,23 @@ class _Pool(contextlib.AbstractContextManager["_Pool"]):
         self._client.close()
 
     @contextlib.contextmanager
-    def serving(self, prefetch: int) -> Iterator[None]:
+    def serving(self, prefetch: int | None = None) -> Iterator[None]:
         """Run the workers of both systems, or only fleettrio's if Celery's cannot start."""
-        self._context.progress.step(f"starting {_WORKERS} workers with a prefetch of {prefetch}")
+        self._context.progress.step(f"starting {_WORKERS} workers, {_describe(prefetch)}")
+        wait_until("the earlier workers have left", lambda: not self._rooms())
         command = [sys.executable, "-P", "-c", _WORKER.format(prefetch)]
         with contextlib.ExitStack() as workers:
             for token in self._tokens:
                 workers.enter_context(run_process(command, b"", {**self._pair.beta.env, "FLEETTRIO_TOKEN": token}))
             try:
-                workers.enter_context(self._peers.workers(CELERY, _WORKERS, prefetch))
+                workers.enter_context(self._peers.workers(CELERY, _WORKERS, prefetch or _CELERY_DEFAULT_PREFETCH))
             except (PeerMissing, MeasurementFailed) as error:
                 self._celery_failure = str(error)
-            wait_until(
-                "the sender sees every worker's room",
-                lambda: [agent.room for agent in self._client.agents()].count(prefetch) == _WORKERS,
-            )
+            wait_until("the sender sees every worker's room", lambda: self._rooms() == [prefetch or 1] * _WORKERS)
             yield
+
+    def _rooms(self) -> list[int]:
+        return [agent.room for agent in self._client.agents() if agent.room]
 
     def batches(self, count: int) -> Rounds:
         return self._compare(count, self.batch, self._peers.batch)
