@@ -157,7 +157,7 @@ class Checker:
             "done": model.style == SCREEN and bool(ends),
             "interrupt": is_interrupted,
             "error": any(turn.how == ERROR and not turn.outage for turn in turns if turn.ended_at <= at),
-            **dict.fromkeys(self._outages(model, turns, at), True),
+            **dict.fromkeys(self._outages(model, task, turns, at), True),
             "session": any(task.arrival.at <= killed_at <= at for killed_at in model.kills),
             WORKER_FAILED: task.failed_at <= at,
             "typed": any(turn.is_typed for turn in turns),
@@ -186,7 +186,7 @@ class Checker:
         sent = self._history.tasks.get(task.row.msg_id)
         return bool(sent) and sent.attempts > 1 and any(one.outage.reason == reason for one in model.client.outages)
 
-    def _outages(self, model, turns, at):
+    def _outages(self, model, task, turns, at):
         """Return the reasons of the outages that may have ended the task of these turns."""
         stalled_at = min((turn.ended_at for turn in turns if turn.outage), default=math.inf)
         failed = (turn for turn in model.turns if turn.outage and stalled_at <= turn.ended_at <= at)
@@ -194,12 +194,17 @@ class Checker:
             turn.outage.reason
             for turn in failed
             if turn.outage.reason not in TRANSIENT
-            or (turn in turns and self._may_be_private(model, turn))
+            or (turn in turns and self._may_be_private(model, task, turn))
             or self._was_last_try(model, turn)
         }
 
-    def _may_be_private(self, model, turn):
-        return turn.is_typed or turn.is_recorded_late or model.client.lost_report(turn.began_at, turn.began_at)
+    def _may_be_private(self, model, task, turn):
+        """Return whether the operator has typed in a turn, or its transcript came too late to rule that out (P9).
+
+        For a sender on the same host, that takes an earlier prompt, with which the late transcript may end.
+        """
+        has_typed = any(one.is_typed and one.began_at < turn.began_at for one in model.turns)
+        return turn.is_typed or (turn.is_recorded_late and (has_typed or task.row.from_host != model.party.host))
 
     def _was_last_try(self, model, turn):
         """Return whether the daemon may have tried the model often enough, and knows no time at which to try again."""

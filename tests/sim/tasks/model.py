@@ -20,7 +20,6 @@ from tests.sim.tasks.client import TYPED, Client, ModelTransport
 from tests.sim.tasks.provider import Provider
 from tests.sim.tasks.records import (
     DONE,
-    DOUBT_S,
     ERROR,
     HOOKS,
     INTERRUPT,
@@ -383,7 +382,8 @@ class Model(Agent):
         """Return whether a retry has delivered a message whose send failed, and no reply has arrived."""
         history = self._world.history
         results = (one.row for one in history.arrivals.values() if one.row.re == message.msg_id)
-        is_retried = message.send_state in NOT_DELIVERED and message.retries and history.was_delivered(message)
+        has_failed = message.send_state in (*NOT_DELIVERED, "refused")
+        is_retried = has_failed and message.retries and history.was_delivered(message)
         return bool(is_retried) and not any(row.sender == message.to.gid for row in results)
 
     def _has_lost_patience(self, task):
@@ -397,7 +397,7 @@ class Model(Agent):
     def _may_hold(self, message, task):
         """Return whether a request may keep a task open. One that was being written may have joined its turn.
 
-        The daemon also counts a request if it cannot tell whose turn is running.
+        The daemon also counts a request of a turn whose first hook it has missed (P9).
         """
         request = self.requests.get(message.msg_id)
         if task in self.tasks_around(message.msg_id) or (request and task in request.turn.tasks):
@@ -405,6 +405,4 @@ class Model(Agent):
         turns = [turn for turn in self.turns if turn.began_at <= message.sent_at]
         if not turns or task.at > message.sent_at:
             return False
-        if self.style == SCREEN:  # polls can miss the pause between two turns
-            return any(task in turn.related and turns[-1].began_at - turn.ended_at < DOUBT_S for turn in turns)
-        return self.client.lost_report(turns[-1].began_at - DOUBT_S, message.sent_at)
+        return self.client.lost_report(turns[-1].began_at, turns[-1].began_at)

@@ -377,6 +377,8 @@ class TurnEnded(Event, frozen=True):
     """The cause of that, if it would fail any task. Report it before the agent is seen idle."""
     has_gap: bool = False
     """Whether hooks may have been missed, and the transcript cannot show whose turn it was."""
+    missed_start: bool = False
+    """Whether the transcript shows that a message or notification began the turn, which no hook has reported."""
     is_unrecorded: bool = False
     """Whether the transcript lacks a part of the turn, in which the operator may have typed."""
 

@@ -41,10 +41,11 @@ class Fail(msgspec.Struct, frozen=True):
 
 def decide(end: TurnEnded, facts: Facts) -> Answer | Wait | Fail:
     """Return the result of a turn for one task."""
-    is_in_doubt = end.has_gap or (end.is_unrecorded and not facts.may_peek)
+    may_be_typed = end.has_gap or (end.is_unrecorded and not facts.may_peek)
+    is_in_doubt = may_be_typed or end.missed_start
     may_read = facts.may_read and not is_in_doubt
     output = end.final_output if facts.is_auto and not facts.is_typed else None
-    if end.outage and facts.stalls and not (facts.is_typed or (is_in_doubt and facts.is_auto)):
+    if end.outage and facts.stalls and not (facts.is_typed or (may_be_typed and facts.is_auto)):
         return Wait(outage=end.outage.reason)
     if end.outage or end.problem:
         return Fail(end.outage.reason if end.outage else ERROR, _problem(end, output if may_read else None))

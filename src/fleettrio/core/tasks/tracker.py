@@ -123,6 +123,8 @@ class TaskTracker:
         agent = self._turns[task.row.gid]
         agent.work.update(dict.fromkeys(task.pending.work))
         agent.has_hooks |= _has_session_hooks(self._roster.entities[row.gid])
+        if task.pending.is_between_turns or task.pending.carrier or task.progress:
+            task.hop = HopContext(row.depth, row.trace_id)
         if task.pending.is_between_turns:
             task.state = TaskState.OVERDUE if row.answer else TaskState.WAITING
         else:
@@ -162,7 +164,8 @@ class TaskTracker:
         """Return the other tasks that the running turn may continue, if a hook was missed."""
         agent = self._turns[gid]
         is_explained = any(task.turn and not task.is_ending and (task.hop or task.row.when != "now") for task in owners)
-        if not agent.has_hooks or agent.name in agent.typed or is_explained:
+        is_typed = agent.running and agent.running.name in agent.typed  # `name` outlasts a turn whose end was missed
+        if not agent.has_hooks or is_typed or is_explained:
             return []
         return [task for task in self._tasks.of(gid) if task not in owners and task.may_have_turn]
 
@@ -455,6 +458,8 @@ class TaskTracker:
                 stalls=stalls,
             )
             actions += self._complete(task, decide(event, facts), now, next(ids, None), len(tasks))
+        if event.outage and event.missed_start:  # the client would continue whatever began this turn
+            actions += self._set_aside(event.gid, now)
         return actions
 
     def _complete(

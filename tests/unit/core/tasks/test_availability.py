@@ -280,3 +280,17 @@ def test_an_agent_that_returns_gets_its_probe_while_it_is_still_starting():
     scene.worker.run(*(ev.AgentSeen(scene.worker.gid, status, True) for status in ("away", "working")))
     scene.worker.wait(1)
     assert [row.subject for row in deliverable(scene)] == [PROBE]
+
+
+def test_a_task_outlasts_an_outage_in_a_turn_whose_start_was_missed_and_gets_its_own_turn():
+    scene = Scene()
+    worker = scene.worker
+    worker.run(ev.TurnEnded(worker.gid, None, "error", turn=worker.turn, outage=Outage(OVERLOADED), missed_start=True))
+    worker.turn = "resumed"
+    worker.run(ev.TurnSeen(worker.gid, worker.turn), ev.TurnResumed(worker.gid, worker.turn))
+    worker.end(b"other work")
+    assert (outcome_of(scene.sent), scene.answer) == (Outcome.DELIVERED, None)
+    worker.wait(RESUME_S)
+    take_notice(scene)
+    worker.end(b"42")
+    assert scene.answer == b"42"

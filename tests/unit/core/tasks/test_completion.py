@@ -38,6 +38,7 @@ LIMIT = Outage("usage-limit", "limit")
         ({"outage": LIMIT, "is_unrecorded": True}, {"stalls": True, "may_peek": True}, Wait(outage="usage-limit")),
         ({"outage": LIMIT, "has_gap": True}, {"stalls": True, "is_auto": False}, Wait(outage="usage-limit")),
         ({"problem": "cut"}, {"may_read": False}, Fail("error", "cut")),
+        ({"missed_start": True}, {"may_peek": True}, Fail("unverified")),
         ({"problem": "cut", "has_gap": True}, {}, Fail("error", "cut")),
     ],
 )

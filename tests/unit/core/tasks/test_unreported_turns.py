@@ -91,3 +91,39 @@ def test_a_restart_keeps_the_reason_why_a_turn_cannot_answer(how):
     worker.end(b"private")
     worker.wait(GRACE_S)
     assert (alpha.sent(task).answered_by, alpha.sent(task).detail) == (None, END_DETAILS[how])
+
+
+@pytest.mark.parametrize("restarts_in_turn", [False, True])
+def test_after_a_restart_the_work_of_a_later_turn_holds_no_other_task(restarts_in_turn):
+    world, alpha, beta = pair()
+    worker, tasks = Model(world, beta, "worker"), {}
+    for when in ("now", "idle"):
+        tasks[when] = alpha.send("worker@beta", when=when)
+        worker.take()
+        worker.start(when)
+        worker.end(b"Started.")
+    worker.run(ev.WorkEnded(worker.gid, "now"))
+    worker.wait(RESUME_S)
+    if restarts_in_turn:
+        worker.take()
+    beta.start()
+    beta.open()
+    if not restarts_in_turn:
+        worker.take()
+    worker.start("server")
+    assert [[*beta.gateway.tasks.get(worker.gid, one).pending.work] for one in tasks.values()] == [["server"], ["idle"]]
+
+
+@pytest.mark.parametrize("is_over", [False, True])
+def test_a_typed_turn_whose_end_was_missed_does_not_own_a_later_request(is_over):
+    world, alpha, beta = pair()
+    worker, task = Model(world, beta, "worker"), alpha.send("worker@beta")
+    Model(world, beta, "helper")
+    worker.take()
+    worker.start("a")
+    worker.end(b"Started.")
+    worker.run(ev.TurnSeen(worker.gid, "typed"), ev.PromptTyped(worker.gid, "typed"))
+    if is_over:
+        worker.run(ev.AgentSeen(worker.gid, "idle", True))
+    request = beta.send("helper", sender="worker")
+    assert beta.gateway.tasks.get(worker.gid, task).pending.waits_for(request) == is_over

@@ -75,13 +75,14 @@ async def end_checked_turn(
         has_gap = True
         if not end.is_unrecorded:  # or else the prompt may be an earlier turn's
             await executor.handle(PromptTyped(gid, turn))
-    has_gap |= has_start and _missed_start(gid, end, executor)
+    missed_start = has_start and _missed_start(gid, end, executor)
     if end.lacks_start and end.final_output:
         await executor.handle(ConversationChecked(gid, is_empty=False))
     is_unrecorded = end.is_unrecorded or end.lacks_start
     output = end.final_output.encode("utf-8", "replace") if end.final_output else None
     ended = turn_ended(gid, output, how, executor, turn, end.problem, end.outage)
-    await report_end(msgspec.structs.replace(ended, has_gap=has_gap, is_unrecorded=is_unrecorded), executor, *then)
+    ended = msgspec.structs.replace(ended, has_gap=has_gap, missed_start=missed_start, is_unrecorded=is_unrecorded)
+    await report_end(ended, executor, *then)
 
 
 async def find_transcript(entity: Entity, dialect: Dialect, executor: Executor) -> str:
