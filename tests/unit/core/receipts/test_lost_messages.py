@@ -90,6 +90,20 @@ def reconnect_to_a_broker_created(world, at):
     world.settle()
 
 
+def test_a_replay_after_a_rebuild_is_delivered_once_and_revises_the_failure():
+    world, alpha, beta = pair()
+    msg_id, message = send_and_withhold(alpha)
+    sent_at = alpha.sent(msg_id).at
+    alpha.wait(5)
+    reconnect_to_a_broker_created(world, sent_at + SKEW_MS + 1)
+    assert alpha.sent_state(msg_id) == "failed(broker-rebuilt)"
+    beta.receive(message)
+    beta.inject(msg_id, "worker")
+    beta.receive(message)
+    world.settle()
+    assert (alpha.sent_state(msg_id), beta.state(msg_id, "worker")) == ("injected", "injected")
+
+
 def test_message_from_before_a_rebuild_fails_is_reported_and_can_be_retried():
     world, alpha, beta = pair()
     msg_id, _ = send_and_withhold(alpha)
