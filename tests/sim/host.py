@@ -216,6 +216,7 @@ class Host:
             epoch=max(int(contents.settings.get("epoch", "0")) + 1, now),
             trace_id=TraceId(TRACE),
             store_created_at=contents.created_at,
+            is_restored="restored" in contents.settings,
             limits=self.limits,
             highest_wall=WallMs(int(contents.settings.get("highest-wall", "0"))),
             coordinator=self.coordinator,

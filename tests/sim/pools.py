@@ -16,7 +16,7 @@ def run_pool_seed(seed):
 
 FINISHED_JOBS = (
     "SELECT id FROM due WHERE what = 'task'"
-    " AND id NOT IN (SELECT msg_id FROM outbox WHERE recalling AND state IN ('unknown', 'held'))"
+    " AND id NOT IN (SELECT msg_id FROM outbox WHERE recalling AND state = 'unknown')"
 )
 
 

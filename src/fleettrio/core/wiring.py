@@ -258,7 +258,7 @@ class Components:
             callbacks=self,
         )
         self.hook_delivery = self.inbox.hook_delivery
-        self.trust = Trust(settings, self.roster, self.inbox, self.outbox, self.links, callbacks=self)
+        self.trust = Trust(settings, self.roster, self.inbox, self.outbox, self.links, self.timers, callbacks=self)
         self.fleet_files = FleetFileCarrier(settings.me, self.link, self.trust, settings.trace_id)
 
     def _build_fleet(self, settings: Settings) -> None:
@@ -446,6 +446,7 @@ class Components:
             self.timers,
             self.retries,
             self.hold_reports,
+            is_restored=settings.is_restored,
             is_withdrawal=self._is_withdrawal,
             report_refusals=self.refusals.report_again,
             resend=Resender(me, self.links, self.outbox, self.backlog, lambda: self.trust.fleet).resend,

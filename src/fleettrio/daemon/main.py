@@ -400,6 +400,7 @@ def build_gateway(
             epoch=max(int(contents.settings.get(epochs.SETTING, "0")) + 1, now),
             trace_id=TraceId(secrets.token_hex(16)),
             store_created_at=contents.created_at,
+            is_restored=clock_guard.RESTORED_SETTING in contents.settings,
             highest_wall=WallMs(int(contents.settings.get(clock_guard.SETTING, "0"))),
             paused=contents.settings.get(pause.SETTING, ""),
             operator_seen_at=WallMs(int(contents.settings.get(operator.SETTING, "0"))),

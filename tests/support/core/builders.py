@@ -197,6 +197,7 @@ class Host:
             epoch=self.epoch,
             trace_id=TRACE,
             store_created_at=self.store_created_at,
+            is_restored="restored" in self.settings,
             highest_wall=WallMs(int(self.settings.get("highest-wall", "0"))),
             paused=self.settings.get("paused", ""),
             refused_copies=stored_copies(self.settings),

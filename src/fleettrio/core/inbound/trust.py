@@ -8,14 +8,18 @@ from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, ForgetPeer, RecordPeer
 from fleettrio.core.model.events import FleetFileChecked, TrustChanged
-from fleettrio.core.model.handlers import CoreCallbacks, Handlers
+from fleettrio.core.model.handlers import CoreCallbacks, Handlers, TimerHandlers
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.model.settings import Settings
+from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.ids import HostId, Now
+from fleettrio.ids import HostId, Now, Seconds
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("Trust", "revoked_hosts", "rights_over")
+__all__ = ("LAST_RECEIPTS_S", "Trust", "revoked_hosts", "rights_over")
+
+LAST_RECEIPTS_S = 30.0
+"""How long a revoked host waits for the outcomes of its messages. It can no longer ask for them."""
 
 
 class Trust:
@@ -28,6 +32,7 @@ class Trust:
         inbox: Inbox,
         outbox: Outbox,
         links: Links,
+        timers: Timers,
         *,
         callbacks: CoreCallbacks,
     ) -> None:
@@ -40,10 +45,12 @@ class Trust:
         self._roster = roster
         self._inbox = inbox
         self._links = links
+        self._timers = timers
         self._callbacks = callbacks
         self._host = settings.me.host
         self._apply()
         self.handlers: Handlers = {TrustChanged: self.changed, FleetFileChecked: self._checked}
+        self.timer_handlers: TimerHandlers = {"revoked": self._end_sent}
 
     def _apply(self) -> None:
         self._roster.set_fleet(self.fleet)
@@ -76,6 +83,7 @@ class Trust:
                 actions += self._inbox.revoke(host, now)
         for host in sorted(self.fleet.hosts.keys() - {self._host}) if self._host in revoked else ():
             actions += self._inbox.revoke(host, now, reason=HOST_REVOKED)
+            self._timers.set_if_unset(("revoked", host), Seconds(now.mono + LAST_RECEIPTS_S))
         for host in sorted(self._roster.removed_hosts | (self._roster.revoked_hosts - self._roster.bridged)):
             actions += self._outbox.host_removed(host, now)
         for host in sorted(self._roster.removed_hosts):
@@ -83,6 +91,12 @@ class Trust:
                 self._roster.forget(host)
                 actions.append(ForgetPeer(host))
         return [*actions, *self._callbacks.hosts_revoked(now)] if revoked else actions
+
+    def _end_sent(self, name: tuple[str, ...], now: Now) -> list[Action]:
+        host = HostId(name[0])
+        if host in self._roster.bridged:
+            return []
+        return [*self._outbox.host_removed(host, now), *self._callbacks.hosts_revoked(now)]
 
     def grants(self, host: HostId) -> frozenset[str]:
         """Return the grants of `host` that apply on this one."""

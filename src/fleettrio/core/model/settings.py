@@ -73,6 +73,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The trace id of presence messages and roster requests."""
     store_created_at: WallMs
     """When the store was created. An older message may already have been injected (`ledger-lost`)."""
+    is_restored: bool = False
+    """Whether the store took the place of another at that time."""
     highest_wall: WallMs = WallMs(0)
     """The highest wall time seen by earlier processes (`core.state.clock_guard`)."""
     paused: str = ""

@@ -16,6 +16,9 @@ A RECALL to a bridged host is not repeated on a timer, because its answer may ta
 
 Both requests use the control lane and can overtake the message. A RECALL then leaves a marker that blocks it. A QUERY
 could only be answered `absent`, so it omits messages that still await the broker's confirm.
+
+The clock that dated a restore may have been up to `SKEW_MS` behind. A message from that long afterwards is delivered if
+it arrives, but the lack of a record does not prove that it was not delivered before.
 """
 
 from __future__ import annotations
@@ -55,7 +58,7 @@ from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallM
 from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
 from fleettrio.wire.gids import msg_id_wall_ms
-from fleettrio.wire.signing import VerifiedEnvelope
+from fleettrio.wire.signing import SKEW_MS, VerifiedEnvelope
 
 __all__ = ("REFUSED_DELAY_S", "Reconciler")
 
@@ -80,10 +83,12 @@ class Reconciler:
         retries: HostRetries,
         hold_reports: HoldReports,
         *,
+        is_restored: bool,
         is_withdrawal: Callable[[SentRow], bool],
         report_refusals: Callable[[HostId, list[Key], Now], list[Action]],
         resend: Callable[[SentRow, bytes | None, WallMs, int, Now], list[Action] | str],
     ) -> None:
+        self._is_restored = is_restored
         self._resend = resend
         self._report_refusals = report_refusals
         self._timers = timers
@@ -264,8 +269,10 @@ class Reconciler:
         return msgspec.structs.replace(status, no_reply=True, reason=reason, detail="") if reason else status
 
     def _status(self, item: QuestionItem, row: InboxRow | None, host: HostId, now: Now) -> OutcomeEntry:
-        outcome, gid = self._outcome(item, self._visible_row(item, row, host), host, now), Gid(item.gid)
+        gid = Gid(item.gid)
         exists = gid == self._me.gid or gid in self._roster.entities or gid in self._roster.starting
+        may_arrive = row is None and exists and now.wall < msg_id_wall_ms(MsgId(item.msg_id)) + SKEW_MS
+        outcome = self._outcome(item, self._visible_row(item, row, host), host, now, may_arrive=may_arrive)
         if row is None and outcome.state == "absent" and not exists:
             return msgspec.structs.replace(outcome, state=str(InboxState.FAILED), reason=RECIPIENT_GONE)
         return outcome
@@ -282,7 +289,8 @@ class Reconciler:
                 found = self._inbox.ledger.get((MsgId(item.msg_id), Gid(item.gid))) or loaded  # a list may repeat an id
                 row = self._visible_row(item, found, host)
                 can_mark = found is None or (row is None and _may_be_marked(found, item, host))
-                if can_mark and not self._predates_store(item, host):
+                must_stay = item.if_unseen and self._may_predate_restore(item)  # no other member will get it
+                if can_mark and not (must_stay or self._predates_store(item, host)):
                     if not self._recall_limiter.try_consume(host, now.wall):
                         outcomes.append(self._outcome(item, None, host, now, RECALL_LIMIT))
                         continue
@@ -315,12 +323,24 @@ class Reconciler:
     def _predates_store(self, item: QuestionItem, host: HostId) -> bool:
         return self._inbox.intake.predates_store(msg_id_wall_ms(MsgId(item.msg_id)), host)
 
+    def _may_predate_restore(self, item: QuestionItem) -> bool:
+        earliest = WallMs(msg_id_wall_ms(MsgId(item.msg_id)) - SKEW_MS)
+        return self._is_restored and self._inbox.intake.predates_restore(earliest)
+
     def _outcome(
-        self, item: QuestionItem, row: InboxRow | None, host: HostId, now: Now, absent_reason: str = ""
+        self,
+        item: QuestionItem,
+        row: InboxRow | None,
+        host: HostId,
+        now: Now,
+        absent_reason: str = "",
+        *,
+        may_arrive: bool = False,
     ) -> OutcomeEntry:
-        if row is not None:
+        is_in_doubt = not may_arrive and self._may_predate_restore(item)
+        if row is not None and not (is_in_doubt and is_recall_marker(row)):
             return outcome_of(self._hold_reports.explained(row, now), mode=self._roster.delivery_mode(row.gid))
-        lost = self._predates_store(item, host)
+        lost = is_in_doubt or self._predates_store(item, host)
         return OutcomeEntry(
             msg_id=item.msg_id,
             gid=item.gid,

@@ -23,7 +23,7 @@ from fleettrio.config.settings import default_host_id
 from fleettrio.core.model.actions import CloseInbox, RecordSetting
 from fleettrio.core.model.envelopes import human_of
 from fleettrio.core.model.topology import InboxQueue, inbox_name
-from fleettrio.core.state.clock_guard import CREATED_SETTING
+from fleettrio.core.state.clock_guard import CREATED_SETTING, RESTORED_SETTING
 from fleettrio.daemon.broker.port import ConsumerLocked, Lanes
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.rekey import INBOXES_SETTING, HostIds
@@ -59,6 +59,7 @@ async def adopt_series(store: Store, identity: Identity, paths: Paths, now: Wall
     gids = {*contents.settings.get(INBOXES_SETTING, "").split(), *(progress.former_gids if progress else ())}
     gids -= {human_of(identity.fleet_id, identity.host), *(entity.gid for entity in contents.entities)}
     settings = {CREATED_SETTING: str(now), INBOXES_SETTING: " ".join(sorted(gids)), _SERIES_SETTING: str(series)}
+    settings[RESTORED_SETTING] = "1"
     await store.submit([RecordSetting(*item) for item in settings.items()], now).done()
 
 

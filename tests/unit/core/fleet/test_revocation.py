@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from fleettrio.core.fleet.roster import Target, UnknownRecipient
+from fleettrio.core.inbound.trust import LAST_RECEIPTS_S
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import AutoReply
 from fleettrio.core.model.events import StoreRecovered
@@ -165,6 +166,15 @@ def test_a_wait_for_a_reply_to_an_undelivered_message_ends_too(world):
     alpha, beta, _ = world.hosts
     call = alpha.await_answer(send_task(alpha, beta)[0])
     alpha.trust(WITHOUT_BETA)
+    assert [(row.state, row.reason) for row in alpha.results[call].rows] == [("unconfirmed", "host-removed")]
+
+
+def test_a_revoked_host_ends_its_own_messages_that_get_no_last_receipt(world):
+    alpha, beta, _ = world.hosts
+    call = alpha.await_answer(send_task(alpha, beta)[0])
+    alpha.trust(fleet_of(NAMES, revoked=("alpha",), rev=2))
+    assert call not in alpha.results
+    alpha.wait(LAST_RECEIPTS_S)
     assert [(row.state, row.reason) for row in alpha.results[call].rows] == [("unconfirmed", "host-removed")]
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fleettrio.core.model.requests import AttachRequested
+from fleettrio.core.state.clock_guard import RESTORED_SETTING
 from fleettrio.ids import WallMs
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import agent, pair
@@ -105,3 +106,52 @@ def test_older_message_is_not_injected_when_its_recipient_changes_to_push_delive
     beta.receive(message)
     beta.run(AttachRequested(beta.call(), agent("reader", "beta")))
     assert (beta.state(row.msg_id, "reader"), beta.deliveries) == ("unconfirmed(ledger-lost)", [])
+
+
+def restore_under_a_slow_clock(host) -> None:
+    host.ledger.clear()
+    host.pop_publishes()
+    host.store_created_at = WallMs(host.clock.wall - 20_000)
+    host.settings[RESTORED_SETTING] = "1"
+    host.start()
+    host.open()
+
+
+@pytest.mark.parametrize(("kind", "after_s"), [(Kind.RECALL, 0), (Kind.QUERY, 30)])
+def test_a_restore_under_a_slow_clock_does_not_deny_a_delivery(kind, after_s) -> None:
+    world, alpha, beta = pair()
+    msg_id = alpha.send("worker@beta")
+    world.route(alpha, *alpha.pop_publishes())
+    row = alpha.sent(msg_id)
+    beta.inject(row.msg_id, "worker")
+    restore_under_a_slow_clock(beta)
+    world.clock.advance(after_s)
+    for _ in range(2):
+        beta.receive(signed_query(kind, alpha, beta, (*row.key, row.leaf)))
+        world.settle()
+        assert alpha.sent_state(row.msg_id) == "unconfirmed(ledger-lost)"
+
+
+@pytest.mark.parametrize(
+    ("kind", "after_s", "reported", "stored"),
+    [
+        (Kind.QUERY, 0, "confirmed", "waiting"),
+        (Kind.RECALL, 0, "unconfirmed(ledger-lost)", "recalled"),
+        (Kind.RECALL, 11, "recalled", "recalled"),
+    ],
+)
+def test_a_request_overtakes_a_message_that_was_sent_after_a_restore(kind, after_s, reported, stored) -> None:
+    world, alpha, beta = pair()
+    restore_under_a_slow_clock(beta)
+    world.settle()
+    world.clock.advance(after_s)
+    msg_id = alpha.send("worker@beta")
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
+    row = alpha.sent(msg_id)
+    beta.receive(signed_query(kind, alpha, beta, (*row.key, row.leaf)))
+    world.settle()
+    assert alpha.sent_state(row.msg_id) == reported
+    beta.receive(alpha.signed(publish))
+    assert beta.state(row.msg_id, "worker") == stored

@@ -139,7 +139,7 @@ HELD: Mapping[str, str] = {
 UNCONFIRMED: Mapping[str, str] = {
     "crashed": "the daemon stopped during delivery",
     "deliveries": "its client disconnected each time that it fetched it, so the message may be crashing it",
-    "host-removed": "its host was revoked or removed from the fleet before it reported an outcome",
+    "host-removed": "its host or this one was revoked or removed from the fleet before an outcome was reported",
     "ledger-lost": "a store was restored, or the machine replaced, so the message may have been delivered earlier",
     "mid-turn": "it was typed while the agent was working",
     "not-observed": "the agent was not seen to start a turn",
