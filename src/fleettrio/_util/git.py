@@ -19,6 +19,7 @@ from fleettrio._util.environment import without_secrets
 
 __all__ = (
     "CACHES",
+    "CACHE_MARKS",
     "GIT_OPTIONS",
     "OTHER_OWNER",
     "find_worktree_root",
@@ -32,6 +33,8 @@ CACHES = (
     *("node_modules", ".eslintcache", ".parcel-cache", ".turbo", ".gradle", ".DS_Store"),
 )
 """Patterns for the names of what tools leave in a worktree, and can create again."""
+CACHE_MARKS = ("CACHEDIR.TAG", "pyvenv.cfg")
+"""Files that mark a folder as a cache, as Cargo does, or as a Python environment."""
 _HOOK_EVENTS = ("post-checkout", "post-index-change", "pre-auto-gc", "reference-transaction")
 GIT_OPTIONS = (
     *("--no-optional-locks", "--no-pager"),

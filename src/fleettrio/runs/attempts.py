@@ -243,6 +243,7 @@ class Slot:
         if attempt.boot:  # before that, the worktree may still be another task's
             last = self.worktree.checkout.snapshot(task.title)
             work = {"answered": attempt.commit, "unfinished": last.commit, **last.side}
+            work |= self.worktree.checkout.save_ignored(task.n, last.commit)
         if self._lacked_space and attempt.outcome not in ("passed", "cancelled"):
             attempt.outcome = "disk-full"
         elif attempt.outcome == "no-change" and work["unfinished"] != attempt.commit:

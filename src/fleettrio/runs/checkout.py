@@ -23,6 +23,7 @@ from fleettrio._util.files import locked, make_folder, sync_files
 from fleettrio.attachments.likely_secrets import secret_values
 from fleettrio.runs.git import Git, GitError, lines
 from fleettrio.runs.history import linked_worktrees
+from fleettrio.runs.ignored_files import IgnoredFiles
 from fleettrio.runs.objects import Objects, write_durably
 from fleettrio.runs.snapshots import Snapshot, Snapshotter, Start, folders_of
 from fleettrio.runs.worktree_files import Listing, delete, digest, files_below, mode_of, permit, stage
@@ -49,6 +50,7 @@ class Checkout:
     def __init__(self, folder: Path, name: str, objects: Objects) -> None:
         self.path = folder / "checkouts" / name
         self._objects = objects
+        self._ignored = IgnoredFiles(folder, objects)
         self._include = folder / "include"
         self._private = folder / "indexes" / name
         self._index = self._private / "index"
@@ -89,7 +91,26 @@ class Checkout:
             with locked(self._include):
                 files = (self._include / name for name in files_below(self._include))
                 secrets = {value for file in files for value in secret_values(file.read_bytes())}
-            return Snapshotter(self._objects, git, start, secrets).take(message, self._record.stat().st_mtime_ns)
+            return Snapshotter(self._objects, git, start, secrets).take(message)
+
+    def save_ignored(self, n: int, commit: str) -> dict[str, str]:
+        """Store the ignored files that task `n` wrote beside its snapshot `commit`. Return their commits by label."""
+        with self._locked() as git:
+            start = self._load()
+            if not self._is_usable(start):
+                return {}
+            since_ns = self._record.stat().st_mtime_ns
+            scratch = git.using(GIT_INDEX_FILE=f"{self._index}.snapshot")
+            return self._ignored.save(scratch, since_ns, n, commit, has_changes=commit != start.commit)
+
+    @contextlib.contextmanager
+    def checking(self) -> Iterator[None]:
+        """Record the ignored files that are written during the block as those of the check."""
+        os.utime(self._record)
+        yield
+        with self._locked() as git:
+            if self._is_usable(self._load()):
+                self._ignored.note_check(git, self._record.stat().st_mtime_ns)
 
     def remove(self) -> None:
         if mode_of(self.path) or mode_of(self._private):

@@ -78,6 +78,7 @@ def fetch_run(call: Call, repo: ScratchRepository, run: RunSummary, progress: Pr
     for each in missing:
         warnings.append(f"{each.branch} was not fetched")
         each.branch = None
+    if warnings:
         view.summary.exit_code = view.summary.exit_code or FAILED
     branches = {ref.removeprefix(_HEADS): commit for ref, commit in index.items() if ref.startswith(_HEADS)}
     placed = place_all(repo, branches, last)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import bisect
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -40,20 +41,24 @@ def pack(store: RunStore, params: PackRun, path: Path, limit: int, piece: int) -
 
     chosen = next(filter(write, _choices(refs, write)))
     packed = PackedRun(path.stat().st_size, piece, len(msgspec.json.encode(chosen)))
-    if omitted := [f"{ref} ({commit[:12]})" for ref, commit in refs.items() if ref not in chosen]:
+    if omitted := [ref for ref in refs if ref not in chosen]:
         packed.omitted.append(
             f"not fetched, because of the host's `[files] message_bytes` of {format_size(limit)}: {name_list(omitted)}"
+            f"; review again, or use `git fetch` with {store.folder / 'repo.git'} on the host, and the refspec "
+            f"{refs[omitted[0]]}:{omitted[0]}"
         )
     return packed, run.revision if run.state == "finished" and not omitted else None
 
 
 def _choices(refs: _Refs, fits: Callable[[_Refs], bool]) -> Iterator[_Refs]:
-    """Yield ever fewer refs, so that one task's large file does not hold back the rest."""
+    """Yield ever fewer refs, so that one task's large file does not hold back the rest, and each fetch gets more."""
     yield refs
     refs = {ref: commit for ref, commit in refs.items() if fits({ref: commit})}
     yield refs
-    yield {ref: commit for ref, commit in refs.items() if ref.startswith("refs/heads/")}
-    yield dict([*refs.items()][:1])
+    ordered = sorted(refs.items(), key=lambda item: not item[0].startswith("refs/heads/"))
+    count = bisect.bisect_left(range(len(ordered)), True, key=lambda last: not fits(dict(ordered[: last + 1])))
+    yield dict(ordered[:count])
+    yield {}
 
 
 def note_fetched(store: RunStore, revision: int | None) -> None:

@@ -6,7 +6,6 @@ no nested repository, even if the work is unclean: those go to side work.
 
 from __future__ import annotations
 
-import itertools
 import re
 import shutil
 import stat
@@ -19,12 +18,11 @@ from fleettrio.attachments.scratch_repository import SUBMODULE
 from fleettrio.runs.git import Change, Git, lines, terminated
 from fleettrio.runs.history import History, linked_worktrees
 from fleettrio.runs.objects import Objects
-from fleettrio.runs.worktree_files import Listing, digest, ignored_since, mode_of, stage
+from fleettrio.runs.worktree_files import Listing, digest, mode_of, stage
 
 __all__ = ("Snapshot", "Snapshotter", "Start", "folders_of")
 
 _NEEDED_FILTER = re.compile(r"lfs|(git-?)?age\w*|.*(crypt|gpg|secret|sops|vault).*")
-_MAX_IGNORED_BYTES = 4 * 2**20
 _UNREADABLE = "git cannot read or store these paths: {}. Correct their permissions, names or encoding, or delete them."
 _NESTED = (
     "Files in a nested repository or a submodule cannot be committed: {}. Delete a nested repository's `.git` to keep "
@@ -89,7 +87,7 @@ class Snapshotter:
         self._history = History(objects, git, self._given)
         self._problems = [_REBASING] * self._history.is_rebasing
 
-    def take(self, message: str, started_ns: int) -> Snapshot:
+    def take(self, message: str) -> Snapshot:
         git = self._git
         start = self._start
         history = self._history
@@ -117,26 +115,10 @@ class Snapshotter:
         if not changes and not start.merge and commit != start.commit:  # its commits cancel out
             side[commit] = ""
             commit = start.commit
-        if not changes:
-            side |= self._ignored_work(message, started_ns)
         side |= elsewhere
         for tip in {history.head, *side} - {"", start.commit}:
             self._objects.keep(tip)
         return Snapshot(commit, " ".join(self._problems), _labelled(side))
-
-    def _ignored_work(self, message: str, started_ns: int) -> dict[str, str]:
-        """Commit the ignored files that the agent wrote, smallest first. They may be the task's only result."""
-        git = self._git
-        sizes = ignored_since(git, started_ns)
-        names = sorted(sizes.keys() - self._start.included.keys(), key=lambda name: (sizes[name], name))
-        if not names:
-            return {}
-        count = sum(total <= _MAX_IGNORED_BYTES for total in itertools.accumulate(sizes[name] for name in names))
-        omitted = stage(git, names[:count]).union(names[count:])
-        if omitted:
-            message += f"\n\nToo large or unreadable, and not kept: {name_list(omitted)}"
-        commit = self._objects.commit(git("write-tree"), self._given, message)
-        return {commit: "ignored-files-incomplete" if omitted else "ignored-files"}
 
     def _report(self, problem: str, names: Collection[str]) -> None:
         if names:

@@ -49,7 +49,8 @@ class Workspace:
         return Verdict("passed" if code == 0 else "setup-error", output)
 
     def check(self, is_cancelled: Callable[[], bool]) -> Verdict:
-        code, output = self._run(self._store.run().options.check, is_cancelled)
+        with self.checkout.checking():
+            code, output = self._run(self._store.run().options.check, is_cancelled)
         return Verdict({0: "passed", None: "check-error"}.get(code, "check-failed"), output)
 
     def verify(self, commit: str, is_cancelled: Callable[[], bool]) -> Verdict:

@@ -13,10 +13,7 @@ from pathlib import Path
 from fleettrio._util.files import remove_tree
 from fleettrio.runs.git import Git, GitError, terminated
 
-__all__ = ("Listing", "delete", "digest", "files_below", "ignored_since", "mode_of", "permit", "stage")
-
-_CACHES = ("__pycache__", "node_modules")
-_CACHE_MARKS = ("CACHEDIR.TAG", "pyvenv.cfg")
+__all__ = ("Listing", "delete", "digest", "files_below", "mode_of", "permit", "stage")
 
 
 def mode_of(top: Path, name: str = "") -> int:
@@ -66,24 +63,6 @@ def digest(top: Path, name: str) -> str:
         return str(stat.S_IFMT(mode))
     with (top / name).open("rb") as file:
         return f"{mode & stat.S_IXUSR} {hashlib.file_digest(file, 'sha256').hexdigest()[:32]}"
-
-
-def ignored_since(git: Git, since_ns: int) -> dict[str, int]:
-    """Return the size of each ignored file that was written since then, apart from hidden ones and tools' caches."""
-    sizes = {}
-    pending = git.fields("ls-files", "--others", "--ignored", "--exclude-standard", "--directory")
-    while pending:
-        name = pending.pop().rstrip("/")
-        path = git.cwd / name
-        if any(part.startswith(".") or part in _CACHES for part in name.split("/")):
-            continue
-        with contextlib.suppress(FileNotFoundError, PermissionError):
-            status = path.lstat()
-            if stat.S_ISDIR(status.st_mode) and not any(mode_of(path, mark) for mark in _CACHE_MARKS):
-                pending += (f"{name}/{child.name}" for child in path.iterdir())
-            elif stat.S_ISREG(status.st_mode) and status.st_ctime_ns > since_ns:
-                sizes[name] = status.st_size
-    return sizes
 
 
 class Listing:

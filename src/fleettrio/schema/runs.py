@@ -266,7 +266,7 @@ class RunTask(msgspec.Struct, kw_only=True):
     """What the model asked, and was told to decide by itself."""
     changes: Changes
     kept: list[str]
-    """The refs of unfinished attempts, side branches and stashes."""
+    """The refs of unfinished attempts, side branches, stashes and ignored files."""
 
 
 class RunView(msgspec.Struct, kw_only=True):

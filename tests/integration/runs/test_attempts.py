@@ -18,6 +18,7 @@ from fleettrio.runs.store import RunStore
 from fleettrio.schema.runs import NewTask, PackRun, RunOptions, RunProfile, RunRequest
 from fleettrio.testing.waiting import wait_until
 from tests.support.repositories import Repo
+from tests.support.run_repository import sh
 
 DONE = Progress(answer="Done.")
 
@@ -49,7 +50,7 @@ class Night:
 
         monkeypatch.setattr(attempts, "Agent", Agent)
         self.paths = resolve_paths({"FLEETTRIO_HOME": str(folder / "home")})
-        repo = Repo.new(folder / "shop", README_md="shop")
+        repo = Repo.new(folder / "shop", README_md="shop", _gitignore="build/\n*.out\n")
         items = [NewTask(f"Task {n}", "Do it.", str(n)) for n in range(tasks)]
         request = RunRequest(
             name="tasks",
@@ -137,6 +138,31 @@ def test_side_work_that_a_repair_deletes_is_kept(night):
     assert (run.task().state, len(run.task().kept)) == ("unchecked", 1)
 
 
+def test_each_task_keeps_its_own_ignored_files_and_build_output_is_kept_once(night):
+    tick = "sleep 0.02"  # the times of files are coarse
+    lines = (
+        "echo 1 | tee a test.out build/app build/report.md result.out",
+        "echo 2 | tee b test.out build/app",
+        "echo 3 | tee c test.out build/app build/report.md result.out build/new",
+        "echo 4 | tee test.out build/app",
+        "echo 1 > build/app",
+    )
+    script = [(f"{tick}; mkdir -p build; {line}", DONE) for line in lines]
+    run = night(*script, tasks=5, check=f"{tick}; echo > test.out")
+    run.work()
+    repo = run.store.folder / "repo.git"
+    assert [
+        [name for commit in task.kept.values() for name in sh(repo, f"git show --format= --name-only {commit}").split()]
+        for task in run.store.tasks()
+    ] == [
+        ["build/app", "build/report.md", "result.out"],
+        [],
+        ["build/new", "build/report.md", "result.out"],
+        ["build/app", "test.out"],
+        [],
+    ]
+
+
 def test_a_follow_up_that_changes_nothing_is_marked(night):
     run = night(("touch a", DONE), ("", DONE))
     run.work()
@@ -201,6 +227,16 @@ def test_large_work_does_not_hold_back_the_rest_and_does_not_count_as_fetched(ni
         1,
         None,
     )
+
+
+def test_work_that_exceeds_one_transfer_arrives_in_several(night, tmp_path):
+    run = night(*[("sleep 0.02; head -c 15000 /dev/urandom > dump.out", DONE)] * 2, tasks=2)
+    run.finish()
+    have = []
+    for count in (1, 2):
+        packed, revision = packing.pack(run.store, PackRun("", "", "", have), tmp_path / "pack", 20_000, 1)
+        have = [*json.loads((tmp_path / "pack").read_bytes()[: packed.index_size]).values()]
+        assert (len(have), revision is None) == (count, count == 1)
 
 
 def test_pages_hold_every_task_once(night):

@@ -109,8 +109,7 @@ def attempt_without_trace(run, script):
 def test_clean_work_is_one_commit(run, case):
     script, changed = CLEAN[case]
     snapshot = attempt_without_trace(run, script)
-    kept = ["side-ignored-files"] if case == "ignored .gitignore" else []
-    assert (snapshot.unclean, list(snapshot.side), run.changed(snapshot.commit)) == ("", kept, changed)
+    assert (snapshot.unclean, list(snapshot.side), run.changed(snapshot.commit)) == ("", [], changed)
     assert (snapshot.commit == run.base) == (not changed)
 
 
@@ -212,13 +211,22 @@ def test_a_value_that_the_project_already_has_is_no_secret(run):
     assert not run.go_on("echo use placeholder-123 > a").unclean
 
 
-def test_ignored_files_are_kept_if_they_are_the_only_work(run):
-    run.attempt("", setup="mkdir -p deps/node_modules deps/env; touch deps/env/pyvenv.cfg deps/installed")
-    snapshot = run.go_on("echo WORK | tee .env private/tool deps/report deps/.cache deps/env/f deps/node_modules/f")
-    assert (snapshot.commit, snapshot.unclean) == (run.base, "")
-    assert run.changed(snapshot.side["side-ignored-files"]) == ["deps/report"]
-    assert run.changed(run.go_on("truncate -s 5M deps/big").side["side-ignored-files-incomplete"]) == ["deps/report"]
-    assert run.attempt("").side == {}
+@pytest.mark.parametrize("tracked", [":", WORK])
+def test_ignored_files_are_kept_apart_from_caches_and_those_of_set_up(run, tracked):
+    run.attempt(tracked, setup="mkdir -p deps/node_modules deps/env; touch deps/env/pyvenv.cfg deps/installed")
+    script = """
+    echo WORK | tee .env deps/report deps/.notes deps/.cache deps/env/f deps/node_modules/f; touch private/tool
+    mkdir own cache; echo '*' | tee own/.gitignore cache/.gitignore cache/CACHEDIR.TAG
+    git init -q deps/clone; touch deps/clone/f; truncate -s 5M deps/big
+    """
+    commit = run.go_on(script).commit
+    kept = run.checkout.save_ignored(1, commit)
+    assert {label: run.git(f"diff --name-only {commit} {tip}").split() for label, tip in kept.items()} == {
+        "ignored-files": [".env", "deps/.notes", "deps/clone/f", "deps/report", "own/.gitignore"],
+        "large-ignored-files": ["deps/big"],
+    }
+    assert run.checkout.save_ignored(1, commit) == kept
+    assert run.checkout.save_ignored(2, run.attempt("").commit) == {}
 
 
 def test_a_file_that_is_no_longer_included_stays_private_and_then_goes(run):

@@ -45,8 +45,8 @@ def review(task: int | None, name: str, again: str, drop: bool, wait: bool, as_j
     and other branches do not change. With a task's number, it prints that task's text, answer, attempts, check output
     and changed files.
 
-    Exits with 6 if the run is unfinished, with 0 if every task is combined, dropped or changed nothing, and otherwise
-    with 3.
+    Exits with 6 if the run is unfinished, with 0 if all work is fetched and every task is combined, dropped or changed
+    nothing, and otherwise with 3.
     """
     if again and drop:
         raise click.UsageError("--again cannot be combined with --drop")

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import trio
 
-from fleettrio._util.git import CACHES
+from fleettrio._util.git import CACHE_MARKS, CACHES
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.projects.packs import opened
 from fleettrio.attachments.projects.side_work import side_work
@@ -24,8 +24,6 @@ from fleettrio.daemon.launch.worktree_records import base_of
 __all__ = ("UNFETCHED", "without_disposable")
 
 UNFETCHED = "work that `fleettrio fetch` has not taken"
-_MARKERS = ("CACHEDIR.TAG", "pyvenv.cfg")
-"""Files that mark a folder as a cache, as Cargo does, or as a Python environment."""
 
 
 async def without_disposable(
@@ -69,7 +67,7 @@ def _is_cache(tree: Path, name: str) -> bool:
     path, parts = tree / name, Path(name).parts
     is_named = any(fnmatch.fnmatchcase(part, pattern) for part in parts for pattern in CACHES)
     folders = (tree.joinpath(*parts[: depth + 1]) for depth in range(len(parts)))
-    if is_named or any((folder / marker).is_file() for folder in folders for marker in _MARKERS):
+    if is_named or any((folder / marker).is_file() for folder in folders for marker in CACHE_MARKS):
         return path.is_symlink() or not any(".git" in (*dirs, *files) for _, dirs, files in os.walk(path))
     is_folder = path.is_dir() and not path.is_symlink()
     return is_folder and all(_is_cache(tree, os.path.join(name, child)) for child in os.listdir(path))
