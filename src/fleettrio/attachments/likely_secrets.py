@@ -31,12 +31,12 @@ OVERLAP = 1024
 """The bytes of the previous piece that `by_content` needs when a file is checked in pieces."""
 PLAINTEXT = "it is the plaintext of a file that a git filter may encrypt"
 
-_TEMPLATE = re.compile(r".*\.(dist|example|sample|template)|(example|sample|template)\.env")
+_TEMPLATE = re.compile(r".*\.(dist|example|sample|template)|(example|sample|template)\.(env|tfvars)")
 _CREDENTIAL_FILE = re.compile(
     r"""(.*\.)?env | \.env[._-].* | \.envrc | [._]netrc | \.(pgpass|pypirc|htpasswd|git-credentials|my\.cnf|s3cfg)
     | id_(rsa|dsa|ecdsa|ed25519)(_sk)? | kubeconfig | .*\.(key|p12|pfx|jks|keystore|kdbx|keytab|tfstate(\.backup)?)
-    | (.*[._])?(secret|credential)s?(\.(cfg|conf|csv|ini|json|properties|tfvars|toml|txt|xml|ya?ml))?
-    | (.*[._-])?(password|token) | (passwords?|token)\.(json|txt)""",
+    | (.*[._])?(secret|credential)s?(\.(cfg|conf|csv|ini|json|properties|toml|txt|xml|ya?ml))?
+    | (.*[._-])?(password|token) | (passwords?|token)\.(json|txt) | .*\.tfvars(\.json)?""",
     re.VERBOSE | re.DOTALL,
 )
 _CREDENTIAL_FOLDERS = frozenset({".aws", ".azure", ".gnupg", ".kube", ".password-store", ".secrets", ".ssh"})
@@ -64,6 +64,13 @@ _CONTENTS = {
         rb"_authToken=[\w-]{30}",
         rb"aws_secret_access_key *= *[A-Za-z0-9+/]{40}",
         rb"AWS_SECRET_ACCESS_KEY=[\"']?[A-Za-z0-9+/]{40}",
+    ),
+    "a password in a URL": (
+        # Placeholders and the logins of local test servers are common in source code.
+        rb"""(?x) :// ([\w.%+@-]{0,100}) :
+        (?! \1@ | \$[A-Za-z_] | %\w+%@ | [*.xX]+@
+          | (?i: [a-z_-]{0,30} (?:pass|pwd|secret|token|key|change|example|test|redacted) [a-z_-]{0,30} ) @ )
+        [\w.~%!$&*+=^#?-]{6,200} @ (?! (?:localhost|127\.0\.0\.1) (?![\w.-]) | \[::1] ) [\w\[]""",
     ),
     "a fleettrio key, token or invitation": (
         rb'seed(?:": ?"[0-9a-f]{64}"|(?<=\nseed) [0-9a-f]{64}\n)',

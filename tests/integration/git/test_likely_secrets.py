@@ -16,6 +16,7 @@ from tests.support.repositories import Repo
 
 HEX = "0123456789abcdef" * 4
 BY_NAME = (".env", "a/.ENV.local", "prod.env", "id_ed25519", "config/master.key", "client_secret.json", ".aws/config")
+BY_NAME += ("prod.tfvars", "eu.auto.tfvars.json")
 HIDDEN = (".bash_history", ".config/gh/hosts.yml", "src/.private/notes.md")
 BY_CONTENT = {
     "key.txt": PRIVATE_KEY,
@@ -23,6 +24,8 @@ BY_CONTENT = {
     "old.pem": "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n",
     "across-pieces.log": "." * (PIECE_BYTES - 30) + PRIVATE_KEY,
     "push.log": "https://ghp_" + "a1" * 18 + "@example.org",
+    "settings.py": 'URL = "postgres://app:S3cretPassw0rd@db.internal/shop"',
+    "cache.yml": "url: redis://:correcthorse@cache:6379",
     "attach.log": f"export FLEETTRIO_TOKEN={HEX}\n",
     "identity": f"generation 1\nseed {HEX}\n",
     "invite.txt": "ft-invite-1:" + "ab" * 60,
@@ -32,6 +35,14 @@ ORDINARY = {
         ("build.log", ".tox/py/log/1.log", ".gitignore", ".github/workflows/ci.yml", ".env.example"), "#\n"
     ),
     **dict.fromkeys(("secrets.py", "tokens.json", "id_ed25519.pub", "docs/environment.md"), "text\n"),
+    **dict.fromkeys(("example.tfvars", "prod.tfvars.example"), "region = 1\n"),
+    "urls.md": "".join(
+        f"postgres://postgres:{rest}/shop\n"
+        for rest in (
+            *("postgres@db", "YOUR_PASSWORD@db", "${DB_LOGIN}@db", "$DB_LOGIN@db", "<value>@db", "%s@db", "******@db"),
+            *("hunter2@localhost", "5432/users/ann@db"),
+        )
+    ),
     "parser.py": 'HEADER = "-----BEGIN PRIVATE KEY-----"\n',
     "ca.pem": PRIVATE_KEY.replace("OPENSSH PRIVATE KEY", "CERTIFICATE"),
 }
