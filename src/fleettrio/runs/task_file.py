@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from fleettrio._util.answers import shorten
 from fleettrio._util.usertext import UnreadableText, decode_text, strip_invisible
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
@@ -41,7 +42,7 @@ _VERB = re.compile(
 )
 """How a task often starts, and the rest of a sentence does not."""
 _ORDER = re.compile(rf"##+ +(?:\d+[.)] )?{_VERB.pattern}")
-_COLUMN_NAME = re.compile(r'(?i)"?(?:tasks?|titles?|todo|text|description)"?')
+_COLUMN_NAME = re.compile(r'(?i)"?(?:id|tasks?|titles?|todo|text|description)"?')
 _NOT_PLAIN = {
     r"\s": "is indented, but belongs to no list item",
     r"#+[^\d#]": "may be a heading, a comment or a task",
@@ -109,8 +110,6 @@ class Layout(NamedTuple):
     is_list: bool = False
     unused: Sequence[int] = ()
     """The lines of prose that no item follows."""
-    doubtful: Sequence[int] = ()
-    """The lines of prose that touch the item below them, and so may be tasks that lack a marker."""
 
 
 @dataclass
@@ -127,7 +126,9 @@ def read_tasks(data: bytes, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_T
     """
     source = _decode(data)
     is_json = re.match(r'\s*(?:\{\s*["\'“}]|\[\s*(?:[{"]|\]\s*\Z))', source)
-    layout = Layout([*_json_items(source)]) if is_json else read_layout(source)
+    layout = Layout([*_json_items(source)]) if is_json else _layout(source)
+    if _COLUMN_NAME.fullmatch(source.strip()):  # for `send`, one word may be a script's input
+        raise TaskFileError(layout.items[0].line, "looks like part of a table")
     found = TaskFile([], [], [*layout.unused])
     seen = Counter[str]()
     for item in layout.items:
@@ -142,19 +143,23 @@ def read_tasks(data: bytes, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_T
             raise TaskFileError(item.line, problem, "commit the details as a file, and name that in the task")
         if len(found.tasks) == max_tasks:
             raise TaskFileError(0, f"it has more than {max_tasks:,} tasks", "split it into several files")
-        found.tasks.append(NewTask(_title(item.text), item.body, key))
+        title = shorten(" ".join(item.text.partition("\n")[0].split()), _MAX_TITLE)
+        found.tasks.append(NewTask(title, item.body, key))
     return found
 
 
 def read_layout(text: str) -> Layout:
     """Return the items of a text that is not JSON. Raises `TaskFileError`."""
-    lines = list(_lines(_normalise(text)))
+    return _layout(_normalise(text))
+
+
+def _layout(text: str) -> Layout:
+    lines = list(_lines(text))
     if not any(line.marker for line in lines):
         return Layout([*_plain_items(lines)])
     _check_headings(lines)
     unused: list[int] = []
-    doubtful: list[int] = []
-    return Layout([*_list_items(_blocks(lines, doubtful), unused)], True, unused, doubtful)
+    return Layout([*_list_items(_blocks(lines), unused)], True, unused)
 
 
 def read_line(number: int, text: str, above: str) -> bool:
@@ -178,11 +183,6 @@ def is_record(text: str) -> bool:
     if len(cells) < 2 or text.count('"') % 2 or _ITEM.match(text) or text.startswith(("#", "{", "[")):
         return False
     return any(cell.isdecimal() or (" " not in cell and re.search(r"\w[./]\w", cell)) for cell in cells)
-
-
-def _title(text: str) -> str:
-    title = " ".join(text.partition("\n")[0].split())
-    return title if len(title) <= _MAX_TITLE else f"{title[: _MAX_TITLE - 1]}…"
 
 
 def _decode(data: bytes) -> str:
@@ -286,7 +286,7 @@ def _open_section(sections: list[_Section], new: _Section) -> None:
     sections.append(new)
 
 
-def _blocks(lines: list[_Line], doubtful: list[int]) -> Iterator[list[_Line]]:
+def _blocks(lines: list[_Line]) -> Iterator[list[_Line]]:
     """Yield the lines of each top-level item together, and every other line alone. Skip items behind a `#`."""
     block: list[_Line] = []
     is_item = False
@@ -300,7 +300,8 @@ def _blocks(lines: list[_Line], doubtful: list[int]) -> Iterator[list[_Line]]:
         if line.marker and is_under_prose and line.indent > above.indent + 1:
             raise TaskFileError(above.number, "has items below it, and may be a task or a heading")
         if line.marker and is_under_prose and not above.is_code:
-            doubtful.append(above.number)
+            hint = 'start it with "- " if it is a task, or put an empty line below it if it is context'
+            raise TaskFileError(above.number, "may be a task, but is not an item of the list", hint)
         if block and not _is_disabled(block[0]):
             yield block
         block = [line]
@@ -366,11 +367,13 @@ def _check_plain(line: _Line, above: str) -> None:
 
 
 def _is_table(lines: list[str]) -> bool:
-    """Return whether the lines have equally many cells, and the first is not punctuated like a sentence."""
-    for delimiter in ",;|" * (len(lines) > 1):
+    """Return whether the lines have equally many cells, or are a lone header, and the first is no sentence."""
+    for delimiter in ",;|" * bool(lines):
         header, *rows = csv.reader(lines, delimiter=delimiter)
         is_prose = f"{delimiter} " in lines[0] and any(len(cell.split()) > 1 for cell in header)
-        if len(header) > 1 and not is_prose and 2 * sum(len(row) >= len(header) for row in rows) > len(rows):
+        is_regular = 2 * sum(len(row) >= len(header) for row in rows) > len(rows)
+        is_lone_header = not rows and any(_COLUMN_NAME.fullmatch(cell.strip()) for cell in header)
+        if len(header) > 1 and not is_prose and (is_regular or is_lone_header):
             return True
     return False
 

@@ -74,6 +74,7 @@ def test_an_editor_does_not_change_the_tasks(encoding, end):
         ("-\u00a0[\u00a0]\u00a0A\n\x1b[32m- B\x1b[0m", ["A", "B"]),
         ("## Test plan\nUse pytest.\n## Now\n- A\n## Later", ["A"]),
         ("## Fix the parser\n### Lexer\n- A\n## Fix CSS\n- B", ["A", "B"]),
+        ("Fix the title, description", ["Fix the title, description"]),
         ("[]", []),
         ("", []),
     ],
@@ -88,6 +89,10 @@ def test_only_the_intended_tasks_are_read(text, titles):
         ("Clean up, but do not\ndelete the migration scripts.\n\nFix the\nprinter.", 2),
         ("Move all of the old storage code out of the server and into\nPostgres.", 2),
         ('id,task\n1,"Fix it,\nand test"\n,\n,\n2,B', 1),
+        ("id,task,owner\n", 1),
+        ("id\n1\n2", 1),
+        ("\ntask\n", 2),
+        ("# Night\nThe parser crashes.\n- Fix b.", 2),
         ("id;task\n1;A", 1),
         ("12\tOPEN\tFix it", 1),
         ("# Night\n| task |\n|---|\n| A |", 2),
@@ -117,7 +122,7 @@ def test_an_unclear_file_is_refused(text, line):
 
 
 def test_prose_that_no_task_gets_is_reported():
-    assert read("# A\n- a\n\nLost.\n# B\nUsed.\n- b\n\nLost too.").unused == [4, 9]
+    assert read("# A\n- a\n\nLost.\n# B\nUsed.\n\n- b\n\nLost too.").unused == [4, 10]
 
 
 def test_a_key_depends_only_on_the_words_of_its_item():

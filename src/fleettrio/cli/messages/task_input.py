@@ -157,8 +157,8 @@ class TaskInput:
         if self._has_records:
             return Layout(items)
         layout = read_layout("\n".join(self._lines.get(number, "") for number in range(1, items[-1].line + 1)))
-        if doubtful := [*layout.unused, *layout.doubtful]:  # `run` can afford a warning, because it has a preview
-            raise TaskFileError(min(doubtful), "may be a task, but is not an item of the list")
+        if layout.unused:  # `run` can afford a warning, because it has a preview
+            raise TaskFileError(layout.unused[0], "may be a task, but is not an item of the list")
         return layout
 
     def _is_task(self, number: int, line: str) -> bool:

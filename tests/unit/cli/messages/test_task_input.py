@@ -75,6 +75,8 @@ def test_tasks_are_those_of_run_however_the_file_was_saved(read, text):
         ('id,task\n1,"Fix it,\nand test"\n,\n,\n2,B', 1),
         ("id,task\n1,A", 1),
         ('\n[{"number":1,"title":"A"},{"number":2,"title":"B"}]', 2),
+        ("id,task", 1),
+        ("id\n1\n2", 1),
         ("[]", 1),
         ("Fix a\nFix b\n- Fix c", 2),
         ("- Fix a\n\nFix b", 3),
