@@ -238,13 +238,18 @@ def _check_lock(paths: Paths) -> Check:
 
 def _check_store(paths: Paths) -> list[Check]:
     """Check the whole store file and its disk, and report the incidents that the daemon has recorded."""
+    unsupported = []
     try:
         require_store_support(paths.store, as_new=True)
     except StoreError as error:
-        return [Check("store", ok=False, detail=str(error), fix=error.hint)]
+        unsupported.append(Check("store", ok=False, detail=str(error), fix=error.hint))
+    try:
+        require_store_support(paths.store)
+    except StoreError:  # the daemon would not open it either
+        return unsupported
     problems = incident_problems(StoreHealth(paths.store))
     try:
         check_store(paths.store)
     except StoreError as error:
         problems = [store_problem(error, "store file"), *(one for one in problems if one.reason != error.reason)]
-    return [*(disk_problems(paths.state_dir) if paths.state_dir.exists() else ()), *problems]
+    return [*unsupported, *(disk_problems(paths.state_dir) if paths.state_dir.exists() else ()), *problems]

@@ -180,6 +180,9 @@ def test_machine_that_cannot_keep_a_store_is_refused_before_any_change(cli, home
     store.touch()
     with hold_lock(store):
         assert named in checks(cli)["store"].detail
+    store.write_text("damaged" * 1_000)
+    found = checks(cli)
+    assert (named in found["store"].detail, found["store file"].reason) == (True, "corrupt")
 
 
 def test_doctor_detects_missing_extension(cli: Cli, key_file: pathlib.Path) -> None:
