@@ -113,9 +113,9 @@ def _update(store: RunStore, request: RunRequest) -> StartedRun:
     result = StartedRun(id=run.id, name=run.name, is_new=False)
     texts = {item.key: item.text for item in request.tasks}
     with store.editing_run() as run:
-        run.options = msgspec.structs.replace(
-            request.options, setup=run.options.setup, check=run.options.check, base_check=run.options.base_check
-        )
+        unchanged = {"setup", "check", "base_check", *request.omitted}
+        kept = {name: value for name, value in msgspec.structs.asdict(run.options).items() if name in unchanged}
+        run.options = msgspec.structs.replace(request.options, **kept)
         for task in store.tasks():
             if task.key in texts:
                 _update_task(task, texts[task.key], result, rerun_failed=request.rerun_failed)

@@ -47,6 +47,7 @@ class RunPlan(msgspec.Struct, kw_only=True):
     name: str
     tasks: TaskFile
     options: RunOptions
+    omitted: list[str] = []
     directory: Path
     """The caller's folder, without symlinks."""
     file: Path | None = None
@@ -84,6 +85,7 @@ def send_run(
         base=repo.head,
         tasks=plan.tasks.tasks,
         options=plan.options,
+        omitted=plan.omitted,
         profiles=plan.profiles,
         ticked=plan.tasks.ticked,
         cwd=plan.cwd,

@@ -10,11 +10,12 @@ import msgspec
 from fleettrio._util.answers import shorten
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.runs.records import SUCCEEDED, Run, Task
-from fleettrio.runs.store import RunStore, is_disk_full
-from fleettrio.schema.runs import AttemptView, RunSummary, RunTask, RunView, TaskDetail
+from fleettrio.runs.store import DATABASE, RunStore, is_disk_full
+from fleettrio.schema.runs import AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail
 
-__all__ = ("bounded", "combined_branch", "detail", "page", "refs", "summary")
+__all__ = ("UNREADABLE", "bounded", "combined_branch", "detail", "page", "refs", "summary", "unreadable")
 
+UNREADABLE = "unreadable"
 _LISTED_ANSWER = 8_000
 _MAX_ITEMS = 100
 _MORE = "… and more"
@@ -78,6 +79,27 @@ def summary(store: RunStore, host: str) -> RunSummary:
         counts=dict(counts),
         combined=run.combined,
         exit_code=0 if is_success else FAILED if run.is_over else WAITING,
+    )
+
+
+def unreadable(store: RunStore, host: str) -> RunSummary:
+    """Describe a run whose database cannot be read. Its folder's name stands for its own. May raise `OSError`."""
+    changed_at = (store.folder / DATABASE).stat().st_mtime_ns // 1_000_000
+    return RunSummary(
+        id=store.folder.name,
+        name=store.folder.name,
+        host=host,
+        project="",
+        project_name="",
+        base="",
+        state=UNREADABLE,
+        reason="store",
+        created_at=changed_at,
+        since=changed_at,
+        fetched_at=0,
+        counts={},
+        combined=Combined(),
+        exit_code=FAILED,
     )
 
 

@@ -50,7 +50,8 @@ class AttentionItem(msgspec.Struct, kw_only=True):
     - `held`: messages wait for `resume`, because of a `loop` or because they are `paused`.
     - `stalled`: tasks wait for a pool or an agent that cannot work.
     - `inactive`: an agent has a task, and has shown no activity for 30 minutes.
-    - `run`: a run has stalled, could not start, or has finished and was not fetched. `id` begins with its id.
+    - `run`: a run has stalled, could not start, is `unreadable`, or has finished and was not fetched. `id` begins with
+      its id.
     - `unfetched`: a stopped agent's worktree has work that was not fetched.
     - `task`: a task ended without an answer. An interrupted one is listed only if the operator sent it.
     - `message`: the operator has an unread message.

@@ -116,6 +116,8 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """A commit that `project.import` has put on the host."""
     tasks: Annotated[list[NewTask], Meta(max_length=MAX_TASKS)]
     options: RunOptions
+    omitted: list[Line] = []
+    """The fields of `options` that were not given, and that an update leaves as they are."""
     profiles: _Profiles = []
     ticked: list[Line] = []
     """The keys of ticked items, which are neither added nor dropped."""

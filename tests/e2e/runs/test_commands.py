@@ -7,11 +7,11 @@ import signal
 import pytest
 
 from fleettrio.errors import FAILED, STOPPED, USAGE, WAITING
-from fleettrio.schema.runs import MAX_TASKS, ListRuns
+from fleettrio.schema.runs import MAX_TASKS, ListRuns, RunOptions
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach
 from tests.support.e2e.teams import new_project, team_fleet
-from tests.support.runs import PROFILE, await_run, changed, review, run
+from tests.support.runs import PROFILE, await_run, changed, review, run, shown
 
 
 @pytest.fixture(scope="module")
@@ -38,10 +38,12 @@ def runs_of(host, repo):
 
 def test_the_same_name_adds_and_drops_tasks_and_repeats_none(fleet, repo, tmp_path):
     a, b, c = (f"DO: touch {name}; echo {name} >> {tmp_path}/log" for name in "abc")
-    night(fleet, repo, [a, b])
+    night(fleet, repo, [a, b], "--skip-permissions", "--idle-timeout", "1h", "--task-timeout", "2h", "--attempts", "5")
     assert run(fleet["laptop"], repo, [a, b]).code == USAGE  # without --on
     assert run(fleet["laptop"], repo, [a, b], "--on", "box", "--check", "true").code == FAILED
-    report = night(fleet, repo, [c, f"[x] {a}"])
+    report = night(fleet, repo, [c, f"[x] {a}"], "--attempts", "2")
+    options = RunOptions(skip_permissions=True, idle_timeout_s=3_600, task_timeout_s=7_200, attempts=2)
+    assert shown(fleet["box"], repo).options == options
     assert [(task["n"], task["combined"]) for task in report["tasks"]] == [(1, "yes"), (2, "dropped"), (3, "yes")]
     assert changed(repo, "HEAD", "run/tasks/all") == ["a", "c"]
     assert (tmp_path / "log").read_text().split() == ["a", "b", "c"]

@@ -83,6 +83,16 @@ def test_unfinished_run_is_an_item_only_while_it_has_stalled(fleet, repo):
     assert wait_item(laptop, "run").reason == "incomplete"
 
 
+def test_damaged_run_needs_the_operator(alone, repo):
+    folder = stored_run(alone.paths, repo, "running").folder
+    (folder / "run.db").write_text("damaged" * 100)
+    item = wait_item(alone, "run")
+    assert (item.state, item.target, call(alone, "attention").runs) == ("unreadable", folder.name, [])
+    assert call(alone, "run.list").runs == []
+    alone.ok(*shlex.split(item.command)[1:])
+    assert items(alone, "run") == []
+
+
 def test_prune_removes_only_the_runs_with_nothing_to_fetch(alone, repo):
     kept = {stored_run(alone.paths, repo, state, name=state).folder for state in ("finished", "running")}
     kept.add(damaged := stored_run(alone.paths, repo, name="damaged").folder)

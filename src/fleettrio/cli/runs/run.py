@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.projects.packs import opened
@@ -101,9 +102,10 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
 @click.option("--setup", metavar="CMD", callback=not_blank, help="Prepare a checkout, before each task and check.")
 @click.option("--check", metavar="CMD", callback=not_blank, help="A command that must exit with 0 for a task to pass.")
 @click.option("--no-base-check", is_flag=True, help="Start even if the check fails on HEAD.")
-@click.option("--skip-permissions", is_flag=True, help="Start built-in profiles in the mode that never asks.")
+@click.option("--skip-permissions/--no-skip-permissions", help="Start built-in profiles in the mode that never asks.")
 @click.option(
     "--idle-timeout",
+    "idle_timeout_s",
     type=DURATION,
     default="30m",
     show_default=True,
@@ -111,7 +113,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     help="Time limit for an attempt without activity, and for set-up and the check.",
 )
 @click.option(
-    "--task-timeout", type=DURATION, default="4h", show_default=True, callback=_positive, help="Time limit per attempt."
+    "--task-timeout", "task_timeout_s", type=DURATION, default="4h", show_default=True, callback=_positive, help="Time limit per attempt."
 )
 @click.option(
     "--attempts", type=click.IntRange(1, 10), default=2, show_default=True, metavar="N", help="Attempts per task."
@@ -133,8 +135,8 @@ def run(
     check: str,
     no_base_check: bool,
     skip_permissions: bool,
-    idle_timeout: float,
-    task_timeout: float,
+    idle_timeout_s: float,
+    task_timeout_s: float,
     attempts: int,
     name: str,
     new: bool,
@@ -150,7 +152,7 @@ def run(
     clean checkout and a new conversation. The command returns once the host can continue alone. `fleettrio review`
     fetches the results, and `fleettrio stop run:NAME` cancels the rest.
 
-    Run it again after editing FILE to add and drop tasks. Nothing is repeated.
+    Run it again after editing FILE to add and drop tasks. Nothing is repeated, and omitted options keep their values.
 
     Set-up and checks run code that agents wrote, with the account's full rights unless the profile has a sandbox.
     """
@@ -165,14 +167,16 @@ def run(
         check=check,
         base_check=not no_base_check,
         skip_permissions=skip_permissions,
-        idle_timeout_s=idle_timeout,
-        task_timeout_s=task_timeout,
+        idle_timeout_s=idle_timeout_s,
+        task_timeout_s=task_timeout_s,
         attempts=attempts,
     )
+    source_of = click.get_current_context().get_parameter_source
     plan = RunPlan(
         name=name or run_name(Path(file).stem if Path(file).is_file() else "stdin"),
         tasks=tasks,
         options=options,
+        omitted=[field for field in options.__struct_fields__ if source_of(field) is ParameterSource.DEFAULT],
         directory=Path(working_directory()).resolve(),
         file=Path(file).resolve(),
         host=host,

@@ -15,7 +15,7 @@ from fleettrio.schema.runs import RunSummary
 
 __all__ = ("RunAlerts", "is_unfinished", "needs_operator", "run_items")
 
-_EVENTS = {"finished": "reply", "stalled": "blocked", "refused": "failed"}
+_EVENTS = {"finished": "reply", "stalled": "blocked", "refused": "failed", "unreadable": "failed"}
 """The states that need the operator, each with its event in `[notify] on`."""
 _MAX_REMEMBERED = 4_096
 
@@ -32,11 +32,16 @@ def run_items(runs: Iterable[RunSummary]) -> list[AttentionItem]:
             state=run.state,
             reason="incomplete" if run.state == "finished" and run.exit_code else run.reason,
             count=sum(run.counts.values()),
-            preview=f"{run.project_name}: {', '.join(f'{count} {state}' for state, count in run.counts.items())}",
+            preview=_preview(run),
         )
         for run in runs
         if not run.fetched_at
     ]
+
+
+def _preview(run: RunSummary) -> str:
+    counts = ", ".join(f"{count} {state}" for state, count in run.counts.items())
+    return counts and f"{run.project_name}: {counts}"
 
 
 def needs_operator(item: AttentionItem) -> bool:
@@ -44,7 +49,7 @@ def needs_operator(item: AttentionItem) -> bool:
 
 
 def is_unfinished(item: AttentionItem) -> bool:
-    return item.state not in ("finished", "refused")
+    return item.state not in ("finished", "refused", "unreadable")
 
 
 class RunAlerts:

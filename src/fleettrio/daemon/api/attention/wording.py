@@ -65,6 +65,9 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
         case "stalled":
             fix = f"relaunch {quote(item.target)}" if item.target else "list"
             return f"tasks from {host} are stalled at {agent} ({reason})", fix
+        case "run" if item.state == "unreadable":
+            place = f"its commits are in runs/{item.target}/repo.git in the state directory"
+            return f"{host} cannot read the database of a run; {place}", f"status --dismiss {quote(item.id)}"
         case "run":
             name = item.target + f"@{host}" * (host != here)
             state = _RUN_STATES.get(item.state, f"is {item.state}")

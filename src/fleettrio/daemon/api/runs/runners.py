@@ -18,8 +18,8 @@ from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import HostId
 from fleettrio.runs.records import Run, RunError, now_ms
-from fleettrio.runs.store import RunStore, stored_runs
-from fleettrio.runs.views import summary
+from fleettrio.runs.store import RunStore, run_folders, stored_runs
+from fleettrio.runs.views import summary, unreadable
 from fleettrio.schema.runs import RunSummary
 
 __all__ = ("Runners",)
@@ -57,12 +57,15 @@ class Runners:
         return RunStore(self.folder / run_id)
 
     def summaries(self) -> list[RunSummary]:
-        """Describe the runs, newest first. Blocks."""
+        """Describe the runs, newest first, including those that are `UNREADABLE`. Blocks."""
         found = []
-        for run in stored_runs(self.folder):
-            with contextlib.suppress(RunError):  # it has just been removed
-                found += [] if run.is_abandoned else [summary(self.store(run.id), self._host)]
-        return found
+        for store in map(RunStore, run_folders(self.folder)):
+            with contextlib.suppress(FileNotFoundError):  # it has just been removed
+                try:
+                    found += [] if store.run().is_abandoned else [summary(store, self._host)]
+                except RunError:
+                    found.append(unreadable(store, self._host))
+        return sorted(found, key=lambda run: run.created_at, reverse=True)
 
     def wake(self) -> None:
         """Look at the runs again."""
