@@ -25,7 +25,7 @@ __all__ = (
     "Placed",
     "folders_of",
     "in_use",
-    "is_snapshot",
+    "is_merged", "is_snapshot",
     "list_refs",
     "place",
     "place_all",
@@ -126,10 +126,18 @@ def is_snapshot(repo: ScratchRepository, commit: str) -> bool:
     return repo.git("log", "-1", "--format=%s", commit, "--") == SUBJECT
 
 
-def _is_merged(repo: ScratchRepository, tip: str) -> bool:
-    """Return whether HEAD has all of a branch, apart from the caller's uncommitted work with which it began."""
+def is_merged(repo: ScratchRepository, tip: str) -> bool:
+    """Return whether HEAD has all of a branch, apart from the caller's uncommitted work with which it began.
+
+    After a squash, HEAD has the branch's version of every file that the branch changed.
+    """
     rest = [*unmerged(repo, tip, by_patch=True)]
-    return not rest or (rest == [*unmerged(repo, tip)][1:][-1:] and is_snapshot(repo, rest[0]))
+    if not rest or (rest == [*unmerged(repo, tip)][1:][-1:] and is_snapshot(repo, rest[0])):
+        return True
+    base = repo.head and repo.git("merge-base", tip, repo.head, empty_on=(1,))
+    diff = ("diff-tree", "-r", "--name-only", tip)
+    changed = base and repo.git(*diff, base, "--", empty_on=(128,))  # a partial clone may lack its tree
+    return bool(changed) and set(changed.splitlines()).isdisjoint(repo.git(*diff, repo.head, "--").splitlines())
 
 
 def _place(repo: ScratchRepository, name: str, commit: str, last: str, *, exact: bool = False) -> Placed:
@@ -149,7 +157,7 @@ def _place(repo: ScratchRepository, name: str, commit: str, last: str, *, exact:
         if tip == commit or (base == commit and tip != last and not exact):
             return Placed(branch, "unchanged", notes)
         is_free = branch not in checked_out and not repo.query("symbolic-ref", "-q", ref, empty_on=(1,))
-        if is_free and (tip in (base, last) or (not exact and _is_merged(repo, tip))):
+        if is_free and (tip in (base, last) or (not exact and is_merged(repo, tip))):
             break
         notes.append(f"{branch} was left alone: it {'has other commits' if is_free else 'is in use in a worktree'}")
     if tip != base:

@@ -8,9 +8,9 @@ import sys
 
 import click
 
+from fleettrio.attachments.projects.branches import is_merged
 from fleettrio.attachments.projects.packs import opened
 from fleettrio.attachments.projects.pieces import persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.cli.common.options import json_option, not_blank
 from fleettrio.cli.common.output import note, print_json, warn
 from fleettrio.cli.common.paths import working_directory
@@ -74,7 +74,7 @@ def show_review(
         view, warnings = fetch_run(session.call, repo, run, progress)
         combined = view.summary.combined
         commit = combined.commit if combined.branch and repo.head else None
-        is_merged = bool(commit and _is_merged(repo, view.summary.base, commit))
+        has_merged = bool(commit and is_merged(repo, commit))
     detail: TaskDetail | None = persist(session.call, "run.task", OneTask(run.host, run.id, task)) if task else None
     if detail:
         fetched = (each.branch for each in view.tasks if (each.n, each.commit) == (task, detail.task.commit))
@@ -87,18 +87,8 @@ def show_review(
     elif detail:
         print_task(detail, view.summary.base)
     else:
-        print_run(view, name, is_merged=is_merged)
+        print_run(view, name, is_merged=has_merged)
     return view.summary.exit_code
-
-
-def _is_merged(repo: ScratchRepository, base: str, commit: str) -> bool:
-    """Return whether HEAD has a commit or, as after a squash, its version of every file that it changed."""
-
-    def differing(other: str) -> set[str]:
-        return set(repo.git("diff-tree", "-r", "--name-only", other, commit, "--").splitlines())
-
-    is_ancestor = repo.git("merge-base", commit, repo.head, empty_on=(1,)) == commit
-    return is_ancestor or differing(base).isdisjoint(differing(repo.head))
 
 
 def _wait(session: Session, run: RunSummary) -> None:
