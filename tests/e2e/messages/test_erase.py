@@ -226,11 +226,12 @@ echo "$text"; "$1" -m fleettrio reply "$FLEETTRIO_MSG_ID" done
 
 
 @pytest.mark.parametrize("kind", ["command", "stream"])
-def test_an_agents_output_is_named_during_its_turn_and_cleared_afterwards(fleet, secret, tmp_path, kind):
+def test_an_agents_output_is_named_during_its_turn_and_cleared_afterwards(fleet, secret, tmp_path, kind, request):
     alpha, beta = fleet["alpha"], fleet["beta"]
     (script := tmp_path / "agent").write_text(STREAM if kind == "stream" else COMMAND)
     options = ["--stream", "--harness", "claude"] * (kind == "stream")
     beta.ok("attach", "--name", kind, "--command", f"sh {script} {sys.executable}", *options)
+    request.addfinalizer(lambda: beta.ok("detach", kind))  # a stream's program outlives the daemon
     wait_until("alpha lists it", lambda: alpha.agent(f"{kind}@beta"))
     task = send(alpha, f"{kind}@beta", secret)
     wait_until("it has printed the text", lambda: any(path.name.endswith("err") for path in traces(secret, beta)))
