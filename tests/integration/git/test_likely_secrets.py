@@ -39,7 +39,7 @@ ORDINARY = {
     "urls.md": "".join(
         f"postgres://postgres:{rest}/shop\n"
         for rest in (
-            *("postgres@db", "YOUR_PASSWORD@db", "${DB_LOGIN}@db", "$DB_LOGIN@db", "<value>@db", "%s@db", "******@db"),
+            *("postgres@db", "your_password@db", "${DB_LOGIN}@db", "$DB_LOGIN@db", "<value>@db", "%s@db", "******@db"),
             *("hunter2@localhost", "5432/users/ann@db"),
         )
     ),

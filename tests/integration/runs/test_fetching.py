@@ -65,3 +65,4 @@ def test_a_run_that_has_advanced_is_read_again(repo):
 def test_a_result_that_stays_on_the_host_is_no_success(repo):
     run = fetch(repo, {}, [repo.head], ["too large"])
     assert (run.combined.branch, run.exit_code) == (None, FAILED)
+    assert fetch(repo, {f"refs/heads/{ALL}": repo.head}, [repo.head], ["kept work is too large"]).exit_code == FAILED

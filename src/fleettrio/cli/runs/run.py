@@ -113,7 +113,13 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     help="Time limit for an attempt without activity, and for set-up and the check.",
 )
 @click.option(
-    "--task-timeout", "task_timeout_s", type=DURATION, default="4h", show_default=True, callback=_positive, help="Time limit per attempt."
+    "--task-timeout",
+    "task_timeout_s",
+    type=DURATION,
+    default="4h",
+    show_default=True,
+    callback=_positive,
+    help="Time limit per attempt.",
 )
 @click.option(
     "--attempts", type=click.IntRange(1, 10), default=2, show_default=True, metavar="N", help="Attempts per task."

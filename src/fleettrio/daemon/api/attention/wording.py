@@ -65,14 +65,8 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
         case "stalled":
             fix = f"relaunch {quote(item.target)}" if item.target else "list"
             return f"tasks from {host} are stalled at {agent} ({reason})", fix
-        case "run" if item.state == "unreadable":
-            place = f"its commits are in runs/{item.target}/repo.git in the state directory"
-            return f"{host} cannot read the database of a run; {place}", f"status --dismiss {quote(item.id)}"
         case "run":
-            name = item.target + f"@{host}" * (host != here)
-            state = _RUN_STATES.get(item.state, f"is {item.state}")
-            cause = ", but not every task succeeded" if reason == "incomplete" else reason and f" ({reason})"
-            return f"the run {name} {state}{cause}", f"review --name {quote(name)}"
+            return _run_words(item, here)
         case "unfetched":
             return f"{agent} was stopped with work that you have not fetched", f"fetch {quote(agent)}"
         case "task":
@@ -83,3 +77,13 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
         case "more":
             return f"{host} has {item.count} older items of the kind {reason}", f"status --dismiss {quote(item.id)}"
     return f"{host} has an item that only a later release can show ({item.kind})", f"ping {host}"
+
+
+def _run_words(item: AttentionItem, here: str) -> tuple[str, str]:
+    if item.state == "unreadable":
+        place = f"its commits are in runs/{item.target}/repo.git in the state directory"
+        return f"{item.host} cannot read the database of a run; {place}", f"status --dismiss {quote(item.id)}"
+    name = item.target + f"@{item.host}" * (item.host != here)
+    state = _RUN_STATES.get(item.state, f"is {item.state}")
+    cause = ", but not every task succeeded" if item.reason == "incomplete" else item.reason and f" ({item.reason})"
+    return f"the run {name} {state}{cause}", f"review --name {quote(name)}"
