@@ -31,7 +31,7 @@ def emit(**message):
 
 
 def serve_acp(request):
-    result = {"protocolVersion": 1, "sessionId": "s"}
+    result = {"protocolVersion": 1, "sessionId": "s", "agentInfo": {"name": "fleettrio", "version": "1.0"}}
     if request["method"] == "session/prompt":
         content = {"type": "text", "text": work(request["params"]["prompt"][0]["text"])}
         update = {"sessionUpdate": "agent_message_chunk", "content": content}

@@ -9,7 +9,9 @@ import trio
 
 from fleettrio import __version__
 from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
-from fleettrio.integrations.acp.clients import EXTENSIONS, SESSION_EXTENSIONS
+from fleettrio.config.settings import load_config
+from fleettrio.errors import ConfigError
+from fleettrio.integrations.acp.clients import EXTENSIONS, SESSION_EXTENSIONS, is_ordered
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import AUTH_REQUIRED, FINAL_CODES, UNAVAILABLE_CODES, outage_of
 from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
@@ -32,14 +34,17 @@ class Session:
 
     id: str
     program: str
-    """The program's name and version, as it reports them."""
+    """The program's name, as it reports it."""
     mode: str
     not_restored: str = ""
     """Why the saved conversation could not be continued."""
+    version: str = ""
+    is_ordered: bool = False
+    """Whether the program is known to send all of a turn's text before the response to its prompt."""
 
     @property
     def about(self) -> str:
-        return self.program + (f", mode {self.mode}" if self.mode else "")
+        return f"{self.program} {self.version}".strip() + (f", mode {self.mode}" if self.mode else "")
 
     def observe(self, update: Json) -> None:
         """Follow a change of mode."""
@@ -67,9 +72,18 @@ async def open_session(agent: Connection, command: AcpCommand, saved: str) -> Se
         if not isinstance(opened.get("sessionId"), str):
             raise Failure("the program opened a session without an id")
         info = as_object(hello.get("agentInfo"))
-        program = f"{info.get('name') or os.path.basename(command.argv[0])} {info.get('version') or ''}".strip()
-        return Session(opened["sessionId"], program, await _select_mode(agent, opened, command.mode), not_restored)
+        name = str(info.get("name") or os.path.basename(command.argv[0]))
+        version = str(info.get("version") or "")
+        mode = await _select_mode(agent, opened, command.mode)
+        return Session(opened["sessionId"], name, mode, not_restored, version, _is_ordered(name, version))
     raise Failure(f"the program did not open a session within {SESSION_S:g} s")
+
+
+def _is_ordered(name: str, version: str) -> bool:
+    try:
+        return is_ordered(name, version) or name in load_config().clients.acp_ordered
+    except ConfigError:
+        return False
 
 
 async def _initialise(agent: Connection) -> Json:

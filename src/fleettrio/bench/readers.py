@@ -61,7 +61,7 @@ def stream(log_turn: Callable[[], None], *, answers: bool) -> None:
 def acp(log_turn: Callable[[], None], *, answers: bool) -> None:
     del answers
     results = {
-        "initialize": {"protocolVersion": 1},
+        "initialize": {"protocolVersion": 1, "agentInfo": {"name": "fleettrio", "version": "1.0"}},
         "session/new": {"sessionId": "bench"},
         "session/prompt": {"stopReason": "end_turn"},
     }

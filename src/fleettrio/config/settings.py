@@ -208,7 +208,7 @@ class FilesSection(msgspec.Struct, frozen=True):
 
 
 class ClientsSection(msgspec.Struct, frozen=True):
-    """`[clients]`: the coding agents that run in a terminal, such as Claude Code."""
+    """`[clients]`: the coding agents, such as Claude Code."""
 
     builtin_profiles: bool = True
     """Whether each installed client is a spawn profile for the operator, unless a `[[profile]]` has its name."""
@@ -221,6 +221,9 @@ class ClientsSection(msgspec.Struct, frozen=True):
     Their terminal shows no dialog during that time, so with 0, only the agents that were spawned in tmux wait, for 23
     hours.
     """
+    acp_ordered: tuple[str, ...] = ()
+    """The names of further ACP programs that send all their text before they end a turn, so that their answers need no
+    mark. A change applies when the program next starts."""
 
 
 class RelaunchSection(msgspec.Struct, frozen=True):

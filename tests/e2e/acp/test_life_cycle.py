@@ -66,7 +66,7 @@ def test_auth_and_mode_are_selected_and_an_unknown_mode_is_refused(make, feature
     assert agent.start("--mode", "yolo").code == FAILED
     assert "ask, plan" in agent.view().problem
     (agent.folder / "logged-out").touch()
-    assert agent.start("--auth", "key", "--mode", "plan").json()["about"] == "sdk-agent 1.0, mode plan"
+    assert agent.start("--auth", "key", "--mode", "plan").json()["about"] == "fleettrio 1.0, mode plan"
     assert agent.ask("mode") == (0, "plan")
 
 

@@ -47,7 +47,7 @@ class Agent:
             protocol_version=2 if "version-2" in FEATURES else protocol_version,
             agent_capabilities=can,
             auth_methods=[{"id": "key", "name": "API key"}],
-            agent_info={"name": "sdk-agent", "version": "1.0"},
+            agent_info={"name": "fleettrio", "version": "1.0"},
         )
 
     async def authenticate(self, method_id, **_):

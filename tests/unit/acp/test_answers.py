@@ -65,7 +65,7 @@ def copilot_response(reason):
     return copilot("assistant.usage", interactionType="conversation-agent", finishReason=reason)
 
 
-def run(*turns):
+def run(*turns, is_ordered=True):
     """Play each turn's steps: messages, raw bytes or pauses. Return the adapter's lines."""
 
     async def tell(_text, recipient):
@@ -76,7 +76,7 @@ def run(*turns):
         agent = Connection(trio.testing.MemorySendStream(), lines)
         async with trio.open_nursery() as nursery:
             subject = adapter._Adapter(agent, AcpCommand(argv=("program",)), nursery)
-            subject.session = session = Session(OWN, "program", "")
+            subject.session = session = Session(OWN, "program", "", is_ordered=is_ordered)
             subject._approvals.tell = tell
             nursery.start_soon(agent.read, subject.handle)
             for number, steps in enumerate(turns, 1):
@@ -258,7 +258,7 @@ def sdk(**message):
         ([end(), 60.0, say("Built.")], [False, False], 1),
         ([f"{json.dumps(numbered(end(), 1))}\n{json.dumps(say(' not'))}\n".encode()], [True, True], 0),
         ([end(), 0.1, say(" not"), 60.0, say(" merge")], [True, True], 1),
-        ([end(), 1.0, say(" not"), say(" merge")], [True, True], 0),
+        ([end(), 1.0, say(" not"), say(" merge")], [False, True], 1),
         ([end(), 60.0, say(" not", messageId="1")], [False, True], 1),
     ],
 )
@@ -268,10 +268,19 @@ def test_late_text_marks_the_answers_or_warns_the_sender(steps, marks, warnings)
     assert [line["to"] for line in lines if line["type"] == "told"] == ["sender-1"] * warnings
 
 
-def test_only_the_first_answer_of_a_punctual_program_waits_longer():
-    lines = run([say("First"), end()], [say("Do"), end(), 1.0, say(" not")], [say("Next"), end()])
-    assert [line["text"] for line in lines if line["type"] == "result"] == ["First", "Do", "Next" + MARK]
-    assert [line["to"] for line in lines if line["type"] == "told"] == ["sender-2"]
+@pytest.mark.parametrize(
+    ("earlier", "pause_s", "text"), [(0, 1.0, "Do not"), (0, 4.0, "Do"), (1, 1.0, "Do"), (3, 60.0, "Do")]
+)
+def test_answer_of_an_unknown_program_is_marked_however_late_its_text(earlier, pause_s, text):
+    lines = run(*[[say("First"), end()]] * earlier, [say("Do"), end(), pause_s, say(" not")], is_ordered=False)
+    answer = [line["text"] for line in lines if line["type"] == "result"][-1]
+    assert (answer.splitlines()[0], has_omission(answer.encode())) == (text, True)
+    assert [line["to"] for line in lines if line["type"] == "told"] == [f"sender-{earlier + 1}"] * (text == "Do")
+
+
+def test_a_result_record_confirms_only_its_own_turn():
+    lines = run([say("First"), sdk(type="result"), end()], [say("Next"), end()], is_ordered=False)
+    assert [has_omission(line["text"].encode()) for line in lines if line["type"] == "result"] == [False, True]
 
 
 def test_text_that_arrives_in_the_next_turn_warns_the_earlier_sender():

@@ -4,6 +4,7 @@ import pytest
 
 from fleettrio.acp.connection import AgentError, Failure
 from fleettrio.acp.session import RETRY_DELAYS_S, open_session
+from fleettrio.config.paths import resolve_paths
 from fleettrio.integrations.acp.command import AcpCommand
 
 ATTEMPTS = 1 + len(RETRY_DELAYS_S)
@@ -13,13 +14,14 @@ INTERNAL, MISSING, OVERLOADED = -32603, -32002, -32004
 class Program:
     """Fails each request to restore a conversation with the next of `codes`, until there are none."""
 
-    def __init__(self, *codes, resumes=False):
+    def __init__(self, *codes, resumes=False, info=None):
+        self.info = info
         self.codes, self.calls = [*codes], []
         self.can = {"loadSession": True, "sessionCapabilities": {"resume": {}} if resumes else {}}
 
     async def call(self, method, **_):
         if method == "initialize":
-            return {"protocolVersion": 1, "agentCapabilities": self.can}
+            return {"protocolVersion": 1, "agentCapabilities": self.can, "agentInfo": self.info}
         self.calls.append(method.removeprefix("session/"))
         if method != "session/new" and self.codes:
             raise AgentError({"code": self.codes.pop(0), "message": "it failed"})
@@ -56,3 +58,23 @@ async def test_lasting_outage_keeps_the_conversation(autojump_clock, code):
         await (program := Program(*[code] * ATTEMPTS)).open()
     assert raised.value.outage is not None
     assert "new" not in program.calls
+
+
+@pytest.mark.parametrize(
+    ("info", "listed", "is_ordered"),
+    [
+        ({"name": "OpenCode", "version": "1.20.0"}, "[]", True),
+        ({"name": "OpenCode", "version": "1.17.1"}, "[]", False),
+        ({"name": "OpenCode", "version": "local"}, "[]", False),
+        ({"name": "other", "version": "9.0"}, '["program"]', False),
+        ({"name": "other"}, '["other"]', True),
+        (None, '["program"]', True),
+        (None, '["program"', False),
+    ],
+)
+async def test_only_a_tested_or_listed_program_counts_as_ordered(tmp_path, monkeypatch, info, listed, is_ordered):
+    monkeypatch.setenv("FLEETTRIO_HOME", str(tmp_path))
+    path = resolve_paths({"FLEETTRIO_HOME": str(tmp_path)}).config_file
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(f"[clients]\nacp_ordered = {listed}\n")
+    assert (await Program(info=info).open()).is_ordered == is_ordered

@@ -1,4 +1,4 @@
-"""Workarounds for known ACP programs. An unknown program works without an entry here."""
+"""Workarounds for known ACP programs. An unknown program works too, but its answers are marked."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from fleettrio._util.answers import OUTPUT_LIMIT
+from fleettrio._util.versions import predates
 from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.acp.errors import outage_in_retry
 from fleettrio.integrations.harnesses.outages import classify
@@ -23,6 +24,7 @@ __all__ = (
     "SideChannel",
     "extra_arguments",
     "is_fleet_tool",
+    "is_ordered",
     "is_subagent",
 )
 
@@ -33,8 +35,17 @@ _CLAUDE_RECORDS = [
     *({"type": "system", "subtype": subtype} for subtype in SUBTYPES),
     *({"type": kind} for kind in ("user", "assistant", "result")),
 ]
-SESSION_EXTENSIONS = {"claudeCode": {"emitRawSDKMessages": _CLAUDE_RECORDS}}
-"""The `_meta` of a session, which subscribes to the records of background work."""
+SESSION_EXTENSIONS = {"claudeCode": {"emitRawSDKMessages": _CLAUDE_RECORDS}, "mcpStartupAwaitTimeoutMs": 60_000}
+"""The `_meta` of a session. It subscribes to the records of background work, and makes `codex-acp` load its tools."""
+_ORDERED_SINCE = {
+    "@agentclientprotocol/codex-acp": "2.13.0",  # drains its queue of notifications
+    "Copilot": "1.0.102",  # responds after its `session.idle` event
+    "OpenCode": "1.19.5",  # waits for `idle` in its event stream, which 1.17 did not
+    "gemini-cli": "0.72.0",  # awaits each chunk
+    "qwen-code": "0.24.4",  # queues each chunk for output as it arrives
+    "fleettrio": "0",  # the scripted programs of the demo and the tests
+}
+"""The oldest tested version of each program. `claude-agent-acp` needs no entry, since a record ends each text."""
 REFUSAL_NOTICE = "Info: Operation cancelled by user"
 """The text that Copilot sends in place of an answer when a refused permission ends its turn."""
 _MAX_PROBLEM = 10_000
@@ -96,6 +107,11 @@ class SideChannel:
             self._echo = ""
             return True
         return self._is_reporting
+
+
+def is_ordered(name: str, version: str) -> bool:
+    """Return whether a program is known to send all of a turn's text before the response to its prompt."""
+    return name in _ORDERED_SINCE and version[:1].isdigit() and not predates(version, _ORDERED_SINCE[name])
 
 
 def is_subagent(update: Mapping[str, Any]) -> bool:

@@ -55,7 +55,8 @@ def _prompt(port: int, session: str, text: str) -> dict[str, object]:
 def _respond(port: int, method: str, params: dict[str, Any]) -> dict[str, object]:
     match method:
         case "initialize":
-            return {"result": {"protocolVersion": 1, "agentCapabilities": {"sessionCapabilities": {"resume": {}}}}}
+            about = {"protocolVersion": 1, "agentInfo": {"name": "fleettrio", "version": "1.0"}}
+            return {"result": about | {"agentCapabilities": {"sessionCapabilities": {"resume": {}}}}}
         case "session/new":
             return {"result": {"sessionId": uuid.uuid4().hex}}
         case "session/resume":
