@@ -72,4 +72,6 @@ def test_session_is_resumed_with_its_restrictions_and_without_keys_or_prompts(en
     assert not RESUME.is_saved(SESSION, env)
     (chats := tmp_path / ".qwen/projects/-work/chats").mkdir(parents=True)
     (chats / f"{SESSION}.jsonl").touch()
+    assert not RESUME.is_saved(SESSION, env)
+    (chats / f"{SESSION}.jsonl").write_text('{"type": "user"}\n')
     assert RESUME.is_saved(SESSION, env)

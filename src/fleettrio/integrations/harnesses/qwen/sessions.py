@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio._util.files import read_tail
 from fleettrio.integrations.harnesses.qwen.configuration import home_of
 from fleettrio.integrations.harnesses.reports import Prompt
 
@@ -32,8 +33,9 @@ class _Record(msgspec.Struct):
 
 
 def is_saved(session: str, env: Mapping[str, str]) -> bool:
-    """Return whether the session has a transcript. It is created at the first prompt."""
-    return bool(find_transcript(session, env))
+    """Return whether the session has a transcript. The first prompt creates an empty file, which is not one."""
+    path = find_transcript(session, env)
+    return bool(path and read_tail(path, 1))
 
 
 def find_transcript(session: str, env: Mapping[str, str]) -> str:
