@@ -314,8 +314,8 @@ class Herdr:
 
     async def send_key(self, agent: HerdrAgent, key: str) -> None:
         """Press `Escape` or a control key such as `C-c`. herdr refuses if the agent is not in the foreground."""
-        name = "esc" if key == "Escape" else f"ctrl+{key[-1]}"
-        await self._call("agent.send_keys", {"target": agent.pane_id, "keys": [name]}, dict[str, Any])
+        names = ["esc" if one == "Escape" else f"ctrl+{one[-1]}" for one in key.split()]
+        await self._call("agent.send_keys", {"target": agent.pane_id, "keys": names}, dict[str, Any])
 
     async def history(self, agent: HerdrAgent, lines: int) -> str:
         """Return the last `lines` lines of the agent's screen and scrollback, with their escape sequences."""

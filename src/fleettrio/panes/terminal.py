@@ -8,7 +8,10 @@ import msgspec
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("OLDEST_TMUX", "EnterForm", "PaneFacts", "Screen", "TerminalError")
+__all__ = ("DOUBLE_ESCAPE", "OLDEST_TMUX", "EnterForm", "PaneFacts", "Screen", "TerminalError")
+
+DOUBLE_ESCAPE = "Escape Escape"
+"""The key name for two presses that reach the program together."""
 
 OLDEST_TMUX = (3, 2)
 EnterForm = Literal["Enter", "C-m"]

@@ -29,7 +29,7 @@ import trio
 
 from fleettrio._util.environment import without_secrets
 from fleettrio.errors import ConfigError
-from fleettrio.panes.terminal import EnterForm, PaneFacts, Screen, TerminalError
+from fleettrio.panes.terminal import DOUBLE_ESCAPE, EnterForm, PaneFacts, Screen, TerminalError
 from fleettrio.panes.tmux_program import tmux_program
 
 __all__ = ("Tmux", "TmuxError", "parse_target")
@@ -150,6 +150,9 @@ class Tmux:
 
     async def send_key(self, pane: str, key: str) -> bool:
         """Press `Escape`, `Down` or a control key such as `C-c` in this pane only. See `send_enter` for the result."""
+        if key == DOUBLE_ESCAPE:  # in the CSI u encoding, since two plain ones would be read as Alt-Escape
+            sent = b"\x1b[27u" * 2
+            return await self._press(pane, f"-H {sent.hex(' ')}", sent, _WRITABLE)
         sent = {"Escape": b"\x1b", "Down": b"\x1b[B"}.get(key) or bytes([ord(key[-1]) & 0x1F])
         return await self._press(pane, key, sent, _WRITABLE)
 

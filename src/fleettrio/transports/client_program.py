@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -15,9 +16,10 @@ from fleettrio._util.processes import arguments_of, environment_of, has_own_moun
 from fleettrio.core.model.rows import Entity
 from fleettrio.panes.foreground import unwrapped
 
-__all__ = ("client_environment", "client_pid", "client_version")
+__all__ = ("VersionProbe", "client_environment", "client_pid")
 
-_VERSION_S = 4.0
+_WAIT_S = 4.0
+_VERSION_S = 120.0
 
 
 def client_pid(entity: Entity) -> int:
@@ -39,16 +41,29 @@ def client_environment(entity: Entity, fallback: Mapping[str, str]) -> dict[str,
     return without_secrets(env) | {"PATH": os.pathsep.join([*own, env.get("PATH", os.defpath)])}
 
 
-async def client_version(entity: Entity, fallback: Mapping[str, str]) -> str:
-    """Return the version that the client prints, or "" if it prints none in time."""
-    with trio.move_on_after(_VERSION_S), contextlib.suppress(OSError):
-        done = await trio.run_process(
-            [entity.harness, "--version"],
-            env=client_environment(entity, fallback),
-            capture_stdout=True,
-            capture_stderr=True,
-            check=False,
-        )
-        if done.returncode == 0 and (found := re.search(rb"\d{1,6}\.\d[\w.+-]{0,20}", done.stdout)):
-            return found[0].decode()
-    return ""
+class VersionProbe:
+    """Asks a client for its version, which takes longer on a busy machine than a delivery should wait."""
+
+    def __init__(self, entity: Entity, fallback: Mapping[str, str]) -> None:
+        self._entity = entity
+        self._fallback = fallback
+        self.version = ""
+        """Empty until the client has printed one."""
+
+    async def start(self) -> None:
+        """Run the client, and wait briefly for its version."""
+        self.version = ""
+        with trio.move_on_after(_WAIT_S):
+            await trio.to_thread.run_sync(self._run, abandon_on_cancel=True)
+
+    def _run(self) -> None:
+        with contextlib.suppress(OSError, subprocess.SubprocessError):
+            output = subprocess.check_output(
+                [self._entity.harness, "--version"],
+                env=client_environment(self._entity, self._fallback),
+                stdin=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                timeout=_VERSION_S,
+            )
+            if found := re.search(rb"\d{1,6}\.\d[\w.+-]{0,20}", output):
+                self.version = found[0].decode()

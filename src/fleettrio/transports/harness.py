@@ -93,6 +93,7 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     paste_alters: list[str] = []
     interrupt_key: _Key = ""
     interrupt_confirm: list[str] = []
+    double_escape: bool = False
     draft_hides_busy: bool = False
     clear_key: _Key = ""
     command_running: list[str] = []
@@ -146,6 +147,8 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     """Matches text that the program changes in a paste, or takes for a file. Such a message gets a notice instead."""
     interrupt_key: str = ""
     """The key that ends a turn: `Escape`, or a control key such as `C-c`. Empty if the program has none."""
+    double_escape: bool = False
+    """Whether two presses of Escape end a turn if they arrive together, in the CSI u encoding."""
     interrupt_confirm: re.Pattern[str] | None = None
     """Matches the program's request to press `interrupt_key` again."""
     draft_hides_busy: bool = False
@@ -288,6 +291,7 @@ def parse_harness(name: str, data: bytes) -> Harness:
         turn_s=file.turn_s,
         paste_alters=_compile(name, "paste_alters", [*file.paste_alters, *mentions_in_paste(name, *file.programs)]),
         interrupt_key=file.interrupt_key,
+        double_escape=file.double_escape,
         interrupt_confirm=_compile(name, "interrupt_confirm", file.interrupt_confirm),
         draft_hides_busy=file.draft_hides_busy,
         clear_key=file.clear_key,

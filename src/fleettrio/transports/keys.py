@@ -10,6 +10,8 @@ Invariants:
    Another press is needed if the first one closed a menu, or refused a tool without ending the turn.
 3. Text is removed from the composer only if the composer was empty before the key, and the text is a fleet message or
    a paste: the interrupted prompt, which the program has put back.
+4. Two presses are sent at once only after separate ones have failed, and never over a draft, which they would delete
+   if the turn had just ended.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from typing import Protocol
 import msgspec
 import trio
 
+from fleettrio.panes.terminal import DOUBLE_ESCAPE
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.harness import Harness
 from fleettrio.transports.nonces import carries_frame
@@ -91,29 +94,30 @@ class KeyInterrupter:
         if self._ended() or (first.state is AgentState.IDLE and not self._is_busy(first)):
             raise SteeringError("turn-over", "the turn has already ended")
         view, self._was_empty = first, first.draft == ""
-        for _ in range(ATTEMPTS):
-            view = await self._attempt(view)
+        for attempt in range(ATTEMPTS):
+            is_double = attempt > 0 and harness.double_escape and view.state is AgentState.WORKING and view.draft == ""
+            view = await self._attempt(view, DOUBLE_ESCAPE if is_double else harness.interrupt_key)
             if self._has_ended(view):
                 await self._tidy_up(first)
                 return
         raise SteeringError("not-interrupted", f"the agent is still working after {harness.interrupt_key} was pressed")
 
-    async def _attempt(self, before: View) -> View:
+    async def _attempt(self, before: View, key: str) -> View:
         """Press the key, and return the screen once the turn has ended or `RETRY_S` have passed."""
         confirm = self._harness.interrupt_confirm
-        await self._press(before)
+        await self._press(before, key)
         view = await self._watch(
             REDRAW_S if before.shows(confirm) else RETRY_S,  # the pattern may be for a screen that hides the request
             lambda view: self._has_ended(view) or (view.shows(confirm) and not before.shows(confirm)),
         )
         if view.shows(confirm) and not self._has_ended(view):
-            await self._press(view)
+            await self._press(view, self._harness.interrupt_key)
             view = await self._watch(RETRY_S, self._has_ended)
         return view if self._ended() else await self._watch(SETTLE_S, lambda _: self._ended())
 
-    async def _press(self, view: View) -> None:
+    async def _press(self, view: View, key: str) -> None:
         why = view.obstacle or ("" if self._is_busy(view) else "its screen shows neither work nor a known dialog")
-        if why or not await self._keyboard.send_key(self._harness.interrupt_key):
+        if why or not await self._keyboard.send_key(key):
             raise SteeringError(
                 "not-interrupted", f"no key was sent to the agent: {why or 'its pane accepts no input'}"
             )

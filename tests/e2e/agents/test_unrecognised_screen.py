@@ -7,7 +7,7 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, send
 
 CLIENT = """#!/bin/sh
-[ "$1" = --version ] && exec echo codex-cli 9.8.7
+[ "$1" = --version ] && until [ -e "$0.go" ]; do sleep 0.2; done && exec echo codex-cli 9.8.7
 echo a new layout
 read line
 printf '› Ask Codex to do anything\\n\\n  footer'
@@ -23,6 +23,8 @@ def test_send_list_and_doctor_name_the_client_version(fleet, room, tmp_path):
     wait_until("the client runs", lambda: "layout" in room.screen(pane))
     beta.ok("attach", "--name", "new", "--pane", f"{room.socket}:{pane}", "--harness", "codex")
     wait_until("the problem is reported before any send", lambda: beta.agent("new@beta").problem)
+    program.with_suffix(".go").touch()
+    wait_until("the version is added", lambda: "9.8.7" in beta.agent("new@beta").problem)
     assert "9.8.7" in beta.ok("list").text
     doctor = beta.cli("doctor")
     assert doctor.code != 0

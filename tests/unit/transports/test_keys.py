@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.panes.terminal import DOUBLE_ESCAPE
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.keys import KeyInterrupter, View
@@ -33,6 +34,29 @@ async def test_ctrl_c_is_pressed_only_once_because_a_second_press_exits(autojump
     keyboard = SlowCopilot()
     await KeyInterrupter(keyboard, load_harness("copilot"), lambda: True).run()
     assert keyboard.keys == ["Escape", "Escape", "C-c"]
+
+
+class StarvedCopilot(SlowCopilot):
+    """Its request for a second Escape expires before it is drawn."""
+
+    draft = ""
+
+    async def view(self):
+        return View(AgentState.IDLE if DOUBLE_ESCAPE in self.keys else AgentState.WORKING, self.draft, "")
+
+
+async def test_both_presses_are_sent_at_once_if_separate_ones_fail(autojump_clock):
+    keyboard = StarvedCopilot()
+    await KeyInterrupter(keyboard, load_harness("copilot"), lambda: True).run()
+    assert keyboard.keys == ["Escape", DOUBLE_ESCAPE]
+
+
+async def test_a_draft_is_not_exposed_to_a_double_press(autojump_clock):
+    keyboard = StarvedCopilot()
+    keyboard.draft = "unsent"
+    with pytest.raises(SteeringError):
+        await KeyInterrupter(keyboard, load_harness("copilot"), lambda: True).run()
+    assert set(keyboard.keys) == {"Escape"}
 
 
 class UnknownDialog:

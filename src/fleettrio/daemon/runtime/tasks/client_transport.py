@@ -33,7 +33,7 @@ from fleettrio.panes.herdr import HerdrError
 from fleettrio.panes.terminal import TerminalError
 from fleettrio.transports.abilities import CommandRunner, Typable, unwrap
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
-from fleettrio.transports.client_program import client_version
+from fleettrio.transports.client_program import VersionProbe
 from fleettrio.transports.factory import WITHOUT_TERMINAL, open_fallback
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.input_file import InputFile
@@ -49,6 +49,10 @@ STUCK_S = 10.0
 POLL_S = 3.0
 PROMPT_HOOK_S = 2.0
 REDRAW_S, REDRAW_POLL_S = 2.0, 0.05
+LAG_S = 6.0
+"""How long a screen may show a turn after its client has recorded the end."""
+REPORT_S = 1.5
+"""The part of an interrupt's time that is kept for reporting its result."""
 
 
 def is_client(entity: Entity) -> bool:
@@ -73,6 +77,7 @@ class ClientTransport:
         self._executor = executor
         self._states = executor.agent_states
         self._fallback = integration_of(entity.harness).fallback_transport
+        self._probe = VersionProbe(entity, env)
         self._declining = trio.Lock()
         self._no_composer_since: float | None = None
         self._stuck_since: float | None = None
@@ -140,7 +145,7 @@ class ClientTransport:
         if isinstance(self._terminal, Typable) and entity and entity.status == "blocked":
             interrupt = functools.partial(self._terminal.interrupt, is_blocked=True)
         await interrupt(lambda: is_running() and not has_ended())
-        seen = await self._state_after_redraw()
+        seen = await self._state_after_turn(turn)
         await states.refresh_file(gid)
         if executor.gateway.current_turn(gid) not in ("", turn):  # a queued prompt has started the next turn
             seen = AgentState.WORKING
@@ -153,8 +158,18 @@ class ClientTransport:
         await self._close_fallback()
         await self._terminal.close()
 
+    async def _state_after_turn(self, turn: str) -> AgentState:
+        """Return the terminal's state once it no longer shows a turn that has ended, or the next one has begun."""
+        deadline = min(trio.current_time() + LAG_S, trio.current_effective_deadline() - REPORT_S)
+        while True:
+            seen = await self._terminal.state()
+            has_next = self._executor.gateway.current_turn(self._entity.gid) not in ("", turn)
+            if seen not in (AgentState.WORKING, AgentState.BLOCKED) or has_next or trio.current_time() >= deadline:
+                return seen
+            await trio.sleep(REDRAW_POLL_S)
+
     async def _state_after_redraw(self) -> AgentState:
-        """Return the terminal's state. The dialog of a turn that was aborted through an API stays visible briefly."""
+        """Return the terminal's state. A dialog that was closed stays visible briefly."""
         deadline = trio.current_time() + REDRAW_S
         while True:
             seen = await self._terminal.state()
@@ -172,8 +187,10 @@ class ClientTransport:
             self._states.set_screen_problem(gid, "")
         elif self._no_composer_since is None or self._states.not_ready(gid, "idle"):
             self._no_composer_since = trio.current_time()
-        elif gid not in problems and trio.current_time() - self._no_composer_since >= UNRECOGNISED_S:
-            client = f"{self._entity.harness} {await client_version(self._entity, self._env) or '(unknown version)'}"
+        elif problems.get(gid) != AT_QUESTION and trio.current_time() - self._no_composer_since >= UNRECOGNISED_S:
+            if gid not in problems:
+                await self._probe.start()
+            client = f"{self._entity.harness} {self._probe.version or '(unknown version)'}"
             self._states.set_screen_problem(gid, f"the screen of {client} is not recognised: no input box was found")
         return found
 
