@@ -16,6 +16,8 @@ from fleettrio.testing.waiting import wait_until
 from tests.real.harnesses import CLIENTS
 
 STREAM = "claude -p --input-format stream-json --output-format stream-json --verbose --allowedTools Bash"
+TASK_S = 300
+"""The deadline for a task or a start. Either can cost a client half a minute of processor time."""
 
 
 def word():
@@ -46,12 +48,12 @@ class Request:
 
     def __init__(self, host, *arguments):
         self._host = host
-        self._process = host.popen("send", *arguments, "--wait", "--timeout", "60s", "--json")
+        self._process = host.popen("send", *arguments, "--wait", "--timeout", f"{TASK_S}s", "--json")
         self.id = self._process.stderr.readline().split()[0].decode()
 
     def result(self):
         """Return the exit code and the (text, is automatic) of each reply."""
-        out, err = self._process.communicate(timeout=90)
+        out, err = self._process.communicate(timeout=TASK_S + 30)
         print(err.decode(), out.decode()[:1000])
         self.output = json.loads(out)
         return self._process.returncode, [(one["text"], one["auto"]) for one in self.output["answers"]]
@@ -112,7 +114,7 @@ class Client:
         try:
             self.keys(command, "Enter")
             self.facts.after_start(self, mode)
-            self.wait_screen(self.facts.prompt)
+            wait_until("the client has started", lambda: re.search(self.facts.prompt, self.screen()), TASK_S)
             self.wait_status("idle")
             yield self
         finally:
@@ -129,7 +131,7 @@ class Client:
         with host.paths.config_file.open("a") as config:
             config.write(
                 f'[[profile]]\nname = "{self.name}"\ncommand = ["{self.harness}"]\nharness = "{self.harness}"\n'
-                f'reply = "{reply}"\ncwd = "{work}"\nroots = ["{work}"]\nenv = {{ {env} }}\n'
+                f'reply = "{reply}"\ncwd = "{work}"\nroots = ["{work}"]\nlimit_s = {TASK_S}\nenv = {{ {env} }}\n'
             )
         host.up()
         try:

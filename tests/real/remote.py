@@ -3,7 +3,7 @@
 import contextlib
 
 from fleettrio.testing.waiting import wait_until
-from tests.real.clients import Request, fleet
+from tests.real.clients import TASK_S, Request, fleet
 from tests.real.model import Model
 
 AGENT = "real@laptop"
@@ -28,7 +28,9 @@ class Operator:
     def wait_dialog(self, text):
         """Return the id of the request that contains `text`."""
         return wait_until(
-            f"a dialog shows {text}", lambda: (one := self.peek().get("dialog")) and str(text) in one["text"] and one
+            f"a dialog shows {text}",
+            lambda: (one := self.peek().get("dialog")) and str(text) in one["text"] and one,
+            TASK_S,
         )["request"]
 
     def decide(self, verb, request):

@@ -193,9 +193,9 @@ def test_unrecognised_screen_is_reported_and_bypassed(client):
     (folder / shipped.name).write_text(shipped.read_text().replace("composer = '^", "composer = '^another layout"))
     host.stop()
     host.up()
-    problem = wait_until("the screen is reported", lambda: host.agent("real@desk").problem)
-    version = subprocess.check_output([client.harness, "--version"], env=client.env, text=True)
-    assert re.search(r"\d+(\.\d+)+", version)[0] in problem
+    printed = subprocess.check_output([client.harness, "--version"], env=client.env, text=True)
+    version = re.search(r"\d+(\.\d+)+", printed)[0]
+    wait_until("the screen is reported with the version", lambda: version in host.agent("real@desk").problem)
     if client.facts.bypasses_screen:
         assert client.send("SAY bypassed").result() == (0, [("bypassed", True)])
         return

@@ -1,6 +1,7 @@
 """Scenarios for Copilot CLI alone. It runs in a true-colour terminal here, with settings of the user's own."""
 
 import json
+from importlib import resources
 
 import pytest
 
@@ -15,13 +16,15 @@ def session():
         client = Client("copilot", hosts["desk"], model)
         folder = (client.home / ".copilot").rename(client.home / "elsewhere")
         client.env |= {"COPILOT_HOME": str(folder), "COLORTERM": "truecolor"}
-        client.tmux("start-server", ";", "set", "-g", "exit-empty", "off")
-        client.tmux("set", "-g", "window-style", "fg=#eeeeee,bg=#101010")  # Copilot asks for these colours
         hooks = {"agentStop": [{"type": "command", "bash": f"touch {client.home / 'user-hook'}"}]}
         files = {folder / "settings.json": {"hooks": hooks}, folder / "mcp-config.json": {"mcpServers": {}}}
         for file, content in files.items():
             file.write_text(json.dumps(content))
         with client.running("launch", "'--allow-tool=shell(mkdir)'"):
+            # Copilot waits 2 s for these colours, which its start can exceed. A change of theme makes it ask again.
+            client.tmux("set", "-g", "window-style", "fg=#eeeeee,bg=#101010")
+            client.prompt("/theme default")
+            files[folder / "settings.json"]["theme"] = "default"
             client.wait_screen("╻▄▄")
             yield client
         assert {file: json.loads(file.read_text()) for file in files} == files
@@ -72,6 +75,20 @@ def test_answer_to_the_users_queued_prompt_is_not_sent(client):
 def test_long_message_is_removed_from_the_input_box_after_an_interrupt(client):
     gate = word()
     request = client.send("".join(f"line {number}\n" for number in range(100)) + f"HOLD {gate} SAY {gate}")
+    client.wait_model(gate)
+    client.host.ok("interrupt", client.name)
+    assert request.result() == (3, [])
+    client.assert_answers()
+
+
+def test_interrupt_works_although_the_request_for_a_second_escape_is_not_seen(client):
+    shipped = resources.files("fleettrio.transports") / "harness/copilot.toml"
+    client.host.paths.harness_dir.mkdir()
+    (client.host.paths.harness_dir / shipped.name).write_text(shipped.read_text().replace("esc again", "never drawn"))
+    client.host.stop()
+    client.host.up()
+    gate = word()
+    request = client.send(f"HOLD {gate} SAY {gate}")
     client.wait_model(gate)
     client.host.ok("interrupt", client.name)
     assert request.result() == (3, [])

@@ -186,11 +186,15 @@ def test_an_interrupt_ends_a_task_that_waits_for_a_subagent(client, command):
 
 @on("opencode", "claude-acp")
 def test_a_turn_that_lasts_as_long_as_its_subagent_gives_the_answer(client):
-    gate, result = word(), word()
-    task = give(client, subagent(client, f"HOLD {gate} {relayed(client.model, result)}"))
+    """Claude Code goes on while its subagent runs, and all the text after its last call is the answer."""
+    gate, interim, result = word(), word(), word()
+    reactions = [(RESULT, f"SAY {interim}")] if client.route == "claude-acp" else []
+    task = give(client, subagent(client, f"HOLD {gate} {relayed(client.model, result)}"), *reactions)
     client.wait_model(gate)
+    if reactions:
+        wait_until("the agent has written", lambda: interim in client.peek()["output"])
     client.model.gates[gate].set()
-    assert answer_of(task) == result
+    assert answer_of(task) == (f"{interim}\n\n{result}" if reactions else result)
 
 
 @on("claude", "codex", "codex-v2", "claude-stream")

@@ -15,9 +15,7 @@ def env(url):
 def interrupt(client):
     """Interrupt before the first output, and discard the prompt that returns to the composer."""
     client.wait_screen("esc esc")
-    client.keys("Escape")
-    client.wait_screen("esc again")
-    client.keys("Escape")
+    client.keys("-l", "\x1b[27u" * 2)  # Escape twice, in one write, because the second is due within 0.5 s
     client.wait_screen("@ files")
     client.keys("C-c")
 
