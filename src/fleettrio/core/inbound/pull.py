@@ -196,9 +196,8 @@ class PullDelivery:
 
     def offer_queued_replies(self, wait: WaitCall, now: Now) -> list[Action]:
         """Resolve a wait call with queued replies, which arrived before the call began or were held until now."""
-        queued = self._ledger.queue(wait.gid).in_order()
-        rows = [row for row in queued if row.kind in ANSWER_KINDS and (row.re, row.sender) in wait.rows]
-        deliverable = [row for row in rows if not is_withheld(self._gate.check(row, now))]
+        rows = [self._ledger.rows[key] for key in self._ledger.queue(wait.gid).replies_to(wait.rows)]
+        deliverable = [row for row in rows if row.kind in ANSWER_KINDS and not is_withheld(self._gate.check(row, now))]
         return self.offer_replies(wait, deliverable[: wait.max_answers], now) if deliverable else []
 
     def acknowledge(self, session: str, cursor: int, now: Now) -> list[Action]:

@@ -29,6 +29,7 @@ import hashlib
 import heapq
 from collections import Counter
 from collections.abc import Callable, Iterable
+from typing import Any
 
 import msgspec
 
@@ -183,11 +184,11 @@ class Pools:
         event = self._outbound.ssh.with_defaults(event, (member.host for member in members))
         row = self._outbound.unassigned_row(event, event.msg_ids[0], step, now, state=SentState.QUEUED, pool=pool)
         announced = {member.gid: self._roster.repo_and_head(member.gid) for member in members if event.worktree}
-        request = dump_plain({**store_send(event, step, announced), "hosts": sorted({one.host for one in members})})
+        request = {**store_send(event, step, announced), "hosts": sorted({one.host for one in members})}
         job = ScheduledJob(
-            id=row.msg_id, what=TASK, at=row.expires_at, sender=row.sender, made_at=row.ts, request=request
+            id=row.msg_id, what=TASK, at=row.expires_at, sender=row.sender, made_at=row.ts, request=dump_plain(request)
         )
-        self._remember(job)
+        self._remember(job, request)
         self._outbox.accept(row, now)
         self._calls.add_send(SendCall(event.call, {row.key: row}))
         keyed = self._outbound.keys.register(event.key, event.sender, {row.key: row})
@@ -486,9 +487,9 @@ class Pools:
     def _row(self, msg_id: MsgId) -> SentRow | None:
         return self._outbox.task(msg_id)
 
-    def _remember(self, job: ScheduledJob) -> None:
+    def _remember(self, job: ScheduledJob, request: dict[str, Any] | None = None) -> None:
         try:
-            request = load_request(job.request)
+            request = request or load_request(job.request)
         except MalformedEnvelope:
             return  # its row expires
         self._forget(job.id)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 import itertools
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 
 import msgspec
 
@@ -66,6 +66,8 @@ class RecipientQueue:
         """None if the queue is empty, or if the oldest row was removed and `oldest` has yet to find the next."""
         self.replies: dict[Key, Key] = {}
         """The first queued reply to each sent message."""
+        self._further_replies: dict[Key, Key] = {}
+        """The sent message of each queued reply that is not in `replies`."""
         self.count = 0
         self.bytes = 0
 
@@ -75,8 +77,8 @@ class RecipientQueue:
         queue = self._queues.setdefault(name, OrderedDict())
         key = row.key
         if key not in queue:
-            if row.re is not None:
-                self.replies.setdefault((row.re, row.sender), key)
+            if row.re is not None and self.replies.setdefault((row.re, row.sender), key) != key:
+                self._further_replies[key] = row.re, row.sender
             self.count += 1
             self.bytes += row.size
             if self.count == 1 or (self._oldest is not None and row.seq < self._oldest.seq):
@@ -90,7 +92,7 @@ class RecipientQueue:
         queue = self._queues.get(name)
         if queue is None or queue.pop(row.key, None) is None:
             return
-        if row.re is not None and self.replies.get((row.re, row.sender)) == row.key:
+        if row.re is not None and not self._further_replies.pop(row.key, None):
             del self.replies[row.re, row.sender]
         self.count -= 1
         self.bytes -= row.size
@@ -98,6 +100,12 @@ class RecipientQueue:
             self._oldest = None
         if not queue:
             del self._queues[name]
+
+    def replies_to(self, sent: Collection[Key]) -> list[Key]:
+        """Return the keys of all queued replies to these messages, in delivery order."""
+        keys = [self.replies[key] for key in sent if key in self.replies]
+        keys += [key for key, original in self._further_replies.items() if original in sent]
+        return [row.key for row in self.in_order() if (row.re, row.sender) in sent] if len(keys) > 1 else keys
 
     def oldest(self) -> InboxRow | None:
         """Return the row that arrived first, as it was when it was queued. Reads at most one row for each sender."""

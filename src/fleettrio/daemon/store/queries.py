@@ -48,6 +48,7 @@ __all__ = (
     "rows_by_key",
     "rows_by_prefix",
     "sent",
+    "sent_by_ids",
     "sent_rows",
     "unanswered",
     "used_keys",
@@ -261,6 +262,13 @@ def _full_id_sql(table: str, columns: str) -> str:
 _MAX_MATCHES = 1000
 _BY_FULL_ID = (_full_id_sql("ledger", LEDGER.columns), _full_id_sql("outbox", OUTBOX.columns))
 _OF_MESSAGE, _OF_TRACE = _searches("msg_id"), _searches("trace_id")
+
+
+_SENT_BY_IDS = f"SELECT {OUTBOX.columns} FROM outbox WHERE msg_id IN (SELECT value FROM json_each(?)) ORDER BY ts, gid"
+
+
+def sent_by_ids(connection: sqlite3.Connection, msg_ids: Sequence[str]) -> list[SentRow]:
+    return [*map(OUTBOX.row, connection.execute(_SENT_BY_IDS, (json.dumps(msg_ids),)))]
 
 
 def find(connection: sqlite3.Connection, part: str) -> tuple[list[InboxRow], list[SentRow]]:

@@ -248,6 +248,10 @@ class Store:
         """Return the messages sent by `sender`, or by all entities if it is None, newest first."""
         return await self._read(partial(queries.sent_rows, sender=sender, limit=limit))
 
+    async def sent_by_ids(self, msg_ids: Sequence[str]) -> list[SentRow]:
+        """Return the outbox rows that have these full ids."""
+        return await self._read(partial(queries.sent_by_ids, msg_ids=msg_ids))
+
     async def find(self, part: str, *, allow_stale: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
         """Return up to 1,000 received and 1,000 sent rows whose id ends with `part`, or failing that starts with it.
 

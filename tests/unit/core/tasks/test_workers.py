@@ -358,6 +358,23 @@ def test_lease_of_another_client_of_the_same_agent_is_not_renewed():
 # --- results
 
 
+def test_wait_finds_an_earlier_reply_without_reading_the_others(monkeypatch):
+    pool, worker, tasks = holding(3)
+    worker.work(done=tasks)
+    pool.world.settle()
+    queue = pool.alpha.gateway.ledger.queue(pool.alpha.gid("human"))
+    _, reply, _ = queue
+    further = msgspec.structs.replace(reply, msg_id=pool.beta.new_id(), seq=reply.seq + 9)
+    sent = [(tasks[1], worker.gid)]
+    queue.add(further)
+    assert queue.replies_to(sent) == [reply.key, further.key]
+    queue.remove(reply)
+    assert queue.replies_to(sent) == [further.key]
+    monkeypatch.setattr(queue, "in_order", None)
+    call = pool.alpha.await_answer(tasks[0])
+    assert len(pool.alpha.results[call].answers) == 1
+
+
 def test_replies_that_were_never_published_are_sent_after_a_restart():
     pool, worker, tasks = holding(3)
     worker.work(done=tasks)

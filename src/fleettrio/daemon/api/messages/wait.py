@@ -205,7 +205,7 @@ class WaitMethods:
     async def _awaited_rows(self, params: schema.Wait | Watch, gid: Gid) -> list[SentRow]:
         if params.until not in ("answer", "delivered"):
             raise CallError(USAGE, "usage", f"cannot wait until {params.until!r}", "use answer or delivered")
-        return [row for message_id in params.ids for row in await self._lookup.all_sent(message_id, gid)]
+        return await self._lookup.many_sent(params.ids, gid)
 
     async def _result_unless_stalled(
         self, group: CallGroup, call: int, rows: Sequence[SentRow], params: schema.Wait, connection: Connection

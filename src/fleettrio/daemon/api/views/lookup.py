@@ -178,6 +178,20 @@ class Lookup:
             raise CallError(FAILED, "not-yours", f"{message_id} was not sent by you", *FIND_SENT_ID)
         return [await self.refresh(row) for row in in_order(accessible)]
 
+    async def many_sent(self, message_ids: Sequence[str], gid: Gid) -> list[SentRow]:
+        """Return `all_sent` of each message, with a single read for all the full ids."""
+        if len(message_ids) == 1:
+            return await self.all_sent(message_ids[0], gid)
+        found = {message_id: self._just_sent(message_id) for message_id in message_ids}
+        if missing := [message_id for message_id, rows in found.items() if not rows]:
+            for row in await self._store.sent_by_ids(missing):
+                found[row.msg_id].append(row)
+        rows: list[SentRow] = []
+        for message_id in message_ids:
+            own = [self._gateway.outbox.latest(row) for row in found[message_id] if gid in (row.sender, self._human)]
+            rows += in_order(own) or await self.all_sent(message_id, gid)
+        return rows
+
     def _just_sent(self, message_id: str) -> list[SentRow]:
         """Find a direct message among the newest open ones by its full id, as a `wait` after a `send` does."""
         if task := self._gateway.outbox.tasks.get(MsgId(message_id)):

@@ -17,7 +17,7 @@ from fleettrio.core.model.calls import NO_CALL
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
 from fleettrio.daemon.api.messages.wait import WaitMethods
-from fleettrio.daemon.api.server.listener import Connection
+from fleettrio.daemon.api.server.listener import CallError, Connection
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
 from fleettrio.daemon.runtime.calls import NEW_CALL
@@ -202,3 +202,15 @@ async def test_wait_returns_a_reply_that_another_client_took_before_its_commit(b
         await until(lambda: executor.gateway.ledger.get((reply.msg_id, lead.gid)))
         waited = await waiting.wait(Wait([task]), lead, CLIENT)
     assert (waited.done, [each.body for each in waited.stored]) == (True, [b"done"])
+
+
+async def test_awaited_messages_take_one_read_and_are_only_their_senders(beta, monkeypatch):
+    ids = [(await beta.send("lead", b"task %d" % number))[0] for number in range(40)]
+    lookup = Lookup(beta.executor)
+    mixed = await lookup.many_sent([ids[1], ids[0][-8:], ids[1]], beta.gid("human"))
+    assert [row.msg_id for row in mixed] == [ids[1], ids[0], ids[1]]
+    with pytest.raises(CallError) as raised:
+        await lookup.many_sent(ids, beta.gid("worker"))
+    assert raised.value.reason == "not-yours"
+    monkeypatch.setattr(beta.store, "find", None)
+    assert [row.msg_id for row in await lookup.many_sent(ids, beta.gid("human"))] == ids
