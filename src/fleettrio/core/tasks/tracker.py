@@ -161,11 +161,14 @@ class TaskTracker:
         return [task] if (task := self._tasks.get(gid, row.msg_id)) else self._waiting.continued_by(row) or tasks
 
     def may_work_on(self, gid: Gid, owners: list[Task]) -> list[Task]:
-        """Return the other tasks that the running turn may continue, if a hook was missed."""
+        """Return the other tasks that the running turn may continue, if evidence of its start was missed."""
         agent = self._turns[gid]
+        if not agent.has_hooks:  # a restart forgets an unconfirmed carrier, so that no evidence can confirm it
+            tasks = () if owners else self._tasks.of(gid)
+            return [t for t in tasks if t.pending.carrier and not self._ledger.get((t.pending.carrier, gid))]
         is_explained = any(task.turn and not task.is_ending and (task.hop or task.row.when != "now") for task in owners)
         is_typed = agent.running and agent.running.name in agent.typed  # `name` outlasts a turn whose end was missed
-        if not agent.has_hooks or is_typed or is_explained:
+        if is_typed or is_explained:
             return []
         return [task for task in self._tasks.of(gid) if task not in owners and task.may_have_turn]
 

@@ -127,3 +127,22 @@ def test_a_typed_turn_whose_end_was_missed_does_not_own_a_later_request(is_over)
         worker.run(ev.AgentSeen(worker.gid, "idle", True))
     request = beta.send("helper", sender="worker")
     assert beta.gateway.tasks.get(worker.gid, task).pending.waits_for(request) == is_over
+
+
+@pytest.mark.parametrize("restarts", [1, 2])
+def test_work_holds_the_task_whose_notice_was_written_during_a_crash(restarts):
+    world, alpha, beta = pair()
+    worker, task = Model(world, beta, "worker", has_hooks=False), alpha.send("worker@beta")
+    worker.take()
+    worker.start("a")
+    worker.end(b"Started.")
+    worker.run(ev.WorkEnded(worker.gid, "a"))
+    worker.wait(RESUME_S)
+    notice = worker.queued()[0].msg_id
+    worker.run(ev.AgentReserved(worker.gid, notice))
+    for _ in range(restarts):
+        beta.start()
+        beta.open()
+    worker.run(ev.HookDeliveryObserved(worker.gid, (notice,)))
+    worker.start("b")
+    assert [*beta.gateway.tasks.get(worker.gid, task).pending.work] == ["b"]
