@@ -181,8 +181,7 @@ class Requests:
 
     def _on_outcome(self, row: SentRow) -> list[Task]:
         name = name_of(row)
-        tasks = [task for task in self._tasks.of(row.sender) if name in task.pending.requests]
-        if not tasks:
+        if not (tasks := [task for task in self._tasks.of(row.sender) if name in task.pending.requests]):
             return []
         row = self._outbox.latest(row)
         moved: list[Task] = []

@@ -163,14 +163,14 @@ class TaskTracker:
     def may_work_on(self, gid: Gid, owners: list[Task]) -> list[Task]:
         """Return the other tasks that the running turn may continue, if evidence of its start was missed."""
         agent = self._turns[gid]
-        if not agent.has_hooks:  # a restart forgets an unconfirmed carrier, so that no evidence can confirm it
+        if not agent.has_hooks:  # a restart can repeat an outage, and forgets an unconfirmed carrier
             tasks = () if owners else self._tasks.of(gid)
-            return [t for t in tasks if t.pending.carrier and not self._ledger.get((t.pending.carrier, gid))]
+            forgotten = [t for t in tasks if t.pending.carrier and not self._ledger.get((t.pending.carrier, gid))]
+            return [task for task in tasks if task.pending.is_set_aside or task in forgotten]
         is_explained = any(task.turn and not task.is_ending and (task.hop or task.row.when != "now") for task in owners)
         is_typed = agent.running and agent.running.name in agent.typed  # `name` outlasts a turn whose end was missed
-        if is_typed or is_explained:
-            return []
-        return [task for task in self._tasks.of(gid) if task not in owners and task.may_have_turn]
+        tasks = () if is_typed or is_explained else self._tasks.of(gid)
+        return [task for task in tasks if task not in owners and task.may_have_turn]
 
     def possible_answers(self, gid: Gid, turn: str, output: bytes) -> list[tuple[InboxRow, bytes]]:
         """Return the tasks that a turn may answer if it ends now with this final message, each with its answer."""
@@ -375,8 +375,7 @@ class TaskTracker:
         return actions
 
     def _turn_resumed(self, event: TurnResumed, now: Now) -> list[Action]:
-        is_free = not self._is_taken(event.gid, event.turn)
-        stalled = self._last_stalled(event.gid) if is_free else ()
+        stalled = () if self._is_taken(event.gid, event.turn) else self._last_stalled(event.gid)
         actions = [action for task in stalled for action in self._wake(task, event.turn, now)]
         return [*actions, *self._availability.on_client_resumed(event.gid, now)]
 
@@ -385,8 +384,7 @@ class TaskTracker:
 
     def _set_aside(self, gid: Gid, now: Now) -> list[Action]:
         """Let only a notice continue the stalled tasks, because the client has turned to other work."""
-        tasks = self._last_stalled(gid)
-        for task in tasks:
+        for task in (tasks := self._last_stalled(gid)):
             task.pending.is_set_aside = True
         return [action for task in tasks for action in self._tasks.save(task, now)]
 
@@ -428,11 +426,10 @@ class TaskTracker:
         return actions
 
     def _on_idle(self, task: Task, now: Now) -> None:
-        agent = self._turns[task.row.gid]
         entity = self._roster.entities[task.row.gid]
         is_unconfirmed = task.state is TaskState.UNCONFIRMED
         is_run_here = entity.transport in COMMAND_TRANSPORTS
-        if agent.has_hooks or (is_unconfirmed and _has_session_hooks(entity)):
+        if self._turns[entity.gid].has_hooks or (is_unconfirmed and _has_session_hooks(entity)):
             self._set_deadline(task, GRACE_S, now)
         elif task.worked or (is_unconfirmed and is_run_here):
             self._set_deadline(task, SETTLED_S, now)

@@ -294,3 +294,14 @@ def test_a_task_outlasts_an_outage_in_a_turn_whose_start_was_missed_and_gets_its
     take_notice(scene)
     worker.end(b"42")
     assert scene.answer == b"42"
+
+
+def test_work_holds_a_task_whose_outage_a_stream_reported_again_after_a_restart():
+    scene = Scene(has_hooks=False)
+    worker = scene.worker
+    worker.fail(USAGE_LIMIT, 100)
+    scene.restart()
+    worker.fail(USAGE_LIMIT, 100)
+    worker.run(ev.TurnResumed(worker.gid, ""))
+    worker.start("a")
+    assert [*scene.beta.gateway.tasks.get(worker.gid, scene.task).pending.work] == ["a"]
