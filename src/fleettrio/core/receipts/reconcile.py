@@ -271,7 +271,7 @@ class Reconciler:
     def _status(self, item: QuestionItem, row: InboxRow | None, host: HostId, now: Now) -> OutcomeEntry:
         gid = Gid(item.gid)
         exists = gid == self._me.gid or gid in self._roster.entities or gid in self._roster.starting
-        may_arrive = row is None and exists and now.wall < msg_id_wall_ms(MsgId(item.msg_id)) + SKEW_MS
+        may_arrive = row is None and exists and _is_recent(item, now)
         outcome = self._outcome(item, self._visible_row(item, row, host), host, now, may_arrive=may_arrive)
         if row is None and outcome.state == "absent" and not exists:
             return msgspec.structs.replace(outcome, state=str(InboxState.FAILED), reason=RECIPIENT_GONE)
@@ -289,7 +289,7 @@ class Reconciler:
                 found = self._inbox.ledger.get((MsgId(item.msg_id), Gid(item.gid))) or loaded  # a list may repeat an id
                 row = self._visible_row(item, found, host)
                 can_mark = found is None or (row is None and _may_be_marked(found, item, host))
-                must_stay = item.if_unseen and self._may_predate_restore(item)  # no other member will get it
+                must_stay = item.if_unseen and self._may_predate_restore(item)  # no other member may get it
                 if can_mark and not (must_stay or self._predates_store(item, host)):
                     if not self._recall_limiter.try_consume(host, now.wall):
                         outcomes.append(self._outcome(item, None, host, now, RECALL_LIMIT))
@@ -304,7 +304,8 @@ class Reconciler:
                 elif row is not None:
                     row, more = self._inbox.recall(row, now)
                     actions += more
-                outcomes.append(self._outcome(item, row, host, now))
+                may_arrive = row is None and must_stay and _is_recent(item, now)
+                outcomes.append(self._outcome(item, row, host, now, may_arrive=may_arrive))
             if excess := sum(outcome.reason == RECALL_LIMIT for outcome in outcomes):
                 text = f"the host exceeded its recall limit; {excess} of its recalled messages may still be delivered"
                 actions.append(AppendJournal("recall", None, None, trace_id, host, RECALL_LIMIT, text, alarm=True))
@@ -357,6 +358,10 @@ class Reconciler:
             return []
         envelope = control(self._me, Kind.OUTCOME, host, trace_id=trace_id, now=now, re=MsgId(outcomes[0].msg_id))
         return [self._links.publish(ForControl(), envelope, Outcome(fates=tuple(outcomes)).to_bytes())]
+
+
+def _is_recent(item: QuestionItem, now: Now) -> bool:
+    return now.wall < msg_id_wall_ms(MsgId(item.msg_id)) + SKEW_MS
 
 
 def _may_be_marked(row: InboxRow, item: QuestionItem, host: HostId) -> bool:

@@ -155,3 +155,19 @@ def test_a_request_overtakes_a_message_that_was_sent_after_a_restore(kind, after
     assert alpha.sent_state(row.msg_id) == reported
     beta.receive(alpha.signed(publish))
     assert beta.state(row.msg_id, "worker") == stored
+
+
+def test_a_withdrawal_that_overtakes_a_task_after_a_restore_neither_ends_nor_moves_it() -> None:
+    world, alpha, beta = pair()
+    restore_under_a_slow_clock(beta)
+    world.settle()
+    task = alpha.send("worker@beta", any=True)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
+    components, now = alpha.gateway.components, alpha.clock.now
+    components.outbox.recall(alpha.sent(task), now)
+    world.route(alpha, *components.reconciler.recall(beta.name, now))
+    world.settle()
+    beta.receive(alpha.signed(publish))
+    assert (alpha.sent_state(task), beta.state(task, "worker")) == ("confirmed", "waiting")
