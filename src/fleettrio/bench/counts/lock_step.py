@@ -137,6 +137,11 @@ class LockStep:
         caller.call("hello", Hello(token or self._fleet[host].operator_token, "bench"))
         return caller
 
+    def disconnect(self, caller: Caller) -> None:
+        self._callers.remove(caller)
+        caller.stream.close()
+        self._run_daemons()
+
     def settle(self) -> None:
         """Take turns until nothing more happens at the current time."""
         while any([self._broker.step(), *(caller.step() for caller in self._callers)]):

@@ -39,6 +39,18 @@ assert Members._room
 Members._room = lambda self, gid: 1
 """
 
+_ROOM_ANNOUNCED_LATE = """\
+from fleettrio.core.fleet.presence import HeartbeatSender
+assert HeartbeatSender.announce
+HeartbeatSender.announce = lambda self, gid, now: self.changed(gid, now) or []
+"""
+
+_TASK_STORED_TWICE = """\
+from fleettrio.daemon.runtime import executor
+assert executor.seal_recorded
+executor.seal_recorded = lambda *arguments: None
+"""
+
 _WASTE = "sum(range({}))"
 _SAMPLE = 1_000_000
 
@@ -97,6 +109,8 @@ def _extra_rows(_: pathlib.Path, usual: Mapping[str, float]) -> str:
 
 
 PLANTS = {
+    "call": Plant("call", "commits", lambda *_: _TASK_STORED_TWICE),
+    "default-task": Plant("default-task", "commits", lambda *_: _ROOM_ANNOUNCED_LATE),
     "fast": Plant("micro", "encode", lambda *_: _ENCODED_TWICE),
     "heartbeat": Plant("heartbeat", "commits", lambda *_: _EVERY_HEARTBEAT_STORED),
     "hop": Plant("hop", "instructions", _slow_sends),

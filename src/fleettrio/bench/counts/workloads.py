@@ -1,4 +1,4 @@
-"""Count what both daemons spend on a hop, round trip, same-host message or batched task of 1 KiB, and on a heartbeat.
+"""Count what both daemons spend on a hop, round trip, same-host message or pool task of 1 KiB, and on a heartbeat.
 
 Each count includes the work that follows delivery: acknowledgements, receipts, deferred commits and the checkpoint.
 """
@@ -15,6 +15,7 @@ import msgspec
 
 from fleettrio.bench.counts.cachegrind import CountingFailed
 from fleettrio.bench.counts.lock_step import Caller, LockStep, open_lock_step
+from fleettrio.client.pace import Pace
 from fleettrio.schema import Attach, Confirm, Empty, Pull, Reply, Send, SendMany, Show, Wait
 from fleettrio.schema.messages import Ack, Watch
 from fleettrio.schema.work import Result, Work
@@ -23,6 +24,8 @@ __all__ = ("WORKLOADS", "count_messages")
 
 _BODY = random.Random(0).randbytes(1024)  # noqa: S311 - sample data
 _BATCH = 64
+_HANDLER_S = 0.0001
+_TASK = Send(to=["far@beta"], body=b"", any=True, wants_reply=True, call=True, depth=1)
 _PULL = Pull(limit=200, wait_s=50)
 _BEAT_MS = 5_000
 """A jump of this size restarts the interval between presence heartbeats, so that none falls within a workload."""
@@ -38,13 +41,18 @@ class _Agents:
         self.hosts = hosts
         self._keys = map("task-{:04}".format, itertools.count())
         self.operator = hosts.connect("alpha")
-        self.near, self.far = self._attach("near", "alpha"), self._attach("far", "beta")
+        self.near = hosts.connect("alpha", self._attach("near", "alpha"))
+        self._far_token = self._attach("far", "beta")
+        self.far = hosts.connect("beta", self._far_token)
+        self._pace = Pace()
+        self._working = 0
+        """The id of an idle worker's open request."""
+        self._unacknowledged: list[str] = []
+        """The id of the reply to the latest single call."""
         hosts.wait("alpha to list the agent on beta", lambda: self._room() is not None)
 
-    def _attach(self, name: str, host: str) -> Caller:
-        return self.hosts.connect(
-            host, self.hosts.connect(host).call("attach", Attach(name=name, takes="pull"))["token"]
-        )
+    def _attach(self, name: str, host: str) -> str:
+        return str(self.hosts.connect(host).call("attach", Attach(name=name, takes="pull"))["token"])
 
     def _room(self) -> int | None:
         """Return the room of the agent on beta, as alpha knows it."""
@@ -85,21 +93,74 @@ class _Agents:
         self.operator.call("confirm", Confirm(waited["cursor"]))
         return [sent["msg_id"]]
 
-    def start_worker(self) -> None:
-        self.far.call("work", Work(room=_BATCH))
-        self.hosts.wait("alpha to know the worker's room", lambda: self._room() == _BATCH)
+    def start_worker(self, room: int = _BATCH) -> None:
+        """Replace the client on beta by a new worker."""
+        self.hosts.disconnect(self.far)
+        self.far = self.hosts.connect("beta", self._far_token)
+        self.far.call("work", Work(room=room))
+        self.hosts.wait("alpha to know the worker's room", lambda: self._room() == room)
+
+    def start_idle_worker(self) -> None:
+        self.start_worker()
+        self._working = self.far.begin("work", Work(room=_BATCH, limit=_BATCH, wait_s=50))
+
+    def start_default_worker(self) -> None:
+        """Warm up the daemons with another worker, so that this one has yet to learn that its handler is quick."""
+        self.start_idle_worker()
+        self.call()
+        self.near.call("ack", Ack(self._unacknowledged))
+        self._pace = Pace()
+        self.start_worker(self._pace.prefetch)
+
+    def _next_task(self) -> Send:
+        key = next(self._keys)
+        return msgspec.structs.replace(_TASK, body=key.encode() + _BODY[len(key) :], key=key)
+
+    def call(self) -> list[str]:
+        """Make the calls of a `request` that follows another, and those of `serve`."""
+        self.near.begin("ack", Ack(self._unacknowledged, background=True))
+        self.hosts.settle()
+        (sent,) = self.near.call("send", self._next_task())["messages"]
+        waiting = self.near.begin("wait", Wait([sent["msg_id"]], max_answers=1, changes=True))
+        results = [Result(each["msg_id"], _BODY) for each in self.far.result(self._working)["messages"]]
+        self._working = self.far.begin("work", Work(room=_BATCH, results=results, limit=_BATCH, wait_s=50))
+        (reply,) = self.near.result(waiting)["answers"]
+        self._unacknowledged = [reply["msg_id"]]
+        return [sent["msg_id"]]
 
     def task(self) -> list[str]:
-        """Run a batch with the calls that `map` and `serve` make."""
-        task = Send(to=["far@beta"], body=b"", any=True, wants_reply=True, call=True, queue=True, depth=1)
-        keys = itertools.islice(self._keys, _BATCH)
-        tasks = [msgspec.structs.replace(task, body=key.encode() + _BODY[len(key) :], key=key) for key in keys]
-        sent = [result["messages"][0]["msg_id"] for result in self.near.call("send_many", SendMany(tasks))["results"]]
-        watching, done = self.near.begin("watch", Watch(sent, limit_s=50)), 0
+        return self._map(self._serve_with_prefetch)
+
+    def default_task(self) -> list[str]:
+        return self._map(self._serve_by_default)
+
+    def _serve_with_prefetch(self) -> None:
+        done = 0
         while done < _BATCH:
             fetched = self.far.call("work", Work(room=_BATCH, limit=_BATCH, wait_s=50))["messages"]
             self.far.call("work", Work(room=_BATCH, results=[Result(each["msg_id"], _BODY) for each in fetched]))
             done += len(fetched)
+
+    def _serve_by_default(self) -> None:
+        pace = self._pace
+        results: list[Result] = []
+        done = 0
+        while done < _BATCH:
+            work = Work(room=pace.prefetch, results=results, limit=pace.fetch, wait_s=50)
+            results = [Result(each["msg_id"], _BODY) for each in self.far.call("work", work)["messages"]]
+            for _ in results:
+                pace.record(_HANDLER_S)
+            pace.update(0.0)
+            done += len(results)
+        self.far.call("work", Work(room=pace.prefetch, results=results))
+
+    def _map(self, serve: Callable[[], None]) -> list[str]:
+        """Run a batch with the calls that `map` makes."""
+        tasks = [msgspec.structs.replace(self._next_task(), queue=True) for _ in range(_BATCH)]
+        sent = [result["messages"][0]["msg_id"] for result in self.near.call("send_many", SendMany(tasks))["results"]]
+        watching = self.near.begin("watch", Watch(sent, limit_s=50))
+        serve()
+        done = _BATCH
         while done:
             replies = [outcome["reply"]["msg_id"] for outcome in self.near.result(watching)["outcomes"]]
             for ack in [self.near.begin("ack", Ack([reply])) for reply in replies]:
@@ -144,6 +205,8 @@ WORKLOADS = {
     "local": _Workload(_Agents.local, 2, 8, 10),
     "heartbeat": _Workload(_Agents.heartbeat, 2, 60, 0, _Agents.check_online),
     "task": _Workload(_Agents.task, 1, 4, 50, prepare=_Agents.start_worker),
+    "default-task": _Workload(_Agents.default_task, 0, 1, 50, prepare=_Agents.start_default_worker),
+    "call": _Workload(_Agents.call, 2, 24, 8, prepare=_Agents.start_idle_worker),
 }
 
 
