@@ -133,6 +133,7 @@ def test_message_counts_repeat_and_show_planted_rows(folder):
     assert hop["publishes"] > 1, "receipts are included"
     assert min(hop["written"], hop["published"]) > 1024
     assert first["round-trip"]["commits"] >= 4
+    assert 4 <= first["call"]["commits"] < 4.5
     assert min(hop["seals"], hop["opens"], first["round-trip"]["seals"] / 2) >= 1, "the messages are encrypted"
     assert first["heartbeat"]["publishes"] == pytest.approx(1, abs=0.02)
     assert first["heartbeat"]["commits"] < 0.3
@@ -145,9 +146,9 @@ KEY_PER_MESSAGE = "from fleettrio.wire import sealing; sealing.KEY_LIFETIME_S = 
 
 
 def test_stored_heartbeats_extra_sealing_and_unbatched_tasks_exceed_their_bounds(folder):
-    plants = [PLANTS[name] for name in ("heartbeat", "seal", "task")]
+    plants = [PLANTS[name] for name in ("call", "heartbeat", "seal", "task")]
     code = "".join(plant.code(None, {}) for plant in plants) + KEY_PER_MESSAGE
-    counts = count_messages(folder, ["hop", "heartbeat", "task"], patched(folder, code), under_valgrind=False)
+    counts = count_messages(folder, ["hop", "heartbeat", "task", "call"], patched(folder, code), under_valgrind=False)
     exceeded = {bound.name for bound in compare(read_gates(BOUNDS), counts) if not bound.is_met}
     assert exceeded >= {"hop: keys", *(f"{plant.table}: {plant.name}" for plant in plants)}
 

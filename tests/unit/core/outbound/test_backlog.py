@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.core.fleet.link import CONFIRM_LIMIT_S
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.actions import Fail, may_wait, split_actions
 from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.outbound import backlog
 from fleettrio.wire.envelope import Kind
@@ -97,6 +97,21 @@ def test_queued_sends_keep_their_order_and_plain_sends_fail_fast(monkeypatch) ->
     assert sum(publish.envelope.kind == Kind.SEND for publish in beta.out) == 2
     world.settle()
     assert alpha.drain("lead") == ids
+
+
+def test_confirm_needs_a_commit_only_while_more_messages_are_due(monkeypatch) -> None:
+    monkeypatch.setattr(backlog, "WINDOW", 1)
+    _, _, beta = pair()
+    beta.run(LOST)
+    for _ in range(2):
+        beta.send("lead@alpha", queue=True)
+    beta.open()
+    for is_last in (False, True):
+        (publish,) = published(beta)
+        beta.write_publish(publish)
+        records, _ = split_actions(beta.run(ev.PublishSettled(publish.id, "confirmed", "")))
+        assert may_wait(records) is is_last
+    assert not beta.resend_bodies
 
 
 def test_cancel_and_expiry_remove_a_queued_message() -> None:

@@ -1,16 +1,21 @@
-"""A pull agent's reply and the acknowledgement that it implies take one commit."""
+"""The writes that share a commit, such as a pull agent's reply and the acknowledgement that it implies."""
 
 from __future__ import annotations
 
 import sqlite3
 
 import pytest
+import trio
+import trio.testing
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
-from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.store.statements import Statements
-from tests.support.runtime_host import two_hosts, until, until_stored
+from tests.support.core.builders import agent
+from tests.support.runtime_host import running, two_hosts, until, until_stored
+
+LEAD = agent("lead", "alpha", takes="pull", transport="pull")
 
 
 @pytest.fixture(autouse=True)
@@ -20,7 +25,7 @@ def _no_timed_release(monkeypatch):
 
 
 async def offered_request(alpha, beta):
-    msg_id, _ = await beta.send("lead@alpha")
+    msg_id, _ = await beta.send("lead@alpha", wants_reply=True)
     call = alpha.executor.calls.new()
     await alpha.executor.handle(ask.PullRequested(call, "s", alpha.gid("lead"), 1, True, None))
     await alpha.executor.calls.result(call)
@@ -78,3 +83,49 @@ async def test_failed_commit_sends_no_reply_and_keeps_the_request(tmp_path, memo
         await until(lambda: not alpha.gateway.store_error and alpha.link == "up", "the recovery")
         await reply(alpha, original)
         await until_stored(lambda: beta.is_sent_state(original.msg_id, original.gid, "drained"), "the receipt")
+
+
+async def send_task(alpha, beta):
+    members, clock = beta.gateway.pools.members, beta.executor.clock
+    await until(lambda: members.free(["lead@alpha"], beta.gid("human"), clock.now()), "a free member")
+    msg_id, _ = await beta.send("lead@alpha", any=True, wants_reply=True)
+    return beta, (msg_id, alpha.gid("lead"))
+
+
+async def report_result(alpha, beta):
+    task = await offered_request(alpha, beta)
+    result = ask.WorkResult(task, alpha.new_id(), b"do it", "")
+    await alpha.executor.request(ask.WorkReported(NEW_CALL, "s", task.gid, 1, (result,), ()))
+    return alpha, (result.msg_id, task.sender)
+
+
+@pytest.mark.parametrize(("send", "kind"), [(send_task, "SEND"), (report_result, "REPLY")])
+async def test_task_or_result_is_stored_once_with_the_hash_that_is_published(tmp_path, memory, monkeypatch, send, kind):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
+        commits = []
+        watch_commits(monkeypatch, commits.append)
+        host, key = await send(alpha, beta)
+        await until(lambda: host.gateway.outbox.get(key).state == "held", "the receipt")
+        stored = await host.store.sent(*key)
+        assert sum((kind, "accepted") in states for states in commits) == 1
+        assert stored.wire_leaf == host.gateway.outbox.get(key).wire_leaf
+        assert (stored.is_encrypted, stored.owes, await host.store.sent_body(stored)) == (True, "", b"do it")
+
+
+async def test_background_acknowledgement_is_confirmed_by_the_next_commit(tmp_path, memory, monkeypatch):
+    monkeypatch.setattr("fleettrio.daemon.store.handoff.LINGER_S", 60)
+    async with running("alpha", tmp_path, memory, [LEAD], connected=False) as host, trio.open_nursery() as nursery:
+        row, commits = await offered_request(host, host), []
+        watch_commits(monkeypatch, commits.append)
+        nursery.start_soon(host.executor.request, ask.Acknowledged(NEW_CALL, row.gid, (row.msg_id,), is_urgent=False))
+        await trio.testing.wait_all_tasks_blocked()
+        assert nursery.child_tasks
+        await host.send("lead@alpha")
+        assert {("SEND", "drained"), ("SEND", "confirmed")} <= set(commits[0])
+
+
+async def test_background_acknowledgement_is_committed_although_nothing_follows(tmp_path, memory):
+    async with running("alpha", tmp_path, memory, [LEAD], connected=False) as host:
+        row = await offered_request(host, host)
+        await host.executor.request(ask.Acknowledged(NEW_CALL, row.gid, (row.msg_id,), is_urgent=False))
+        assert await host.is_state(row.msg_id, "lead", "drained")

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.core.model.actions import RecordInbox
+from fleettrio.core.model.actions import RecordInbox, RecordKey, RecordSent
 from fleettrio.core.model.rows import Key
 from fleettrio.daemon.store import Store, cache, open_store
 from fleettrio.daemon.store.cache import WriteCache
-from tests.unit.daemon.store.rows import NOW, WORKER, commit, inbox_row, msg_id
+from tests.unit.daemon.store.rows import LEAD, NOW, WORKER, commit, inbox_row, msg_id, sent_row
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -54,3 +54,19 @@ async def test_evicted_bodies_are_read_from_disk(store: Store, monkeypatch: pyte
     messages = [await store.message(*key) for key in keys]
     assert messages == await store.messages(keys)
     assert [message and (message.header, message.body) for message in messages] == [(w.header, w.body) for w in written]
+
+
+@pytest.mark.parametrize("max_keys", [2, 100])
+async def test_every_used_key_is_found_and_a_new_one_needs_no_query(path, monkeypatch, max_keys) -> None:
+    monkeypatch.setattr(cache, "MAX_KEYS", max_keys)
+    monkeypatch.setattr("fleettrio.daemon.store.store.MAX_KEYS", max_keys)
+    expected = {"new": ()}
+    for numbers in (range(3), range(3, 6)):
+        async with open_store(path, at=NOW) as store:
+            for number in numbers:
+                key, row = f"kéy\0{number}", sent_row(number)
+                await store.submit([RecordSent(row), RecordKey(key, LEAD, (row.msg_id,))], NOW).done()
+                expected[key] = (row,)
+                assert await store.rows_by_key(expected, LEAD) == expected
+    if max_keys > len(expected):
+        assert await store.rows_by_key({"new"}, LEAD) == {"new": ()}, "a query would fail, since the store is closed"
