@@ -30,6 +30,8 @@ _PULL = Pull(limit=200, wait_s=50)
 _BEAT_MS = 5_000
 """A jump of this size restarts the interval between presence heartbeats, so that none falls within a workload."""
 _LONGEST_BEAT_MS = 5_501
+_ROSTER_MS = 3_001
+"""After a heartbeat that shows a change, the roster is requested within this time, which differs between runs."""
 _DRAIN_MS = (10, 20, 40, 80, 150, 300, 300)
 """The clock's steps after a workload, during which deferred work must finish."""
 
@@ -99,6 +101,8 @@ class _Agents:
         self.far = self.hosts.connect("beta", self._far_token)
         self.far.call("work", Work(room=room))
         self.hosts.wait("alpha to know the worker's room", lambda: self._room() == room)
+        self.hosts.sleep(_LONGEST_BEAT_MS)
+        self.hosts.sleep(_ROSTER_MS)
 
     def start_idle_worker(self) -> None:
         self.start_worker()
