@@ -153,8 +153,7 @@ class TaskTracker:
 
     def working_on(self, gid: Gid) -> list[Task]:
         """Return the tasks for which the agent is acting. A quick one acts before its transport reports a delivery."""
-        turn = self._turns[gid].name
-        tasks = [task for task in self._tasks.of(gid) if task.is_in_turn and task.turn in ("", turn)]
+        tasks = [task for task in self._tasks.of(gid) if task.is_in_turn and task.turn in ("", self._turns[gid].name)]
         row = self._inbox.push_delivery.current_injection(gid)
         if row is None or (tasks and row.when == "now"):
             return tasks
@@ -168,8 +167,8 @@ class TaskTracker:
             forgotten = [t for t in tasks if t.pending.carrier and not self._ledger.get((t.pending.carrier, gid))]
             return [task for task in tasks if task.pending.is_set_aside or task in forgotten]
         is_explained = any(task.turn and not task.is_ending and (task.hop or task.row.when != "now") for task in owners)
-        is_typed = agent.running and agent.running.name in agent.typed  # `name` outlasts a turn whose end was missed
-        tasks = () if is_typed or is_explained else self._tasks.of(gid)
+        is_foreign = agent.running and (agent.running.name in agent.typed or agent.running.woken_by)
+        tasks = () if is_foreign or is_explained else self._tasks.of(gid)
         return [task for task in tasks if task not in owners and task.may_have_turn]
 
     def possible_answers(self, gid: Gid, turn: str, output: bytes) -> list[tuple[InboxRow, bytes]]:
@@ -312,9 +311,8 @@ class TaskTracker:
     # --- background work
 
     def _work_started(self, event: WorkStarted, now: Now) -> list[Action]:
-        entity = self._roster.entities.get(event.gid)
         agent = self._turns[event.gid]
-        if entity is None or not entity.is_model:
+        if (entity := self._roster.entities.get(event.gid)) is None or not entity.is_model:
             return []
         if event.id not in agent.work:
             agent.work[event.id] = event.turn
@@ -340,7 +338,11 @@ class TaskTracker:
             owners = [t for t in self._tasks.of(event.gid) if t.is_between_turns and event.id in t.pending.work]
             owners = [task for task in owners if event.id not in task.pending.doubtful]
             return [action for task in owners if is_free for action in self._wake(task, event.turn or "", now)]
-        self._turns[event.gid].work.pop(event.id, None)
+        agent = self._turns[event.gid]
+        is_owned = any(event.id in (*t.pending.work, *t.pending.finished) for t in self._tasks.of(event.gid))
+        if event.id in agent.work and agent.running and agent.running.name == event.turn and not is_owned:
+            agent.running.woken_by = event.id
+        agent.work.pop(event.id, None)
         for task in self._tasks.of(event.gid):
             if was_pending := task.pending.work.pop(event.id, None):
                 task.pending.reminders = 0
@@ -428,10 +430,9 @@ class TaskTracker:
     def _on_idle(self, task: Task, now: Now) -> None:
         entity = self._roster.entities[task.row.gid]
         is_unconfirmed = task.state is TaskState.UNCONFIRMED
-        is_run_here = entity.transport in COMMAND_TRANSPORTS
         if self._turns[entity.gid].has_hooks or (is_unconfirmed and _has_session_hooks(entity)):
             self._set_deadline(task, GRACE_S, now)
-        elif task.worked or (is_unconfirmed and is_run_here):
+        elif task.worked or (is_unconfirmed and entity.transport in COMMAND_TRANSPORTS):
             self._set_deadline(task, SETTLED_S, now)
         elif is_unconfirmed:
             self._set_deadline(task, UNSEEN_S, now)
@@ -530,8 +531,7 @@ class TaskTracker:
     def on_store_recovered(self, now: Now) -> list[Action]:
         """Record what happened to tasks while the store was failing. Call this after the inbox has recovered."""
         for task in self._tasks:  # one that was reopened may have missed the end of its turn
-            entity = self._roster.entities.get(task.row.gid)
-            if entity is None:
+            if (entity := self._roster.entities.get(task.row.gid)) is None:
                 self._tasks.forget(task)
             elif task.is_in_turn and task.worked and entity.status not in ("working", "blocked"):
                 self._on_idle(task, now)

@@ -41,6 +41,8 @@ class Turn(msgspec.Struct):
     messages: dict[MsgId, InboxRow] = msgspec.field(default_factory=dict)
     continues: InboxRow | None = None
     """The first message of the work that this turn may continue."""
+    woken_by: str = ""
+    """The known background work whose end has started it, if no open task had that work."""
 
     def rows(self) -> list[InboxRow]:
         """Return the messages that the agent may be working on, oldest first."""
@@ -228,8 +230,7 @@ class AgentTurn(msgspec.Struct):
         return self._store("turn_owner", "" if owner == _Owner(name) else msgspec.json.encode(owner).decode())
 
     def _store(self, field: str, value: object) -> list[Action]:
-        entity = self.roster.entities.get(self.gid)
-        if entity is None or getattr(entity, field) == value:
+        if (entity := self.roster.entities.get(self.gid)) is None or getattr(entity, field) == value:
             return []
         return [RecordEntity(self.roster.put_unannounced(msgspec.structs.replace(entity, **{field: value})))]
 

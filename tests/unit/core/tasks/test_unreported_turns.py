@@ -146,3 +146,17 @@ def test_work_holds_the_task_whose_notice_was_written_during_a_crash(restarts):
     worker.run(ev.HookDeliveryObserved(worker.gid, (notice,)))
     worker.start("b")
     assert [*beta.gateway.tasks.get(worker.gid, task).pending.work] == ["b"]
+
+
+@pytest.mark.parametrize(("ended", "held_by"), [("ownerless", ["a"]), ("unknown", ["a", "b"])])
+def test_a_turn_that_the_work_of_no_open_task_has_started_holds_none(ended, held_by):
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    worker.run(ev.WorkStarted(worker.gid, "ownerless", ev.SUBAGENT, "earlier"))
+    task = alpha.send("worker@beta")
+    worker.take()
+    worker.start("a")
+    worker.end(b"Started.")
+    worker.run(ev.TurnSeen(worker.gid, "woken"), ev.WorkEnded(worker.gid, ended, "woken"))
+    worker.run(ev.WorkStarted(worker.gid, "b", ev.SUBAGENT, "woken"))
+    assert [*beta.gateway.tasks.get(worker.gid, task).pending.work] == held_by
