@@ -12,7 +12,6 @@ from collections.abc import Sequence
 import msgspec
 import trio
 
-from fleettrio._accel import leaf_of
 from fleettrio._util.entropy import random_bytes
 from fleettrio._util.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.core.fleet.link import ForReceipt, ForSent, LinkState
@@ -25,11 +24,11 @@ from fleettrio.core.model.rows import SentRow
 from fleettrio.core.model.topology import CONTROL, MSG, control_queue, inbox_name
 from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, RawPublish
 from fleettrio.daemon.runtime.realm import Realm
+from fleettrio.daemon.runtime.sealing import YIELD_BYTES, seal
 from fleettrio.daemon.runtime.session_ports import backlog_full, session_ended
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
-from fleettrio.wire.envelope import encode_envelope
 from fleettrio.wire.gids import new_msg_id
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import MAX_BATCH, Signer
@@ -44,9 +43,6 @@ __all__ = (
     "run_publish",
     "sign_and_record",
 )
-
-YIELD_BYTES = 512 * 1024
-"""Other tasks run after this much has been sealed. A batch of large messages would otherwise delay the control lane."""
 
 log = get_logger("publish")
 
@@ -157,7 +153,7 @@ async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, no
     batch = [publish if publish.sent else _with_msg_id(publish, now) for publish in batch]
     readers, encoded, size = realm.encryption.readers, [], 0
     for publish in batch:
-        encoded.append(_encode(publish, readers(publish), signer, now))
+        encoded.append(publish.sealed or seal(publish, readers(publish), signer.sealer, now))
         if (size := size + len(publish.body)) >= YIELD_BYTES:
             size = 0
             await trio.lowlevel.cancel_shielded_checkpoint()
@@ -166,7 +162,7 @@ async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, no
     records: list[StoreAction] = []
     for publish, (header, body, leaf), (sig, proof) in zip(batch, encoded, signatures, strict=True):
         signed.append(Signed(publish, header, body, leaf, sig, proof))
-        for row in publish.sent:
+        for row in () if publish.sealed else publish.sent:
             current = _current(row, realm) if row.has_other_copy or row.owes else row
             records.append(RecordSent(msgspec.structs.replace(current, wire_leaf=leaf), body=publish.body))
         if publish.key_record:
@@ -181,6 +177,7 @@ async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, no
         if error:
             COUNTERS.count("store-failed")
             return error
+    if FAILPOINT_ARMED and any(publish.sent for publish in batch):
         failpoint("S1-recorded")
     return signed
 
@@ -189,18 +186,6 @@ def _current(row: SentRow, realm: Realm) -> SentRow:
     """Return the row of a resent message, for whose earlier copy a receipt may have arrived while it was queued."""
     latest = realm.gateway.outbox.get(row.key)
     return latest if latest and latest.state not in AWAITING_CONFIRM else row
-
-
-def _encode(
-    publish: Publish, readers: tuple[bytes, ...] | None, signer: Signer, now: Now
-) -> tuple[bytes, bytes, bytes]:
-    """Return the header, body and leaf to sign. Each attempt is sealed afresh, for the current keys."""
-    header = publish.sent[0].header if publish.sent else encode_envelope(publish.envelope)
-    leaf = publish.sent[0].leaf if publish.sent else leaf_of(header, publish.body)
-    if readers is None:
-        return header, publish.body, leaf
-    header, body = signer.sealer.seal(publish.envelope, header, publish.body, leaf, readers, now.mono)
-    return header, body, leaf_of(header, body)
 
 
 def _sign(signer: Signer, leaves: Sequence[bytes], generations: list[int]) -> list[tuple[bytes, bytes]]:
