@@ -211,6 +211,8 @@ class Roster:
         self.maybe_seen_until: dict[HostId, WallMs] = {}
         """For each restored peer without a new heartbeat, the latest time at which it may have been seen."""
         self.remote_entities = RemoteIndex(remote_entities)
+        self._last_match: tuple[object, tuple[Target, ...]] = (None, ())
+        """A batch asks for the same pool several times for each task."""
         self._resolved: dict[str, Target] = {}
         self._resolved_at = (0, 0)
         """The local and remote change counts for which the `_resolved` cache is valid. Most sends reuse an address."""
@@ -444,7 +446,10 @@ class Roster:
 
     def matching(self, address: str) -> tuple[Target, ...]:
         """Return every entity that matches `address`, such as all agents with a role."""
-        return tuple(self._matches(address))
+        key = (address, self.entities.changes, self.remote_entities.changes, self.revoked_hosts)
+        if key != self._last_match[0]:
+            self._last_match = key, tuple(self._matches(address))
+        return self._last_match[1]
 
     def _suggest(self, address: str, name: str) -> list[str]:
         """Suggest up to three existing addresses that resemble `address`."""
