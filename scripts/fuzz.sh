@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Fuzzes the compiled header decoder and AMQP frame reader under AddressSanitizer, comparing them with the pure ones.
-# A third target opens sealed messages.
+# Fuzzes the compiled readers of headers, AMQP frames and bundles under AddressSanitizer, against the pure ones.
+# A fourth target opens sealed messages.
 #
 #   scripts/fuzz.sh [SECONDS]   run each target for SECONDS (default 600)
 #   scripts/fuzz.sh FILE        run one input that an earlier run saved in .venv-fuzz/findings/
@@ -52,7 +52,7 @@ fi
 
 noise='^#[0-9]+\s+(NEW|REDUCE) |^INFO: Instrumenting|# Uses: |^###### '
 failed=()
-for target in header frames sealed; do
+for target in header frames bundles sealed; do
     say "$target: running for $argument s"
     mkdir -p "$fuzz/corpus/$target"
     run "$target" 0 "$fuzz/corpus/$target" -max_total_time="$argument" -max_len=4200 -timeout=60 -print_funcs=0 \

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from fleettrio._pure import (
     MAX_BATCH,
     MAX_HEADER,
+    MAX_MEMBERS,
     RESERVED_NAMES,
     Broken,
     Confirm,
@@ -33,6 +34,7 @@ __all__ = (
     "IMPLEMENTATION",
     "MAX_BATCH",
     "MAX_HEADER",
+    "MAX_MEMBERS",
     "PROBLEM",
     "RESERVED_NAMES",
     "Broken",
@@ -65,11 +67,13 @@ __all__ = (
     "leaf_of",
     "leaves_of",
     "merkle",
+    "pack_bundle",
     "read_content_header",
     "read_header_table",
     "root_of",
     "roots_of",
     "table_size",
+    "unpack_bundle",
     "verify_many",
 )
 
@@ -95,11 +99,13 @@ if not TYPE_CHECKING and not os.environ.get("FLEETTRIO_NO_EXTENSIONS"):
             leaf_of,
             leaves_of,
             merkle,
+            pack_bundle,
             read_content_header,
             read_header_table,
             root_of,
             roots_of,
             table_size,
+            unpack_bundle,
             verify_many,
         )
 
@@ -127,10 +133,12 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         leaf_of,
         leaves_of,
         merkle,
+        pack_bundle,
         read_content_header,
         read_header_table,
         root_of,
         roots_of,
         table_size,
+        unpack_bundle,
         verify_many,
     )

@@ -14,6 +14,8 @@ from fleettrio._pure import is_word as is_word
 from fleettrio._pure import leaf_of as leaf_of
 from fleettrio._pure import leaves_of as leaves_of
 from fleettrio._pure import merkle as merkle
+from fleettrio._pure import pack_bundle as pack_bundle
+from fleettrio._pure import unpack_bundle as unpack_bundle
 from fleettrio._pure import read_content_header as read_content_header
 from fleettrio._pure import read_header_table as read_header_table
 from fleettrio._pure import root_of as root_of
@@ -38,10 +40,12 @@ __all__ = (
     "leaf_of",
     "leaves_of",
     "merkle",
+    "pack_bundle",
     "read_content_header",
     "read_header_table",
     "root_of",
     "roots_of",
     "table_size",
+    "unpack_bundle",
     "verify_many",
 )

@@ -57,11 +57,13 @@ __all__ = (
     "leaf_of",
     "leaves_of",
     "merkle",
+    "pack_bundle",
     "read_content_header",
     "read_header_table",
     "root_of",
     "roots_of",
     "table_size",
+    "unpack_bundle",
     "verify_many",
 )
 
@@ -81,4 +83,5 @@ include "_fast_parts/contents.pxi"
 include "_fast_parts/plain.pxi"
 include "_fast_parts/frames.pxi"
 include "_fast_parts/publishes.pxi"
+include "_fast_parts/bundles.pxi"
 include "_fast_parts/seen.pxi"

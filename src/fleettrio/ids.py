@@ -58,6 +58,8 @@ class Tag(msgspec.Struct, frozen=True, order=True, gc=False):
     epoch: int
     channel: int
     delivery: int
+    member: int = 0
+    """The position in a bundle, from 1."""
 
 
 BRIDGE_EPOCH = -1

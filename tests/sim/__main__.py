@@ -8,6 +8,7 @@ import sys
 import time
 import traceback
 
+from tests.sim.bursts import run_bursts
 from tests.sim.erasing import run_erasures
 from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
@@ -41,6 +42,7 @@ SCENARIOS = {
     "tasks": (run_tasks, 20),
     "outages": (run_outages, 20),
     "attempts": (run_attempts, 20),
+    "bursts": (run_bursts, 20),
     "erasing": (run_erasures, 20),
     "missing-key": (run_missing_key, 20),
     "peer-records": (run_peer_records, 20),

@@ -6,7 +6,10 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from fleettrio.core.model.topology import CONTROL, MSG, OPS, ROSTER
+import msgspec
+
+from fleettrio._accel import unpack_bundle
+from fleettrio.core.model.topology import CONTROL, DLX, MSG, OPS, ROSTER
 from fleettrio.testing.broker_model.broker import ModelBroker, ModelConnection
 from fleettrio.testing.broker_model.message import Message
 from fleettrio.testing.broker_model.session import MemoryBroker
@@ -22,6 +25,15 @@ __all__ = ("Broker",)
 
 TICK_MS = 1_000
 DUPLICATE_DELAYS_S = (0.01, 1.0, 8.0, 30.0)
+
+
+def members_of(message: Message) -> list[Message]:
+    """Return the members of a bundle as separate messages, or else `message` itself."""
+    members = () if "fleet" in message.headers else unpack_bundle(message.body)
+    return [
+        msgspec.structs.replace(message, headers={"fleet": header, "sig": sig, "proof": proof}, body=body)
+        for header, sig, proof, body in members
+    ] or [message]
 
 
 class _LazyMemoryBroker(MemoryBroker):
@@ -60,21 +72,33 @@ class Broker(ModelBroker):
 
     def route(self, message: Message) -> tuple[bool, bool]:
         faults = self._world.faults
-        if self._world.wiretap.observe(message) in TRANSFER_KINDS and self._disturb_transfer(message):
+        if message.exchange == DLX:  # a refused member of a bundle
+            return super().route(message)
+        members = members_of(message)
+        if len(members) > 1:
+            faults.fault_counts["bundle"] += 1
+        kinds = [*map(self._world.wiretap.observe, members)]
+        if kinds[0] in TRANSFER_KINDS and self._disturb_transfer(message):
             return True, True
         if message.exchange == ROSTER and message.routing_key.endswith("._gateway"):
             self.heartbeats.append((self._world.now, message))
         if message.exchange in (MSG, OPS) and self.forger is not None:
-            self.forger.observe(message)
+            for member in members:
+                self.forger.observe(member)
         if faults.fires("lost-receipt" if message.exchange == CONTROL else "drop"):
-            self._world.history.record_drop(message.headers.get("fleet"))
+            self._record_drop(message)
             return True, True
         routed, is_accepted = super().route(message)
-        if not (routed and is_accepted) and (header := message.headers.get("fleet")):
-            self._world.history.record_fault("rejected", decode_envelope(header).msg_id)
+        for member in members:
+            if not (routed and is_accepted) and (header := member.headers.get("fleet")):
+                self._world.history.record_fault("rejected", decode_envelope(header).msg_id)
         if routed and is_accepted and faults.fires("duplicate"):
             self._world.after(self._world.rng.choice(DUPLICATE_DELAYS_S), self._duplicate(message))
         return routed, is_accepted
+
+    def _record_drop(self, message: Message) -> None:
+        for member in members_of(message):
+            self._world.history.record_drop(member.headers.get("fleet"))
 
     def _disturb_transfer(self, message: Message) -> bool:
         """Possibly repeat, delay or lose a part of a file transfer. Return whether it must not be routed now."""
@@ -90,7 +114,7 @@ class Broker(ModelBroker):
             connection.lose("closed")
         for queue in self.queues.values():
             while entry := queue.take(self.now):
-                self._world.history.record_drop(entry.message.headers.get("fleet"))
+                self._record_drop(entry.message)
                 self._lost.append(entry.message)
         self.created_at = self._world.wall_ms
 

@@ -27,6 +27,7 @@ from fleettrio.core.control.pause import Pauses
 from fleettrio.core.coordinator import CoordinatorReceiptQueue
 from fleettrio.core.files.receiving import FileReceiver
 from fleettrio.core.files.sending import FileSender
+from fleettrio.core.fleet.bundling import Bundler
 from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.peer_records import PeerRecords
@@ -68,6 +69,7 @@ from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
 from fleettrio.core.tasks.workers import WorkerFailures
 from fleettrio.daemon.api.messages import work
+from fleettrio.daemon.broker import bundles
 from fleettrio.daemon.routing import routes
 from fleettrio.daemon.routing.fleet_sync import FleetFileSync
 from fleettrio.daemon.routing.links import Links as RelayLinks
@@ -84,6 +86,7 @@ from fleettrio.wire import fleetfile, sealing
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.relay import Hop
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
+from tests.sim.bursts import run_bursts
 from tests.sim.erasing import run_erasures
 from tests.sim.faults import SELECTABLE
 from tests.sim.feature import Feature
@@ -923,6 +926,18 @@ MUTANTS = (
         check="link",
     ),
     Mutant("ssh: outage never ends", ((SshRoutes, "outage", _always_down),), run_ssh_links, check="link"),
+    Mutant(
+        "bundles: last member lost",
+        ((bundles, "unpack_bundle", lambda real: lambda data: real(data)[:-1]),),
+        run_bursts,
+        check="P1",
+    ),
+    Mutant(
+        "bundles: published in reverse",
+        ((Bundler, "group", lambda real: lambda *args: real(*args)[::-1]),),
+        run_bursts,
+        check="P7",
+    ),
     Mutant("erasing: text kept", ((erasing, "redact", lambda _: lambda *_, **__: None),), run_erasures, check="erase"),
 )
 

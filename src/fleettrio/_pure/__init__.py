@@ -13,6 +13,7 @@ Invariants (see `docs/reference/wire.md`):
 
 from __future__ import annotations
 
+from fleettrio._pure.bundles import MAX_MEMBERS, pack_bundle, unpack_bundle
 from fleettrio._pure.contents import ContentHeader, RawHeaders, read_content_header, read_header_table
 from fleettrio._pure.forms import RESERVED_NAMES, is_gid, is_key, is_msg_id, is_name, is_trace_id, is_word
 from fleettrio._pure.frames import Broken, Confirm, Delivered, FrameReader, Incoming, Returned
@@ -26,6 +27,7 @@ from fleettrio._pure.trees import MAX_BATCH, leaf_of, leaves_of, merkle, root_of
 __all__ = (
     "MAX_BATCH",
     "MAX_HEADER",
+    "MAX_MEMBERS",
     "RESERVED_NAMES",
     "Broken",
     "Confirm",
@@ -57,10 +59,12 @@ __all__ = (
     "leaf_of",
     "leaves_of",
     "merkle",
+    "pack_bundle",
     "read_content_header",
     "read_header_table",
     "root_of",
     "roots_of",
     "table_size",
+    "unpack_bundle",
     "verify_many",
 )

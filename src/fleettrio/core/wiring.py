@@ -37,6 +37,7 @@ from fleettrio.core.erasure import ERASES, Erasures
 from fleettrio.core.files.receiving import FileReceiver
 from fleettrio.core.files.sending import FileSender
 from fleettrio.core.files.transfers import Transfers
+from fleettrio.core.fleet.bundling import BUNDLES
 from fleettrio.core.fleet.directory import Directories
 from fleettrio.core.fleet.encryption import ANNOUNCED, Encryption, setting_name
 from fleettrio.core.fleet.epochs import Epochs
@@ -126,7 +127,7 @@ __all__ = ("Components",)
 
 
 def _announced_kinds(settings: Settings) -> tuple[str, ...]:
-    abilities = ANNOUNCED, TAKES_COPIES, TAKES_FRESH, TAKES_ATTEMPTS, TEAMS, ERASES
+    abilities = ANNOUNCED, TAKES_COPIES, TAKES_FRESH, TAKES_ATTEMPTS, TEAMS, ERASES, BUNDLES
     return *SUPPORTED_KINDS, *abilities, announced_limit(settings.body_limit), *announced_words(settings)
 
 

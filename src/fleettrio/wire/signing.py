@@ -157,6 +157,8 @@ class VerifiedEnvelope(msgspec.Struct, frozen=True, gc=False):
     proof: bytes
     leaf: Leaf
     seal: object
+    is_relayed: bool = False
+    """Whether a heartbeat has a relay's `hop` header, which is not signed."""
 
     def __post_init__(self) -> None:
         if self.seal is not _TOKEN:
@@ -261,7 +263,10 @@ class Verifier:
             else self._signature_problem(item)
         )
         if problem is None and envelope.sealed is None:
-            return VerifiedEnvelope(envelope, item.header, item.body, item.sig, item.proof, item.leaf, _TOKEN)
+            is_relayed = item.headers.hop is not None
+            return VerifiedEnvelope(
+                envelope, item.header, item.body, item.sig, item.proof, item.leaf, _TOKEN, is_relayed
+            )
         if problem is None:
             try:
                 inner, header, body = self.opener.open(envelope, item.header, item.body)

@@ -151,6 +151,10 @@ class PeerTracker:
         if update is None:
             return probe
         known, is_first, rev_differs = update
+        if message.is_relayed:
+            self._roster.on_this_broker.discard(host)
+        else:
+            self._roster.on_this_broker.add(host)
         self._roster.note_digest(host, body.trust_digest)
         self._roster.note_pauses(host, body.pauses)
         self._timers.set_if_unset(("forget",), Seconds(now.mono + FORGET_AFTER_S))

@@ -219,6 +219,8 @@ class Roster:
         self._gone: dict[Gid, tuple[str, HostId]] = {}
         """The name and host of each removed entity, oldest first."""
         self.rev = rev
+        self.on_this_broker: set[HostId] = set()
+        """The hosts whose latest heartbeat in this session came without a relay."""
         self._seen_this_session: set[HostId] = set()
 
     def by_name(self, name: str) -> Entity | None:
@@ -547,6 +549,7 @@ class Roster:
 
     def session_opened(self) -> None:
         self._seen_this_session.clear()
+        self.on_this_broker.clear()
 
     def apply_heartbeat(self, peer: Peer) -> tuple[Peer, bool, bool] | None:
         """Apply a heartbeat, or return None if it duplicates the previous one.

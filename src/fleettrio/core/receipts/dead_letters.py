@@ -7,7 +7,7 @@ The coordinator's virtual host works the same way, using the coordinator's fleet
 Invariants:
 1. Signature and host are verified, but expiry is not, since expired messages are expected here. An untrusted message is
    moved without a report.
-2. The signing host gets one FAILED receipt with the leaf hash and the reason `expired`, `overflow` or `delivery-limit`.
+2. The signing host gets one FAILED receipt with the leaf hash and one of `DEAD_LETTER_REASONS`.
    A rejected message was already reported by the host that refused it. A receipt from the recipient overrides a report
    (`core.receipts.incoming`, `core.state.outcomes`).
 3. Only kinds whose sender awaits an outcome are reported and kept. Other kinds are acknowledged and counted.
@@ -36,11 +36,18 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import is_gid
 from fleettrio.wire.signing import Parsed
 
-__all__ = ("DEAD_LETTER_REASONS", "REPORTED", "DeadLetterReporter", "build_report")
+__all__ = ("BUNDLE_REFUSED", "DEAD_LETTER_REASONS", "REPORTED", "DeadLetterReporter", "build_report")
 
 REPORTED = "dead-letter"
 """Name of the journal entry for a report."""
-_REASONS = {"expired": "expired", "maxlen": "overflow", "delivery_limit": "delivery-limit"}
+BUNDLE_REFUSED = "bundle-refused"
+"""An earlier release rejected a whole bundle, and could not tell the sender."""
+_REASONS = {
+    "expired": "expired",
+    "maxlen": "overflow",
+    "delivery_limit": "delivery-limit",
+    BUNDLE_REFUSED: BUNDLE_REFUSED,
+}
 """Maps the broker's `x-death` reason to the FAILED reason. `rejected` is reported by the refusing host instead."""
 DEAD_LETTER_REASONS = frozenset(_REASONS.values())
 """FAILED reasons that only a dead-letter reporter uses. A host that received the message never does."""

@@ -4,7 +4,7 @@
 
 `ack`, `reject` and `publish` never block and do not raise when the connection is lost. Each publish produces a
 `PublishResult`, and `run_until_lost` reports the loss of the session. Results and deliveries arrive in non-empty lists
-of items that were received together.
+of items that were received together. A consumer gets each member of a bundle as a delivery of its own (`bundles`).
 """
 
 from __future__ import annotations
@@ -84,6 +84,8 @@ class RawPublish(msgspec.Struct, frozen=True, gc=False):
     body: bytes
     queue: str = ""
     """The queue that should receive it, if known. It is checked if the broker refuses the message."""
+    members: tuple[int, ...] = ()
+    """The ids of a bundle's messages, starting with `id`. Each of them gets the bundle's result."""
 
 
 class PublishResult(msgspec.Struct, frozen=True, gc=False):

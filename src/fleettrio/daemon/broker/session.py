@@ -12,19 +12,23 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
 from collections.abc import Iterator, Sequence
 
 import trio
 
+from fleettrio._util.observe import failpoint
 from fleettrio.config.broker import QueueType
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.daemon.broker import quorum
+from fleettrio.daemon.broker.bundles import Unsettled, dead_letter
 from fleettrio.daemon.broker.connection import AmqpChannel, Link, Refused
 from fleettrio.daemon.broker.declare import MISMATCH, TopologyChannel, close_channel, translate_refusal
 from fleettrio.daemon.broker.port import (
     ConsumerCancelled,
     LinkBlocked,
     PublishResult,
+    PublishStatus,
     RawDelivery,
     RawPublish,
     SessionEvent,
@@ -39,6 +43,7 @@ __all__ = ("BROKER_CANCELLED", "CLOSED", "AmqpSession")
 _RESULT_CAPACITY = 65_536
 """Capacity of the result channel, in batches. It exceeds any publishing window, so filling it is a bug."""
 _EVENT_CAPACITY = 4_096
+_FIRST_OWN_ID = 2**62
 
 CLOSED = "the session is closed"
 BROKER_CANCELLED = "the broker cancelled the consumer: its queue is gone, or an acknowledgement timed out"
@@ -59,8 +64,9 @@ class _Consumer:
         self.deliveries: trio.MemorySendChannel[list[RawDelivery]] | None = None
         self.paused_tag = ""
         """The tag of a quorum queue's consumer that has been stopped without telling the broker."""
-        self.withheld: list[RawDelivery] = []
-        """What the broker has delivered to that consumer since then. The prefetch limits it."""
+        self.is_stopping = False
+        self.prefetch = 0
+        self.unsettled = Unsettled()
 
 
 class AmqpSession:
@@ -96,8 +102,12 @@ class AmqpSession:
         self._browsed: dict[str, AmqpChannel] = {}
         self._browsing = trio.Lock()
         self._channels: dict[int, AmqpChannel] = {}
-        self._unacked: dict[int, int] = {}
-        """Number of deliveries not yet acked or rejected, by the serial of the consumer's channel."""
+        self._by_channel: dict[int, _Consumer] = {}
+        self._members: dict[int, tuple[int, ...]] = {}
+        """The publish ids in each bundle that has no result yet."""
+        self._rejected: dict[int, Tag] = {}
+        """The members of bundles that are on their way to the dead-letter exchange, by publish id."""
+        self._own_ids = itertools.count(_FIRST_OWN_ID)
 
     async def start(self) -> None:
         """Watch both connections and open the publishing channel. Raises `SessionLost`."""
@@ -234,9 +244,7 @@ class AmqpSession:
         consumer.deliveries = deliveries
         if consumer.paused_tag:
             consumer.tag, consumer.paused_tag = consumer.paused_tag, ""
-            withheld, consumer.withheld = consumer.withheld, []
-            if withheld:
-                self._deliver(consumer, withheld)
+            self._pass_on(consumer)
             return
         if consumer.channel is None or consumer.channel.is_closed:
             if exclusive and self._is_quorum:
@@ -247,7 +255,9 @@ class AmqpSession:
                 on_cancelled=functools.partial(self._on_cancelled, consumer),
             )
             self._channels[consumer.channel.serial] = consumer.channel
-            self._unacked[consumer.channel.serial] = 0
+            self._by_channel[consumer.channel.serial] = consumer
+            consumer.unsettled = Unsettled()
+        consumer.prefetch = prefetch
         consumer.ended_early = ""
         with translate_refusal(f"consumer of {queue}", queue):
             consumer.tag = await consumer.channel.consume(
@@ -260,12 +270,16 @@ class AmqpSession:
             self._on_consumer_ended(consumer, consumer.ended_early)
 
     def _deliver(self, consumer: _Consumer, batch: list[RawDelivery]) -> None:
-        if consumer.deliveries is None or batch[0].tag.channel not in self._unacked:
+        if consumer.deliveries is None or batch[0].tag.channel not in self._by_channel:
             return  # the channel is closing, so the broker requeues these deliveries
-        if consumer.paused_tag:
-            consumer.withheld += batch
+        consumer.unsettled.add(batch)
+        self._pass_on(consumer)
+
+    def _pass_on(self, consumer: _Consumer) -> None:
+        if consumer.deliveries is None or consumer.paused_tag or consumer.is_stopping:
             return
-        self._unacked[batch[0].tag.channel] += len(batch)
+        if not (batch := consumer.unsettled.take(consumer.prefetch)):
+            return
         try:
             consumer.deliveries.send_nowait(batch)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
@@ -275,7 +289,7 @@ class AmqpSession:
 
     def _channel_closed(self, consumer: _Consumer, channel: AmqpChannel, reason: str) -> None:
         self._channels.pop(channel.serial, None)
-        self._unacked.pop(channel.serial, None)
+        self._by_channel.pop(channel.serial, None)
         if consumer.channel is channel:
             self._on_consumer_ended(consumer, f"its AMQP channel was closed: {reason}")
 
@@ -285,7 +299,8 @@ class AmqpSession:
 
     def _on_consumer_ended(self, consumer: _Consumer, reason: str) -> None:
         """Report that the broker ended a consumer, unless the whole connection was lost."""
-        consumer.paused_tag, consumer.withheld = "", []
+        consumer.paused_tag = ""
+        consumer.unsettled.withheld.clear()
         if self._lost.is_set() or self._consuming.is_closed:
             consumer.tag = ""
         elif consumer.tag:
@@ -307,19 +322,26 @@ class AmqpSession:
             if requeue or not self.unacked_count(queue):
                 await self.release(queue)
             return
+        unsettled = consumer.unsettled
         if tag:
-            # A refusal means that the channel has closed, which also ends the consumer and requeues its deliveries.
-            with contextlib.suppress(Refused):
-                await channel.call(f"consumer of {queue}", "basic_cancel", consumer_tag=tag)
-        for delivery_tag in requeue:
-            if delivery_tag.epoch == self.epoch and delivery_tag.channel == channel.serial:
-                self._settled(delivery_tag)
-                channel.reject(delivery_tag.delivery, requeue=True)
+            consumer.is_stopping = bool(unsettled.withheld)
+            try:
+                # A refusal means that the channel has closed, which ends the consumer and requeues its deliveries.
+                with contextlib.suppress(Refused):
+                    await channel.call(f"consumer of {queue}", "basic_cancel", consumer_tag=tag)
+            finally:
+                consumer.is_stopping = False
+        for each in requeue:
+            if self._channel_of(each) is channel and unsettled.settle(each, is_whole=True):
+                channel.reject(each.delivery, requeue=True)
+        while unsettled.withheld:
+            channel.reject(unsettled.withheld.popleft()[0].tag.delivery, requeue=True)
 
     def unacked_count(self, queue: str) -> int:
         consumer = self._consumers.get(queue)
-        channel = consumer.channel if consumer is not None else None
-        return self._unacked.get(channel.serial, 0) if channel is not None else 0
+        if consumer is None or consumer.channel is None or consumer.channel.serial not in self._by_channel:
+            return 0
+        return consumer.unsettled.count
 
     # Browsing
 
@@ -352,19 +374,30 @@ class AmqpSession:
 
     def ack(self, tag: Tag) -> None:
         channel = self._channel_of(tag)
-        if channel is not None:
-            self._settled(tag)
+        if channel is not None and self._settle(tag):
             channel.ack(tag.delivery)
 
     def reject(self, tag: Tag) -> None:
         channel = self._channel_of(tag)
-        if channel is not None:
-            self._settled(tag)
+        if channel is None:
+            return
+        if not tag.member:
+            self._settle(tag)
             channel.reject(tag.delivery, requeue=False)
+        elif member := self._by_channel[tag.channel].unsettled.member(tag):
+            letter = dead_letter(member, next(self._own_ids))
+            self._rejected[letter.id] = tag
+            self._publisher.publish([letter])
 
-    def _settled(self, tag: Tag) -> None:
-        if tag.channel in self._unacked:
-            self._unacked[tag.channel] -= 1
+    def _settle(self, tag: Tag) -> bool:
+        """Return whether the broker can be told now, and pass on the deliveries for which that makes room."""
+        consumer = self._by_channel.get(tag.channel)
+        if consumer is None:
+            return True
+        is_complete = consumer.unsettled.settle(tag)
+        if is_complete and consumer.unsettled.withheld:
+            self._pass_on(consumer)
+        return is_complete
 
     def _channel_of(self, tag: Tag) -> AmqpChannel | None:
         return self._channels.get(tag.channel) if tag.epoch == self.epoch else None
@@ -372,9 +405,27 @@ class AmqpSession:
     # Publishing
 
     def publish(self, messages: Sequence[RawPublish]) -> None:
+        for message in messages:
+            if message.members:
+                self._members[message.id] = message.members
         self._publisher.publish(messages)
 
+    def _for_caller(self, results: list[PublishResult]) -> list[PublishResult]:
+        """Give each member of a bundle its result, and take out those of this session's own dead letters."""
+        separate = []
+        for result in results:
+            if (tag := self._rejected.pop(result.id, None)) is None:
+                if result.id in self._members:
+                    failpoint("B1-bundle-confirmed")
+                ids = self._members.pop(result.id, [result.id])
+                separate += [PublishResult(each, result.status, result.detail) for each in ids]
+            elif result.status is not PublishStatus.UNKNOWN:
+                self.ack(tag)
+        return separate
+
     def _on_results(self, results: list[PublishResult]) -> None:
+        if (self._members or self._rejected) and not (results := self._for_caller(results)):
+            return
         try:
             self._send_results.send_nowait(results)
         except trio.WouldBlock:

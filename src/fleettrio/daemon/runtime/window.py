@@ -69,12 +69,12 @@ class PublishWindow:
             self._backlog[tier].append(message)
             self._backlog_bytes[tier] += len(message.body)
         self._write(now)
-        dropped = []
+        dropped: list[int] = []
         for tier, queue in self._backlog.items():
             while self._backlog_bytes[tier] > BACKLOG_BYTES[tier] or len(queue) > BACKLOG_MESSAGES:
                 message = queue.popleft() if tier is Tier.TELEMETRY else queue.pop()
                 self._backlog_bytes[tier] -= len(message.body)
-                dropped.append(message.id)
+                dropped += message.members or [message.id]
         return dropped
 
     def settle(self, results: Iterable[PublishResult], now: Seconds) -> None:
@@ -110,7 +110,8 @@ class PublishWindow:
 
     def withdraw(self) -> list[int]:
         """Empty the backlog and return the ids of its messages, which were never written."""
-        ids = [message.id for queue in self._backlog.values() for message in queue]
+        messages = [message for queue in self._backlog.values() for message in queue]
+        ids = [each for message in messages for each in message.members or [message.id]]
         for tier, queue in self._backlog.items():
             queue.clear()
             self._backlog_bytes[tier] = 0

@@ -58,6 +58,7 @@ FAILED: Mapping[str, str] = {
     "crashed-mid-spawn": "{host} crashed while starting the agent; spawn it again",
     "erased": "the message was erased before it was delivered",
     "damaged": "the message was damaged in the store on {host}; send it again",
+    "bundle-refused": "its host returned to an earlier release before reading it; resend with {retry}",
     "delivery-limit": "the broker's redelivery limit was reached; resend with {retry}",
     "file-corrupt": "an attached file did not match its checksum when it arrived; send a new message",
     "file-missing": "the sender's host no longer has an attached file; attach it to a new message",

@@ -18,13 +18,14 @@ from fleettrio.core.model.kinds import REPORTED_KINDS
 from fleettrio.core.model.requests import ReportRequested, RepublishRequested
 from fleettrio.core.model.rows import Report
 from fleettrio.core.model.topology import DEAD_LETTERS, OPS, REPORTED_KEY
-from fleettrio.core.receipts.dead_letters import REPORTED, build_report
+from fleettrio.core.receipts.dead_letters import BUNDLE_REFUSED, REPORTED, build_report
 from fleettrio.core.receipts.incoming import REPORT
 from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, RawDelivery
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.outcomes import OTHER
 from fleettrio.daemon.runtime.realm import Realm
 from fleettrio.errors import MalformedEnvelope, QueueUnavailable
+from fleettrio.ids import WallMs
 from fleettrio.wire.deaths import Death, read_deaths
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import Parsed, Refusal, Verifier, parse_delivery
@@ -89,7 +90,7 @@ async def _process(
 ) -> bool:
     """Report, move and acknowledge one dead letter, in that order. Return False if a step was not confirmed."""
     parsed = parse_delivery(letter.headers, letter.body, body_limit=body_limit)
-    death = next(iter(read_deaths(letter.headers.x_death)), None)
+    death = _death_of(letter)
     unverified = _verification_error(parsed, verifier)
     if not unverified and isinstance(parsed, Parsed) and parsed.envelope.kind not in REPORTED_KINDS:
         COUNTERS.count("dead-discarded")
@@ -117,6 +118,16 @@ async def _process(
     broker.ack(letter.tag)
     COUNTERS.count("dead", "unverified" if unverified else _cause(death))  # only now: the steps above may be repeated
     return True
+
+
+def _death_of(letter: RawDelivery) -> Death | None:
+    """Return why a message was dead-lettered: by the broker, or as a bundle's member (`daemon.broker.bundles`)."""
+    death = next(iter(read_deaths(letter.headers.x_death)), None)
+    if death and death.reason == "rejected" and letter.tag.member:
+        return msgspec.structs.replace(death, reason=BUNDLE_REFUSED)
+    if death is None and letter.headers.dead.startswith("rejected "):
+        return Death("rejected", letter.headers.dead.split(" ")[1], "", 1, WallMs(0))
+    return death
 
 
 def _cause(death: Death | None) -> str:

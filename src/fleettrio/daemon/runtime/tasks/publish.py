@@ -12,8 +12,10 @@ from collections.abc import Sequence
 import msgspec
 import trio
 
+from fleettrio._accel import pack_bundle
 from fleettrio._util.entropy import random_bytes
 from fleettrio._util.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
+from fleettrio.core.fleet import bundling
 from fleettrio.core.fleet.link import ForReceipt, ForSent, LinkState
 from fleettrio.core.model.actions import Publish, RecordSent, StoreAction
 from fleettrio.core.model.calls import AWAITING_CONFIRM
@@ -139,7 +141,11 @@ async def publish_batch(batch: list[Publish], window: PublishWindow, realm: Real
     if isinstance(signed, StoreError):
         await realm.handle(*(PublishNotWritten(p.id, "store", str(signed)) for p in batch))
         return
-    messages = [(tier_of(each.publish.envelope.kind), _raw(each, signer, now)) for each in signed]
+    if len(batch) < bundling.MIN_MEMBERS:
+        messages = [(tier_of(each.publish.envelope.kind), _raw(each, signer, now)) for each in signed]
+    else:
+        groups = [[signed[index] for index in group] for group in realm.gateway.bundler.group(batch, now)]
+        messages = [(tier_of(group[0].publish.envelope.kind), _bundle(group, signer, now)) for group in groups]
     dropped = window.publish(messages, realm.clock.now().mono)
     written = PublishWritten(tuple([publish.id for publish in batch]), tuple([each.leaf for each in signed]))
     await realm.handle(*map(backlog_full, dropped), written)
@@ -219,6 +225,20 @@ def _raw(signed: Signed, signer: Signer, now: Now) -> RawPublish:
         headers=table_for(signed.header, signed.sig, signed.proof, hints=header_hints(signer.fleet_id, envelope)),
         body=signed.body,
         queue=_expected_queue(publish),
+    )
+
+
+def _bundle(members: list[Signed], signer: Signer, now: Now) -> RawPublish:
+    """Return the AMQP message for one or more messages. The broker keeps it until the last of them has expired."""
+    if len(members) == 1:
+        return _raw(members[0], signer, now)
+    expiries = [each.publish.envelope.expires_at for each in members]
+    return msgspec.structs.replace(
+        _raw(members[expiries.index(max(expiries))], signer, now),
+        id=members[0].publish.id,
+        members=tuple([each.publish.id for each in members]),
+        headers={"fleet-id": signer.fleet_id},
+        body=pack_bundle([(each.header, each.sig, each.proof, each.body) for each in members]),
     )
 
 
