@@ -147,6 +147,8 @@ class Worker:
                 body, self._is_behind = reply_to(number), False
                 self._results[row.msg_id] = Result(row.msg_id, b"no luck" if body is None else body, body is None)
                 history.confirmed.add((number, self.party.gid))
+                if self._slots == 1:  # like the default, its room follows its speed
+                    self._room = 4 if seconds < 1 else 1
                 await self._advance()
 
         self._world.after(seconds, finish)
