@@ -15,12 +15,12 @@ from fleettrio._pure import leaf_of as leaf_of
 from fleettrio._pure import leaves_of as leaves_of
 from fleettrio._pure import merkle as merkle
 from fleettrio._pure import pack_bundle as pack_bundle
-from fleettrio._pure import unpack_bundle as unpack_bundle
 from fleettrio._pure import read_content_header as read_content_header
 from fleettrio._pure import read_header_table as read_header_table
 from fleettrio._pure import root_of as root_of
 from fleettrio._pure import roots_of as roots_of
 from fleettrio._pure import table_size as table_size
+from fleettrio._pure import unpack_bundle as unpack_bundle
 from fleettrio._pure import verify_many as verify_many
 
 __all__ = (

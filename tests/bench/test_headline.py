@@ -45,8 +45,8 @@ def headline(package: pathlib.Path, folder: pathlib.Path, prelude: str = "", **v
 
 def test_missing_broker_and_extension_are_explained(package: pathlib.Path, tmp_path: pathlib.Path) -> None:
     rows = headline(package, tmp_path, RABBITMQ_SBIN=str(tmp_path))
-    assert [name for name, row in rows.items() if row.measured is None] == ["hop.baseline", "tasks.rate.default.small"]
-    assert rows["tasks.rate.default.small"].notes == rows["hop.baseline"].notes
+    assert [name for name, row in rows.items() if row.measured is None] == ["hop.baseline", "tasks.rate"]
+    assert rows["tasks.rate"].notes == rows["hop.baseline"].notes
     assert "RABBITMQ_SBIN" in rows["hop.baseline"].notes[0]
     assert "compiler" in rows["send"].notes[0]
     assert rows["G11"].ratio is not None
@@ -54,6 +54,6 @@ def test_missing_broker_and_extension_are_explained(package: pathlib.Path, tmp_p
 
 def test_hop_and_tasks_are_measured_without_peers(package: pathlib.Path, tmp_path: pathlib.Path) -> None:
     rows = headline(package, tmp_path, HIDE_PEERS)
-    for name, library in (("hop.baseline", "pika"), ("tasks.rate.default.small", "celery")):
+    for name, library in (("hop.baseline", "pika"), ("tasks.rate", "celery")):
         assert (rows[name].measured is None, rows[name].ratio) == (False, None)
         assert f"pip install {library}" in rows[name].notes[0]

@@ -6,8 +6,9 @@ import dataclasses
 import threading
 from collections.abc import Callable
 
-from fleettrio.wire.headers import read_content_header
-from fleettrio.wire.parsed import Parsed, parse_delivery
+from fleettrio._accel import unpack_bundle
+from fleettrio.wire.headers import RawHeaders, read_content_header
+from fleettrio.wire.parsed import Parsed, parse_many
 
 __all__ = ("FrameTap",)
 
@@ -53,7 +54,7 @@ class _Stream:
 
     def feed(self, data: bytes) -> None:
         frames = self._split_frames(data)
-        messages = [found for kind, payload in frames if (found := self._message(kind, payload))] * self._to_broker
+        messages = [found for kind, payload in frames for found in self._messages(kind, payload)] * self._to_broker
         self._tap.add(len(data), frames, messages)
 
     def _split_frames(self, data: bytes) -> list[tuple[int, bytes]]:
@@ -70,15 +71,17 @@ class _Stream:
         self._buffer = self._buffer[offset:]
         return frames
 
-    def _message(self, kind: int, payload: bytes) -> Parsed | None:
-        """Return the signed message that this frame completes, if any."""
+    def _messages(self, kind: int, payload: bytes) -> list[Parsed]:
+        """Return the signed messages that this frame completes."""
         if kind == _HEADER:
             self._header, self._size = payload, read_content_header(payload).body_size
             self._body.clear()
         elif kind == _BODY:
             self._body += payload
         if not self._header or len(self._body) < self._size:
-            return None
+            return []
         headers, self._header = read_content_header(self._header).headers, b""
-        found = parse_delivery(headers, bytes(self._body), body_limit=_MAX_BODY)
-        return found if isinstance(found, Parsed) else None
+        body = bytes(self._body)
+        members = [(RawHeaders(header, sig, proof), text) for header, sig, proof, text in unpack_bundle(body)]
+        found = parse_many(members or [(headers, body)], body_limit=_MAX_BODY)
+        return [each for each in found if isinstance(each, Parsed)]

@@ -68,4 +68,4 @@ def _active_inboxes(context: Context, pair: HostPair) -> Row:
         rounds.add(name, functools.partial(pair.hop, pattern=_SINGLE_SENDS, readers=readers))
     rounds.run(same_count=True)
     title = f"hop throughput to {INBOXES} active inboxes, 1 KiB"
-    return rounds.row("hop.inboxes", title, "msg/s", rate, many, one, **pair.labels)
+    return rounds.row("hop.inboxes", title, "msg/s", rate, many, one, goal=ratio_at_least(0.75), **pair.labels)

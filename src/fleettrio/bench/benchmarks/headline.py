@@ -37,7 +37,7 @@ def measure(context: Context) -> Iterator[Row]:
     except BrokerNodeError as error:
         reason = f"{error}; {error.hint}" if error.hint else str(error)
         yield failed_row("hop.baseline", hop.TITLE, "msg/s", reason, implementation=_accel.IMPLEMENTATION)
-        yield failed_row(tasks.BATCH_ID, tasks.BATCH_TITLE, "tasks/s", reason)
+        yield failed_row("tasks.rate", tasks.BATCH_TITLE, "tasks/s", reason)
         return
     pattern = SendPattern(1, _WINDOW // _GROUP, _GROUP)
     with HostPair(context, _accel.IMPLEMENTATION, pattern=pattern, extra_config=_QUICK_START) as pair:

@@ -81,7 +81,7 @@ def run_rounds(context: Context, pairs: Mapping[str, HostPair], with_peers: Iter
 def baseline_rows(rounds: Rounds, ours: str) -> Iterator[Row]:
     """Compare an implementation with the baseline. `pure` is a portability fallback, so it has no goal."""
     labels, peer = _labels(rounds, ours), BASELINE.name
-    goal = ratio_at_least(0.8) if ours == "compiled" else None
+    goal = ratio_at_least(1) if ours == "compiled" else None
     notes = (f"sent over {rounds.patterns[ours]}",)
     yield rounds.row("hop.baseline", TITLE, "msg/s", rate, ours, peer, goal=goal, notes=notes, **labels)
     yield rounds.row("hop.baseline.cpu", "hop CPU per message, both ends, 1 KiB", "µs", _both, ours, peer, **labels)

@@ -29,9 +29,8 @@ from fleettrio.bench.samples import Samples, quantile
 from fleettrio.client.errors import ClientError
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("BATCH_ID", "BATCH_TITLE", "measure", "measure_batch")
+__all__ = ("BATCH_TITLE", "measure", "measure_batch")
 
-BATCH_ID = "tasks.rate.default.small"
 BATCH_TITLE = "Python tasks between two hosts"
 _OURS, _POOL = "fleettrio", "role:worker"
 _WORKERS, _PREFETCH = 4, 64
@@ -51,7 +50,7 @@ def measure(
     """Measure the defaults with batches of each size and sequential calls, then batches of `tasks` with a prefetch."""
     with HostPair(context, agents=0) as pair, _Pool(context, pair, min(context.rounds, _MAX_ROUNDS)) as pool:
         with pool.serving():
-            yield _rate_row(BATCH_ID, pool.batches(small), small, goal=_DEFAULT_GOAL)
+            yield _rate_row("tasks.rate.default.small", pool.batches(small), small, goal=_DEFAULT_GOAL)
             batches = pool.batches(tasks)
             yield _rate_row("tasks.rate.default", batches, tasks, goal=_DEFAULT_GOAL)
             title = "CPU of both daemons per task, including the history's index"
@@ -68,7 +67,7 @@ def measure(
 def measure_batch(context: Context, pair: HostPair, tasks: int) -> Row:
     """Measure only the default rate in a single batch of `tasks`, on hosts that are already running."""
     with _Pool(context, pair, rounds=1) as pool, pool.serving():
-        return _rate_row(BATCH_ID, pool.batches(tasks), tasks)
+        return _rate_row("tasks.rate", pool.batches(tasks), tasks)
 
 
 def _rate_row(row_id: str, batches: Rounds, tasks: int, prefetch: int | None = None, goal: Goal | None = None) -> Row:

@@ -1,8 +1,9 @@
 """Publish this host's heartbeats and announce its entities. `core.fleet.peers` is the receiving side.
 
 An idle fleet costs one signed message per host and heartbeat interval. An entity is announced when it changes, at most
-once a second. A peer that misses an announcement notices from the next heartbeat's `rosterRev` and requests the whole
-roster. At shutdown the final heartbeat sets `leaving`, so that peers need not wait for three missed heartbeats.
+once a second unless a worker's room grows. A peer that misses an announcement notices from the next heartbeat's
+`rosterRev` and requests the whole roster. At shutdown the final heartbeat sets `leaving`, so that peers need not wait
+for three missed heartbeats.
 """
 
 from __future__ import annotations

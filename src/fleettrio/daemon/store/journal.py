@@ -18,6 +18,7 @@ row is pruned, its lines move to that table as one entry named `steps`.
 
 from __future__ import annotations
 
+import functools
 import json
 import sqlite3
 from collections.abc import Iterator, Sequence
@@ -47,6 +48,7 @@ _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder(_Step).decode_lines
 
 
+@functools.lru_cache(maxsize=8)  # the rows of a batch have the same line
 def encode_step(at: int, what: str, reason: str = "", detail: str = "", ms: int | None = None) -> str:
     """Encode one line of a message's history."""
     if ms is not None:
