@@ -130,7 +130,7 @@ def test_message_counts_repeat_and_show_planted_rows(folder):
     for name in WORKLOADS:
         assert second[name] == pytest.approx(first[name], rel=0.02)
     hop = first["hop"]
-    assert hop["publishes"] > 1, "receipts are included"
+    assert hop["publishes"] == 2 / 64, "one bundle and its receipt"
     assert min(hop["written"], hop["published"]) > 1024
     assert first["round-trip"]["commits"] >= 4
     assert 4 <= first["call"]["commits"] < 4.5

@@ -166,7 +166,7 @@ def _to_plain(value: Any) -> Any:
     if isinstance(value, Record):
         return value.to_map()
     if isinstance(value, tuple):
-        return [_to_plain(item) for item in value]
+        return [item if type(item) in _PLAIN else _to_plain(item) for item in value]
     return dict(value) if isinstance(value, Mapping) else value
 
 
