@@ -17,6 +17,7 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.hop_result import TICK_S, HopResult, cpu_s
 from fleettrio.bench.patches import patched
 from fleettrio.bench.processes import MeasurementFailed, Process, last_line, run_process, wait_ready
+from fleettrio.bench.samples import fastest
 from fleettrio.bench.traffic import IN_FLIGHT, Report, SendPattern, Task
 from fleettrio.daemon.store.history.archive import BUSY_S
 from fleettrio.schema import Attach
@@ -126,8 +127,9 @@ class HostPair:
     def best_pattern(self, count: int) -> SendPattern:
         """Return the send pattern with the highest throughput, trying each with `count` messages on first use."""
         if self._pattern is None:
-            rates = {pattern: self.hop(count, pattern=pattern).rate for pattern in PATTERNS}
-            self._pattern = max(rates, key=rates.__getitem__)
+            self._pattern = fastest(
+                PATTERNS, lambda each: self.indexed_hop(count, pattern=each).rate, self._context.rounds
+            )
         return self._pattern
 
     def hop(

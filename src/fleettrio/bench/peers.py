@@ -19,6 +19,7 @@ import msgspec
 from fleettrio.bench.context import Context, checkout
 from fleettrio.bench.hop_result import HopResult, cpu_s
 from fleettrio.bench.processes import MeasurementFailed, Process, last_line, run_process, wait_ready
+from fleettrio.bench.samples import fastest
 from fleettrio.errors import FleetTrioError
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
@@ -97,6 +98,7 @@ class Peers:
         self._vhost = ""
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="peers-", dir=context.folder))
         """The folder for the baseline's stores."""
+        self._rounds = context.rounds
         self._windows: dict[str, int] = {}
 
     def hop(self, peer: Peer, count: int, window: int, body: int = BODY) -> HopResult:
@@ -158,8 +160,7 @@ class Peers:
     def best_window(self, peer: Peer, count: int) -> int:
         """Return the peer's fastest window size, trying each with `count` messages on first use."""
         if peer.name not in self._windows:
-            rates = {window: self.hop(peer, count, window).rate for window in WINDOWS}
-            self._windows[peer.name] = max(rates, key=rates.__getitem__)
+            self._windows[peer.name] = fastest(WINDOWS, lambda window: self.hop(peer, count, window).rate, self._rounds)
         return self._windows[peer.name]
 
     @contextlib.contextmanager

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import statistics
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
-__all__ = ("Samples", "alternate", "cpu_per_item", "interleaved", "quantile", "ratios", "wall_per_item")
+__all__ = ("Samples", "alternate", "cpu_per_item", "fastest", "interleaved", "quantile", "ratios", "wall_per_item")
 
 _MIN_S = 0.05
 
@@ -48,6 +49,12 @@ def interleaved(cases: Mapping[str, Callable[[], float]], rounds: int) -> dict[s
     for _, name, value in alternate(cases, rounds):
         values[name].append(value)
     return {name: Samples(tuple(found)) for name, found in values.items()}
+
+
+def fastest(candidates: Sequence[T], rate: Callable[[T], float], rounds: int) -> T:
+    """Return the candidate with the highest median rate in up to three rounds. One round often picks by chance."""
+    rates = interleaved({str(each): functools.partial(rate, each) for each in candidates}, min(rounds, 3))
+    return max(candidates, key=lambda each: rates[str(each)].median)
 
 
 def ratios(numerator: Samples, denominator: Samples) -> Samples:
