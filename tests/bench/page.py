@@ -49,8 +49,9 @@ _BASELINE = {
     "hop.inboxes": "100 active inboxes, against one",
 }
 _TASKS = {
+    "tasks.rate.default.small": "Batch of 1,000, against Celery",
+    "tasks.rate.default": "Batch of 3,000, against Celery",
     "tasks.rate": "Batch of 3,000, prefetch of 64, against Celery",
-    "tasks.rate.default": "Batch of 300, prefetch of 1, against Celery",
     "tasks.call": "Single call, against Celery",
     "tasks.cpu": "CPU of both daemons per task, with indexing",
     "tasks.scaling": "Time per task in a batch of 30,000, against 3,000",
