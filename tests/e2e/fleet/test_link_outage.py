@@ -1,6 +1,7 @@
 """Changes to the fleet file while the link between two regions is down."""
 
 from fleettrio import schema
+from fleettrio.core.model.topology import inbox_name
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, send, take_ids, wait_state
@@ -30,6 +31,8 @@ def test_keys_and_revocations_cross_a_returning_link_before_the_backlog(broker):
         fleet.proxy("east", "west").forward()
         assert wait_state(rogue, from_rogue, "failed").reason.startswith("refused: revoked")
         assert revision(west) == revision(east)
+        inbox = inbox_name("away", alpha.agent("reader@away").gid)  # the relay's own count can be a second old
+        wait_until("the messages are in their queue", lambda: broker.message_count(inbox, fleet.vhosts["west"]) >= 3)
         wait_until("the backlog has crossed", lambda: not any(one.messages for one in fleet.status("east").backlogs))
         assert [fleet.status(region).problems for region in ("east", "west")] == [[], []]
         for host in (west, rogue):  # so that only its queue can give `away` the file
