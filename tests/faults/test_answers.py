@@ -150,6 +150,21 @@ def test_crash_at_the_end_of_a_turn_answers_its_task_and_not_the_next(fleet, sta
     agent.assert_works()
 
 
+def test_task_that_arrives_before_the_end_of_a_turn_is_noticed_survives_a_crash_there(fleet, start):
+    agent = start("stream")
+    agent.hold()
+    arm(fleet, "T2-turn-stored")
+    first = agent.send()
+    agent.wait_started(first[0])
+    time.sleep(2.5)  # by now the daemon polls seldom, so the next task usually comes first
+    agent.finish(first[0])
+    second = agent.send()
+    assert agent.host.wait_end() == FAILPOINT_EXIT
+    agent.host.up()
+    agent.assert_answered(*first)
+    agent.assert_answered(*second)
+
+
 @pytest.mark.parametrize("more", ["", LONG], ids=["short", "long"])
 def test_task_that_was_pasted_before_a_crash_is_submitted_and_answered(fleet, start, more):
     agent = start("hook", harness="codex")

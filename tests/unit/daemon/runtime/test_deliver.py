@@ -245,11 +245,27 @@ async def test_non_blocking_check_fails_while_the_worker_is_busy(beta: RuntimeHo
         worker = beta.executor.workers[beta.gid("worker")]
         await until(worker.check_ready_nowait, "an idle delivery task")
         pane.may_finish = trio.Event()
-        await send_task(beta)
+        await beta.send("worker", wants_reply=False)
         await pane.writing.wait()
         assert not worker.check_ready_nowait()
         pane.may_finish.set()
         await until(worker.check_ready_nowait, "an idle delivery task again")
+
+
+async def test_next_message_stays_waiting_until_an_unnoticed_turn_is_reported(tmp_path, memory, monkeypatch):
+    """A crash during that report would otherwise leave it unconfirmed, although nothing was written."""
+    monkeypatch.setattr("tests.support.runtime_host.Pane", ManagedPane)
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
+        gid = beta.gid("worker")
+        pane = beta.panes[gid]
+        pane.state_now = AgentState.WORKING
+        first, _ = await alpha.send("worker@beta", sender="lead", wants_reply=True)
+        await until_stored(lambda: beta.is_state(first, "worker", "injected"), "the first turn")
+        pane.checking = trio.Event()
+        pane.may_check = trio.Event()
+        second, _ = await alpha.send("worker@beta", sender="lead")
+        await until(lambda: pane.checking.is_set() or len(pane.texts) == 2, "the second delivery")
+        assert await beta.is_state(second, "worker", "waiting")
 
 
 async def test_turn_that_ended_unnoticed_does_not_answer_the_next_message(beta):

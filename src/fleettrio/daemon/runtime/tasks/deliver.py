@@ -134,6 +134,8 @@ class _Worker:
         """Reserve the agent if this worker is idle and the transport can confirm readiness without blocking."""
         if not self._is_idle or not self.managed:
             return False
+        if self._executor.gateway.open_task_count(self._gid):  # store their answers before a row becomes `injecting`
+            return False
         if self._states.has_session_file(self._gid) or self._states.not_ready(self._gid, "idle"):
             return False
         if found := self.managed.glance():
