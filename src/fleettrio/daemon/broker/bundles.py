@@ -67,9 +67,12 @@ class Unsettled:
         """The members of each delivery that has not been passed on."""
         self._bundles: dict[int, tuple[list[RawDelivery], set[int]]] = {}
         """The members of each bundle that has, and the numbers of the unsettled ones."""
+        self.has_had_bundle = False
 
     def add(self, deliveries: list[RawDelivery]) -> None:
-        self.withheld += [[each] if each.headers.fleet else members_of(each) for each in deliveries]
+        added = [[each] if each.headers.fleet else members_of(each) for each in deliveries]
+        self.has_had_bundle |= sum(map(len, added)) > len(added)
+        self.withheld += added
 
     def take(self, prefetch: int) -> list[RawDelivery]:
         """Return the messages that can be passed on now."""

@@ -276,7 +276,9 @@ class AmqpSession:
         self._pass_on(consumer)
 
     def _pass_on(self, consumer: _Consumer) -> None:
-        if consumer.deliveries is None or consumer.paused_tag or consumer.is_stopping:
+        if consumer.deliveries is None or consumer.paused_tag:
+            return
+        if consumer.is_stopping and consumer.unsettled.has_had_bundle:  # more than the prefetch may be under way
             return
         if not (batch := consumer.unsettled.take(consumer.prefetch)):
             return
@@ -324,7 +326,7 @@ class AmqpSession:
             return
         unsettled = consumer.unsettled
         if tag:
-            consumer.is_stopping = bool(unsettled.withheld)
+            consumer.is_stopping = True
             try:
                 # A refusal means that the channel has closed, which ends the consumer and requeues its deliveries.
                 with contextlib.suppress(Refused):

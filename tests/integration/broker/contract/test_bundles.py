@@ -89,6 +89,16 @@ async def queue_with_withheld_bundles_is_not_empty(ctx):
     assert not await client.session.delete_queue("inbox")
 
 
+async def bundles_that_are_under_way_do_not_pass_a_pause(ctx):
+    client = await start(ctx, "abc", "def", "ghi")
+    await client.consume("inbox", prefetch=1)
+    ack(client, await expect(client, "abc"))
+    await client.session.stop_consuming("inbox")
+    await expect(client, "")
+    await client.consume("inbox")
+    await expect(client, "defghi")
+
+
 each_scenario = pytest.mark.parametrize(
     "scenario",
     [
@@ -109,3 +119,9 @@ def test_classic_queue(runner, scenario):
 @each_scenario
 def test_quorum_queue(broker, vhost, scenario):
     RabbitRunner(broker, vhost, "fast", "quorum").run(scenario)
+
+
+@pytest.mark.parametrize("queue_type", ["classic", "quorum"])
+def test_pause_with_bundles_under_way(broker, vhost, queue_type):
+    """The model delivers at once, so only RabbitMQ has any under way."""
+    RabbitRunner(broker, vhost, "fast", queue_type).run(bundles_that_are_under_way_do_not_pass_a_pause)
