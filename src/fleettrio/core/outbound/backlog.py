@@ -8,7 +8,7 @@
 Invariants:
 1. No copy of a `queued` message exists outside this host, so it can expire or be cancelled here.
 2. A resend has the same header and body, which the recipient's host deduplicates.
-3. The messages for one recipient are published in the order of their ids.
+3. The messages for one recipient are published in the order of acceptance. Their ids follow the clock instead.
 4. A message that is published at once is only watched. Its body is stored if the attempt does not succeed, in the
    transaction that gives its sender the result.
 5. A reply to a full inbox is followed by a copy for the gateway of that host (`core.inbound.reply_copies`).
@@ -17,6 +17,7 @@ Invariants:
 from __future__ import annotations
 
 import heapq
+import itertools
 from collections.abc import Iterable, Mapping
 
 import msgspec
@@ -63,7 +64,10 @@ class Backlog:
         self._rolled_back: list[Key] = []
         """The automatic replies that are in `_stored` although the store failed to record them."""
         self._bytes = 0
-        self.due: dict[Gid, list[MsgId]] = {}
+        self._counter = itertools.count(1)
+        self._positions: dict[Key, int] = {}
+        """The order of acceptance. A message that returns after it was sent has no entry, and goes first."""
+        self.due: dict[Gid, list[tuple[int, MsgId]]] = {}
         """For each recipient, a heap of the messages that wait for the broker."""
         self._in_flight: set[Key] = set()
         self._resting: set[Gid] = set()
@@ -71,10 +75,11 @@ class Backlog:
         self.timer_handlers: TimerHandlers = {"backlog": self._on_rested}
 
     def start(self, rows: Iterable[SentRow], bodies: Mapping[Key, bytes]) -> None:
-        """Restore the messages that the previous process left unconfirmed."""
+        """Restore the messages that the previous process left unconfirmed, in the order of `bodies`."""
         for row in rows:
             if row.owes is Owed.MESSAGE and row.key in bodies:
                 self._keep(row, bodies[row.key])
+        self._positions = {key: next(self._counter) for key in bodies if key in self._stored}
 
     def has_room(self, count: int, size: int) -> bool:
         """Return whether `count` more messages of `size` bytes each are within the limits."""
@@ -104,9 +109,11 @@ class Backlog:
     def watch(self, key: Key, body: bytes) -> None:
         """Take over a message that is being published, should the attempt fail for lack of a link."""
         self._watched[key] = body
+        self._positions[key] = next(self._counter)
 
     def add(self, row: SentRow, body: bytes, now: Now) -> tuple[SentRow, list[Action]]:
         """Store a new message, and publish it unless it must wait."""
+        self._positions[row.key] = next(self._counter)
         waits = self.must_wait(row)
         row = msgspec.structs.replace(row, owes=Owed.MESSAGE, state=SentState.QUEUED if waits else row.state)
         if waits:
@@ -141,7 +148,7 @@ class Backlog:
         actions: list[Action] = []
         for gid, ids in list(self.due.items()):
             while ids and gid not in self._resting and len(self._in_flight) < WINDOW:
-                actions += self._resend((heapq.heappop(ids), gid), now)
+                actions += self._resend((heapq.heappop(ids)[1], gid), now)
             if not ids:
                 del self.due[gid]
         return actions
@@ -190,7 +197,7 @@ class Backlog:
 
     def _make_due(self, row: SentRow) -> None:
         if self._roster.needs_broker(row.to_host):
-            heapq.heappush(self.due.setdefault(row.gid, []), row.msg_id)
+            heapq.heappush(self.due.setdefault(row.gid, []), (self._positions.get(row.key, 0), row.msg_id))
 
     def _on_rested(self, name: tuple[str, ...], _: Now) -> list[Action]:
         self._resting.discard(Gid(name[0]))
@@ -202,7 +209,12 @@ class Backlog:
         """Prepare for the result of a publish, before the outbox applies it."""
         if not (self._watched or self._stored or self._in_flight):  # the common case
             return []
-        return [action for key in keys for action in self._on_result(key, result, now)]
+        actions = []
+        for key in keys:
+            actions += self._on_result(key, result, now)
+            if key not in self._stored:
+                self._positions.pop(key, None)
+        return actions
 
     def _on_result(self, key: Key, result: str, now: Now) -> list[Action]:
         actions: list[Action] = []
@@ -234,11 +246,12 @@ class Backlog:
         return self._release(row, now, may_wait=not self.due)
 
     def _keep(self, row: SentRow, body: bytes) -> None:
-        self._forget(row.key)
+        _, replaced = self._stored.pop(row.key, (None, b""))
         self._stored[row.key] = row, body
-        self._bytes += len(body)
+        self._bytes += len(body) - len(replaced)
 
     def _forget(self, key: Key) -> bytes:
+        self._positions.pop(key, None)
         _, body = self._stored.pop(key, (None, b""))
         self._bytes -= len(body)
         return body

@@ -70,7 +70,7 @@ class StoreContents(msgspec.Struct, frozen=True, kw_only=True):
     unreported: tuple[SentRow, ...]
     """Failed or expired messages of the last two days that were not reported to their sender, oldest first."""
     resend_bodies: dict[Key, bytes]
-    """Bodies of outgoing messages that must be resent."""
+    """Bodies of outgoing messages that must be resent, in the order in which they were stored."""
     settings: dict[str, str]
     created_at: WallMs
     """When the store was created. Older messages that it has no row for may have been delivered already."""
@@ -120,7 +120,7 @@ _UNREPORTED = (
     " AND at > coalesce((SELECT CAST(value AS INTEGER) FROM setting"
     f" WHERE key = iif({OUTCOME} IN ('failed', 'expired'), ?, ?) || outbox.sender), 0) ORDER BY at"
 )
-_PENDING_KEYS = "SELECT msg_id, gid FROM outbox WHERE owes <> ''"
+_PENDING_KEYS = "SELECT msg_id, gid FROM outbox CROSS JOIN bus USING (msg_id, gid) WHERE owes <> '' ORDER BY bus.rowid"
 
 
 def load_contents(connection: sqlite3.Connection, now: WallMs) -> StoreContents:

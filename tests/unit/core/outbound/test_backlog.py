@@ -99,6 +99,20 @@ def test_queued_sends_keep_their_order_and_plain_sends_fail_fast(monkeypatch) ->
     assert alpha.drain("lead") == ids
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_queued_sends_keep_their_order_when_their_ids_descend(restarts) -> None:
+    world, alpha, beta = pair()
+    ids = sorted((beta.new_id() for _ in range(3)), reverse=True)  # as when the clock is set back
+    beta.run(LOST)
+    for msg_id in ids:
+        beta.send("lead@alpha", queue=True, msg_ids=(msg_id,))
+    if restarts:
+        beta.start()
+    beta.open()
+    world.settle()
+    assert alpha.drain("lead") == ids
+
+
 def test_confirm_needs_a_commit_only_while_more_messages_are_due(monkeypatch) -> None:
     monkeypatch.setattr(backlog, "WINDOW", 1)
     _, _, beta = pair()

@@ -53,3 +53,10 @@ async def test_restored_store_sends_no_queued_message_but_a_reply(path: Path) ->
         assert await store.message(*queued[0].key) is None
     assert [row.state for row in found] == ["unconfirmed"] * 4 + ["outcome-unknown"]
     assert all(row.has_other_copy for row in found)
+
+
+async def test_queued_messages_load_in_the_order_of_their_storing(store: Store) -> None:
+    rows = [sent_row(number, state=SentState.QUEUED, owes=Owed.MESSAGE) for number in (2, 3, 1)]
+    rows = [msgspec.structs.replace(row, leaf=leaf_of(row.header, b"text")) for row in rows]
+    await store.submit([*map(RecordSent, rows), *(KeepBody(*row.key, b"text") for row in rows)], NOW).done()
+    assert [*(await store.load()).resend_bodies] == [row.key for row in rows]
