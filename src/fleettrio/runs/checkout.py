@@ -88,10 +88,7 @@ class Checkout:
             start = self._load()
             if not self._is_usable(start):
                 return Snapshot(start.commit, _MISSING)
-            with locked(self._include):
-                files = (self._include / name for name in files_below(self._include))
-                secrets = {value for file in files for value in secret_values(file.read_bytes())}
-            return Snapshotter(self._objects, git, start, secrets).take(message)
+            return Snapshotter(self._objects, git, start, self._secrets()).take(message)
 
     def save_ignored(self, n: int, commit: str) -> dict[str, str]:
         """Store the ignored files that task `n` wrote beside its snapshot `commit`. Return their commits by label."""
@@ -101,7 +98,7 @@ class Checkout:
                 return {}
             since_ns = self._record.stat().st_mtime_ns
             scratch = git.using(GIT_INDEX_FILE=f"{self._index}.snapshot")
-            return self._ignored.save(scratch, since_ns, n, commit, has_changes=commit != start.commit)
+            return self._ignored.save(scratch, since_ns, n, commit, self._secrets(), has_changes=commit != start.commit)
 
     @contextlib.contextmanager
     def checking(self) -> Iterator[None]:
@@ -131,6 +128,11 @@ class Checkout:
             yield dataclasses.replace(git, locks=(handle,))
         finally:
             os.close(handle)
+
+    def _secrets(self) -> set[str]:
+        with locked(self._include):
+            files = (self._include / name for name in files_below(self._include))
+            return {value for file in files for value in secret_values(file.read_bytes())}
 
     def _save(self, start: Start) -> None:
         write_durably(self._record, json.dumps(msgspec.structs.asdict(start)).encode())  # paths need not be UTF-8

@@ -6,6 +6,8 @@ contents are the same, or it is no document and shows two of these signs that it
 1. The check writes it.
 2. It looks like build output or a log.
 3. The task changed tracked files, which explains other contents.
+
+Likely secrets get a commit of their own, so that nobody merges one together with a report.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from pathlib import Path
 
 from fleettrio._util.files import locked
 from fleettrio._util.git import CACHE_MARKS, CACHES
+from fleettrio.attachments.likely_secrets import OVERLAP, by_content, by_name
 from fleettrio.attachments.omissions import name_list
 from fleettrio.runs.git import Git
 from fleettrio.runs.objects import Objects, write_durably
@@ -81,7 +84,9 @@ class IgnoredFiles:
                     if name not in writers or writers[name][0] != _CHECK:
                         writers[name] = (_CHECK, digest(git.cwd, name))
 
-    def save(self, git: Git, since_ns: int, n: int, parent: str, *, has_changes: bool) -> dict[str, str]:
+    def save(
+        self, git: Git, since_ns: int, n: int, parent: str, secrets: set[str], *, has_changes: bool
+    ) -> dict[str, str]:
         """Commit the files of task `n` on top of `parent`, and return the commits by label. This replaces the index."""
         git("read-tree", parent)
         if not (sizes := _written_since(git, since_ns)):
@@ -95,8 +100,10 @@ class IgnoredFiles:
                 is_repeat = writer != n and (contents == known or (signs >= 2 and not name.endswith(_DOCUMENTS)))
                 if not is_repeat and contents != digest(self._include, name):
                     names.append(name)
+            private = {name for name in names if mode_of(self._include, name) or _has_secret(git.cwd, name, secrets)}
+            names = [name for name in names if name not in private]
             count = sum(total <= _SMALL_BYTES for total in itertools.accumulate(sizes[name] for name in names))
-            parts = {"ignored-files": names[:count], "large-ignored-files": names[count:]}
+            parts = {"ignored-files": names[:count], "large-ignored-files": names[count:], "secrets": sorted(private)}
             return dict(self._commit(git, parent, label, part) for label, part in parts.items() if part)
 
     def _commit(self, git: Git, parent: str, label: str, names: list[str]) -> tuple[str, str]:
@@ -114,6 +121,17 @@ class IgnoredFiles:
             writers = json.loads(self._record.read_bytes()) if self._record.exists() else {}
             yield writers
             write_durably(self._record, json.dumps(writers).encode())
+
+
+def _has_secret(top: Path, name: str, secrets: set[str]) -> bool:
+    values = [value.encode("latin-1") for value in secrets]
+    with contextlib.suppress(OSError), (top / name).open("rb") as file:
+        data = b""
+        while piece := file.read(2**20):
+            data = data[-OVERLAP:] + piece
+            if by_content(data, values):
+                return True
+    return bool(by_name(Path(name)))
 
 
 def _looks_built(top: Path, name: str) -> bool:

@@ -222,11 +222,27 @@ def test_ignored_files_are_kept_apart_from_caches_and_those_of_set_up(run, track
     commit = run.go_on(script).commit
     kept = run.checkout.save_ignored(1, commit)
     assert {label: run.git(f"diff --name-only {commit} {tip}").split() for label, tip in kept.items()} == {
-        "ignored-files": [".env", "deps/.notes", "deps/clone/f", "deps/report", "own/.gitignore"],
+        "ignored-files": ["deps/.notes", "deps/clone/f", "deps/report", "own/.gitignore"],
         "large-ignored-files": ["deps/big"],
+        "secrets": [".env"],
     }
     assert run.checkout.save_ignored(1, commit) == kept
     assert run.checkout.save_ignored(2, run.attempt("").commit) == {}
+
+
+def test_ignored_secrets_are_kept_apart_from_other_ignored_files(run):
+    run.repository.include({"deps/settings": (0o600, b"KEY=placeholder-123\n")})
+    run.attempt("")
+    script = """
+    cd deps; echo WORK | tee report prod.tfvars
+    truncate -s 1048570 log; cat settings >> log; echo DEBUG=1 > settings
+    """
+    commit = run.go_on(script).commit
+    kept = run.checkout.save_ignored(1, commit)
+    assert {label: run.git(f"diff --name-only {commit} {tip}").split() for label, tip in kept.items()} == {
+        "ignored-files": ["deps/report"],
+        "secrets": ["deps/log", "deps/prod.tfvars", "deps/settings"],
+    }
 
 
 def test_a_file_that_is_no_longer_included_stays_private_and_then_goes(run):
