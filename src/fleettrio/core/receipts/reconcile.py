@@ -289,8 +289,9 @@ class Reconciler:
                 found = self._inbox.ledger.get((MsgId(item.msg_id), Gid(item.gid))) or loaded  # a list may repeat an id
                 row = self._visible_row(item, found, host)
                 can_mark = found is None or (row is None and _may_be_marked(found, item, host))
-                must_stay = item.if_unseen and self._may_predate_restore(item)  # no other member may get it
-                if can_mark and not (must_stay or self._predates_store(item, host)):
+                is_in_doubt = self._may_predate_restore(item) or self._predates_store(item, host)
+                must_stay = item.if_unseen and is_in_doubt  # no other member may get it
+                if can_mark and not must_stay:
                     if not self._recall_limiter.try_consume(host, now.wall):
                         outcomes.append(self._outcome(item, None, host, now, RECALL_LIMIT))
                         continue
@@ -338,10 +339,9 @@ class Reconciler:
         *,
         may_arrive: bool = False,
     ) -> OutcomeEntry:
-        is_in_doubt = not may_arrive and self._may_predate_restore(item)
-        if row is not None and not (is_in_doubt and is_recall_marker(row)):
+        lost = self._predates_store(item, host) or (not may_arrive and self._may_predate_restore(item))
+        if row is not None and not (lost and is_recall_marker(row)):
             return outcome_of(self._hold_reports.explained(row, now), mode=self._roster.delivery_mode(row.gid))
-        lost = is_in_doubt or self._predates_store(item, host)
         return OutcomeEntry(
             msg_id=item.msg_id,
             gid=item.gid,

@@ -52,6 +52,17 @@ def test_message_read_after_a_restore_ends_as_drained() -> None:
     assert (alpha.sent_state(row.msg_id), alarms(alpha)) == ("drained", [])
 
 
+def test_recall_blocks_a_message_from_before_a_restore_without_denying_its_delivery() -> None:
+    world, alpha, beta, row, message = queried_too_early()
+    beta.receive(signed_query(Kind.RECALL, alpha, beta, (*row.key, row.leaf)))
+    beta.receive(message)
+    beta.start()
+    beta.open()
+    beta.receive(message)
+    world.settle()
+    assert (beta.drain("reader"), alpha.sent_state(row.msg_id)) == ([], "unconfirmed(ledger-lost)")
+
+
 @pytest.mark.parametrize("state", ["injected", "drained", "expired", "superseded"])
 def test_any_outcome_replaces_ledger_lost_and_is_not_doubted_again(state: str) -> None:
     _, alpha, beta, row, _ = queried_too_early()
