@@ -180,7 +180,6 @@ def _check_not_lost(
         superseded=message.was_superseded,
         short_lifetime=message.expires_at <= history.healed_at + (TRANSFER_S if history.has_files else DELIVERY_S),
         explained_by_a_fault=statuses and _is_explained(message, statuses[-1], history),
-        no_room_for_files=statuses and _has_no_room(message, statuses[-1], history),
         dropped=message.number in history.dropped,
         clone=_met_clone(message, history),
         large_skew=_met_large_skew(message, history),
@@ -192,12 +191,6 @@ def _check_not_lost(
     ):
         return []
     return [f"{message.name} was accepted but lost: {last} ({statuses[-1].reason if statuses else ''})"]
-
-
-def _has_no_room(task: Message, status: Status, history: History) -> bool:
-    """Return whether a pool task has failed because the host of each member lacked space for its files."""
-    is_returned = status.reason == "no-member" and status.detail.endswith(": files-quota")
-    return is_returned and bool(task.files) and task.member_hosts <= history.lacked_space
 
 
 def _is_explained(message: Message, status: Status, history: History) -> bool:
@@ -257,9 +250,6 @@ def _check_reported_in_time(
             "reported in time",
             late_delivery=min(delivery_times) > history.settled_at - RECEIPT_S,
             lost_receipt=_may_have_lost_receipt(message, history),
-            # A COORD cannot be queried, so nothing replaces a receipt that is lost with its store.
-            other_fleet=message.kind == "COORD"
-            and history.had_fault("lost store", message.to.host, since=message.sent_at),
             large_skew=_met_large_skew(message, history),
             clone=_met_clone(message, history),
         )

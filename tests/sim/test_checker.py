@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from tests.sim.checker import Exemptions, find_violations
@@ -110,26 +108,3 @@ def test_only_the_first_exemption_that_holds_is_counted():
     assert not exempt.apply("order", clone=False)
     assert exempt.apply("order", retried=[], large_skew=True, clone=True)
     assert exempt == {"order: large skew": 1}
-
-
-def test_a_task_may_lack_a_member_only_if_none_had_room_for_its_files():
-    history = sent("failed", "no-member")
-    history.statuses[0] = dataclasses.replace(history.statuses[0], detail="w1@beta: files-quota")
-    message = history.messages[1, TO.gid]
-    message.files = {"file": b""}
-    message.member_hosts = frozenset({"beta", "gamma"})
-    history.lacked_space.add("beta")
-    assert find_violations(history)
-    history.lacked_space.add("gamma")
-    assert find_violations(history) == []
-
-
-@pytest.mark.parametrize(("kind", "is_excused"), [("SEND", False), ("COORD", True)])
-def test_a_lost_store_excuses_only_a_receipt_that_cannot_be_queried(kind, is_excused):
-    history = sent("held", stores=[1])
-    history.messages[1, TO.gid].kind = kind
-    history.settled_at = 200.0
-    history.statuses.append(Status(900.0, "id", TO.gid, "injected", "", "peer", False, 10.0, 1))
-    assert find_violations(history)
-    history.record_fault("lost store", "beta")
-    assert (not find_violations(history)) == is_excused
