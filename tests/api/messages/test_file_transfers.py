@@ -5,9 +5,12 @@ import os
 import pty
 import subprocess
 import sys
+import time
 
 import pytest
 
+from fleettrio.core.model.actions import RecordSent
+from fleettrio.daemon.store.writer import Writer
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.wire.files import PUSH_BYTES
@@ -27,7 +30,21 @@ def large(tmp_path):
     return str(path)
 
 
-def test_send_on_a_terminal_fails_if_the_recipient_has_a_lower_limit(hosts, large):
+@pytest.fixture
+def slow_failure(monkeypatch):
+    """Delay the commit of a sent message's failure, so that the daemon's memory is ahead of its store."""
+    commit = Writer._commit
+
+    def delayed(writer, group):
+        actions = [action for ticket in group for action in getattr(ticket.work, "actions", ())]
+        if any(isinstance(action, RecordSent) and action.row.state == "failed" for action in actions):
+            time.sleep(1)
+        commit(writer, group)
+
+    monkeypatch.setattr(Writer, "_commit", delayed)
+
+
+def test_send_on_a_terminal_fails_if_the_recipient_has_a_lower_limit(hosts, large, slow_failure):
     alpha, beta = hosts
     beta.stop()
     with beta.paths.config_file.open("a") as config:

@@ -185,8 +185,12 @@ class Store:
     async def _flush(self) -> None:
         """Commit the deferred transactions."""
         if self._writer.has_deferred:
-            with contextlib.suppress(StoreError):  # a failed write leaves nothing to read
-                await self.submit((), WallMs(0)).done()
+            await self.wait_for_commits()
+
+    async def wait_for_commits(self) -> None:
+        """Wait until reads see every transaction that has been submitted."""
+        with contextlib.suppress(StoreError):  # a failed write leaves nothing to read
+            await self.submit((), WallMs(0)).done()
 
     async def _read(self, query: Callable[[sqlite3.Connection], T], *, allow_stale: bool = False) -> T:
         if not allow_stale:

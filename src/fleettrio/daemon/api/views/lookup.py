@@ -49,6 +49,9 @@ class Lookup:
             text = f"{message_id!r} is too short for a message id, which needs at least its last {MIN_ID_CHARS} digits"
             raise CallError(USAGE, "usage", text, *FIND_ID)
         inbox, sent_rows = await self._store.find(message_id, allow_stale=or_older)
+        if not or_older and any(self._gateway.outbox.latest(row).state != row.state for row in sent_rows):
+            await self._store.wait_for_commits()  # another call may have reported the change already
+            inbox, sent_rows = await self._store.find(message_id)
         if not inbox and not sent_rows:  # the message may be accepted but not yet committed
             sent_rows = [row for row in self._gateway.outbox.rows.values() if row.msg_id.endswith(message_id)]
         ids = {row.msg_id for row in inbox} | {row.msg_id for row in sent_rows}
