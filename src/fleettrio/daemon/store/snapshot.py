@@ -30,7 +30,7 @@ from fleettrio.core.notify.failures import ENDINGS_PREFIX, REPORTED_PREFIX
 from fleettrio.core.state.clock_guard import CREATED_SETTING
 from fleettrio.core.state.open_requests import FOLLOW_MS, MAX_REQUESTS
 from fleettrio.daemon.store import queries
-from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
+from fleettrio.daemon.store.errors import STATEMENT_ERRORS, is_corrupt, store_error
 from fleettrio.daemon.store.integrity import open_read_only
 from fleettrio.daemon.store.outcome import AWAITS_REPLY, OUTCOME
 from fleettrio.daemon.store.schema import DELIVERED, OPEN, UNANSWERED, UNFINISHED
@@ -120,7 +120,8 @@ _UNREPORTED = (
     " AND at > coalesce((SELECT CAST(value AS INTEGER) FROM setting"
     f" WHERE key = iif({OUTCOME} IN ('failed', 'expired'), ?, ?) || outbox.sender), 0) ORDER BY at"
 )
-_PENDING_KEYS = "SELECT msg_id, gid FROM outbox CROSS JOIN bus USING (msg_id, gid) WHERE owes <> '' ORDER BY bus.rowid"
+_PENDING_KEYS = "SELECT msg_id, gid FROM outbox WHERE owes <> '' ORDER BY msg_id"
+_STORED_KEYS = "SELECT msg_id, gid FROM outbox CROSS JOIN bus USING (msg_id, gid) WHERE owes <> '' ORDER BY bus.rowid"
 
 
 def load_contents(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
@@ -152,11 +153,16 @@ def load_contents(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
             next_seq=int(run(_NEXT_SEQ).fetchone()[0]),
         )
     finally:
-        run("COMMIT")
+        run("ROLLBACK")  # a commit fails once a read has met damage
 
 
 def _resend_bodies(connection: sqlite3.Connection) -> dict[Key, bytes]:
-    keys = connection.execute(_PENDING_KEYS).fetchall()
+    try:
+        keys = connection.execute(_STORED_KEYS).fetchall()
+    except sqlite3.DatabaseError as error:
+        if not is_corrupt(error):
+            raise
+        keys = connection.execute(_PENDING_KEYS).fetchall()  # damage to `bus` must not prevent a start
     found, _ = queries.messages(connection, keys)
     return {key: message.body for key, message in zip(keys, found, strict=True) if message}
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import sqlite3
 from pathlib import Path
 
 import msgspec
@@ -11,7 +13,7 @@ from fleettrio._accel import leaf_of
 from fleettrio.core.model.actions import KeepBody, RecordJob, RecordSent
 from fleettrio.core.model.rows import Owed, ScheduledJob, SentState
 from fleettrio.daemon.store.backup import restore
-from fleettrio.daemon.store.snapshot import pending_work
+from fleettrio.daemon.store.snapshot import load_contents, pending_work
 from fleettrio.daemon.store.store import Store, open_store
 from tests.unit.daemon.store.rows import NOW, sent_row
 
@@ -60,3 +62,22 @@ async def test_queued_messages_load_in_the_order_of_their_storing(store: Store) 
     rows = [msgspec.structs.replace(row, leaf=leaf_of(row.header, b"text")) for row in rows]
     await store.submit([*map(RecordSent, rows), *(KeepBody(*row.key, b"text") for row in rows)], NOW).done()
     assert [*(await store.load()).resend_bodies] == [row.key for row in rows]
+
+
+async def test_store_loads_although_the_index_of_bodies_is_damaged(store: Store, tmp_path: Path) -> None:
+    row = sent_row(1, state=SentState.QUEUED, owes=Owed.MESSAGE)
+    await store.submit([RecordSent(row), KeepBody(*row.key, b"text")], NOW).done()
+    copy = tmp_path / "copy.db"
+    with contextlib.closing(sqlite3.connect(store.path)) as connection:
+        connection.execute("VACUUM INTO ?", (str(copy),))
+    with contextlib.closing(sqlite3.connect(copy)) as connection:
+        query = "SELECT (rootpage - 1) * page_size FROM sqlite_master, pragma_page_size WHERE tbl_name = 'bus'"
+        offsets = connection.execute(f"{query} AND type = 'index'").fetchall()
+    assert offsets
+    with copy.open("r+b") as file:
+        for (offset,) in offsets:
+            file.seek(offset)
+            file.write(bytes(64))
+    with contextlib.closing(sqlite3.connect(copy, isolation_level=None)) as connection:
+        contents = load_contents(connection, NOW)
+    assert (contents.sent, contents.resend_bodies) == ((row,), {})
