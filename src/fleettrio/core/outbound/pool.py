@@ -417,7 +417,7 @@ class Pools:
         actions = self.hand_out(now)
         for row in [self._outbox.tasks[msg_id] for msg_id in self._returned]:
             if self._is_hopeless(row, now):
-                actions += self._outbox.end_queued(row, SentState.FAILED, now, NO_MEMBER, row.detail)
+                actions += self._outbox.end_queued(row, SentState.FAILED, now, _last_reason(row), row.detail)
         reserved = _Reserved()
         for msg_id, check_at in list(self._handed_out.items()):
             held = self._row(msg_id)
@@ -524,6 +524,11 @@ class Pools:
     def undo_drop(self, action: DropJob, _: Now) -> None:
         """Keep a job that the store failed to delete."""
         self._remember(action.row)
+
+
+def _last_reason(queued: SentRow) -> str:
+    """Return why a returned task fails, as `reclaim` would have reported it had no other member been left then."""
+    return next((last.reason for last in handoffs_of(queued)[-1:] if last.reason in _MEMBER_UNFIT), NO_MEMBER)
 
 
 def _may_repeat(row: SentRow, task: _Task) -> bool:

@@ -126,6 +126,19 @@ def test_refused_task_does_not_wait_for_a_revoked_member(tmp_path):
     assert alpha.sent_state(task) == "failed(files-quota)"
 
 
+def test_refusal_just_after_the_senders_start_keeps_its_reason(tmp_path):
+    world = FileWorld(tmp_path)
+    for host in world.hosts[1:]:
+        host.file_limits = msgspec.structs.replace(host.file_limits, store_bytes=1_000)
+        host.start()
+        host.open()
+    task = file_task(world, some_bytes(5_000))
+    world.pass_time(2)
+    assert world.hosts[0].sent(task).is_queued
+    world.pass_time(12)
+    assert world.hosts[0].sent_state(task) == "failed(files-quota)"
+
+
 def test_files_go_along_to_the_next_attempt(tmp_path):
     world, data = FileWorld(tmp_path), some_bytes(5_000)
     alpha, beta, gamma = world.hosts
