@@ -140,7 +140,9 @@ def _paths(results: Results) -> str:
         if remote := None if "." in path else rows.get(f"G14.{path}"):
             lines.append((path, _value(local.measured, "ms"), _value(remote.measured, "ms")))
     adapter = [row for row_id, row in rows.items() if row_id.startswith("latency.acp.")]
-    costs = " and ".join(_value(row.measured, row.unit) for row in adapter)
+    costs = " and ".join(
+        _value(row.measured, row.unit) if row.measured > 0 else "no measurable delay" for row in adapter
+    )
     return _table(("Path", "Local", "Remote"), lines) + (f"\nThe ACP adapter adds {costs}.\n" if costs else "")
 
 
