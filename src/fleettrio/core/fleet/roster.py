@@ -216,6 +216,8 @@ class Roster:
         self._resolved: dict[str, Target] = {}
         self._resolved_at = (0, 0)
         """The local and remote change counts for which the `_resolved` cache is valid. Most sends reuse an address."""
+        self._complete_at: dict[HostId, WallMs] = {}
+        """When a host's latest heartbeat arrived, if it showed that all its entities are known."""
         self._gone: dict[Gid, tuple[str, HostId]] = {}
         """The name and host of each removed entity, oldest first."""
         self.rev = rev
@@ -340,6 +342,11 @@ class Roster:
     def is_removed(self, gid: Gid) -> bool:
         """Return whether this process has seen the entity being removed."""
         return gid in self._gone
+
+    def is_unlisted(self, gid: Gid, host: HostId, since: WallMs) -> bool:
+        """Return whether a heartbeat after `since` has shown that its host has no such entity."""
+        is_known = self.knows(gid) or gid == gateway_of(self._me.fleet_id, host)
+        return not is_known and self._complete_at.get(host, 0) > since
 
     def address(self, gid: Gid, host: HostId) -> str:
         """Return `name@host` for display, even for a removed entity. A short gid stands in for an unknown name."""
@@ -568,6 +575,7 @@ class Roster:
             we_refuse="",
         )
         self.peers[peer.host] = merged
+        self._complete_at[peer.host] = WallMs(0) if rev_differs else peer.heard_at
         is_first = known is None or known.epoch != peer.epoch or peer.host not in self._seen_this_session
         self._seen_this_session.add(peer.host)
         return merged, is_first, rev_differs
@@ -607,6 +615,7 @@ class Roster:
     def forget(self, host: HostId) -> None:
         """Remove a host and its entities."""
         self.peers.pop(host, None)
+        self._complete_at.pop(host, None)
         self.maybe_seen_until.pop(host, None)
         self.peer_digests.pop(host, None)
         self.peer_pauses.pop(host, None)

@@ -227,7 +227,8 @@ class Backlog:
             actions = [KeepBody(*key, body), *self._outbox.set_owed(row, Owed.MESSAGE, now)]
         if key not in self._stored or result == "outcome-unknown":  # a late confirm may still arrive
             return actions
-        if result == "unroutable" and self._roster.is_removed(row.gid):
+        is_gone = self._roster.is_removed(row.gid) or self._roster.is_unlisted(row.gid, row.to_host, row.ts)
+        if result == "unroutable" and is_gone:
             return self._release(row, now)
         self._make_due(row)
         if result not in _LINK_DOWN:

@@ -171,6 +171,21 @@ def test_queued_message_fails_if_its_recipient_was_removed() -> None:
     assert alpha.sent_state(msg_id) == "failed(unroutable)"
 
 
+def test_queued_message_fails_if_its_recipient_was_removed_before_a_restart() -> None:
+    world, alpha, beta = pair()
+    alpha.run(ev.LinkBlocked("low on disk"))
+    msg_id = alpha.send("worker@beta", queue=True)
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
+    world.settle()
+    alpha.start()
+    alpha.open()
+    for _ in range(3):
+        beta.run(ev.HeartbeatDue())
+        world.settle()
+        alpha.wait(backlog.RETRY_S)
+    assert alpha.sent_state(msg_id) == "failed(unroutable)"
+
+
 def test_queued_message_fails_if_its_host_is_revoked() -> None:
     _, alpha, _ = pair()
     alpha.run(LOST)
