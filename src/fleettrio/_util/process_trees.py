@@ -7,14 +7,13 @@ drops its environment, leaves its session and loses its parent escapes. Trees ca
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import os
 import signal
 import time
 
 from fleettrio._util.environment import TREE_PREFIX
-from fleettrio._util.processes import environment_of, running_pids, status_of
+from fleettrio._util.processes import environment_of, running_pids, signal_all, status_of
 
 __all__ = ("end_tree", "tree_mark")
 
@@ -37,9 +36,10 @@ def end_tree(name: str, grace_s: float = 2.0) -> bool:
         now = time.monotonic()
         if now > kill_at + _KILL_S:
             return False
-        for pid in members if now >= kill_at else members.keys() - signalled.keys():
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.kill(pid, signal.SIGKILL if now >= kill_at else signal.SIGTERM)
+        if now >= kill_at:
+            signal_all(members, signal.SIGKILL)
+        else:
+            signal_all(members.keys() - signalled.keys(), signal.SIGTERM)
         signalled |= members
         time.sleep(_POLL_S)
     return True

@@ -21,7 +21,7 @@ import stat
 import struct
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
@@ -48,6 +48,7 @@ __all__ = (
     "is_running",
     "running_pids",
     "session_members",
+    "signal_all",
     "status_of",
     "suspend",
     "user_of",
@@ -228,6 +229,16 @@ def session_members(leader: int, started: int) -> Iterator[int]:
         member = status_of(pid) if _session_of(pid) == leader else None
         if member is not None and not member.is_zombie and (is_wall_time or member.started >= started):
             yield pid
+
+
+def signal_all(pids: Iterable[int], signum: int) -> None:
+    """Signal parents before their children. A shell whose child ended first would run its next command."""
+    parents = {pid: status.ppid for pid in pids if (status := status_of(pid))}
+    while eldest := [pid for pid, parent in parents.items() if parent not in parents]:
+        for pid in eldest:
+            del parents[pid]
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, signum)
 
 
 def suspend(pid: int) -> None:

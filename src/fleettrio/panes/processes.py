@@ -6,13 +6,12 @@ process other than the one that was originally started.
 
 from __future__ import annotations
 
-import os
 import signal
 
 import msgspec
 import trio
 
-from fleettrio._util.processes import is_running, session_members, status_of
+from fleettrio._util.processes import is_running, session_members, signal_all, status_of
 
 __all__ = ("Process", "end_process", "process_of")
 
@@ -44,21 +43,13 @@ async def end_process(process: Process) -> None:
 
     After cancellation the processes may still be running.
     """
-    _signal_session(process, signal.SIGHUP)
-    _signal_session(process, signal.SIGTERM)
+    signal_all(_remaining(process), signal.SIGHUP)
+    signal_all(_remaining(process), signal.SIGTERM)
     with trio.move_on_after(GRACE_PERIOD_S):
         while _remaining(process):  # noqa: ASYNC110 - only child processes can be awaited
             await trio.sleep(POLL_S)
         return
-    _signal_session(process, signal.SIGKILL)
-
-
-def _signal_session(process: Process, signum: signal.Signals) -> None:
-    for pid in _remaining(process):
-        try:
-            os.kill(pid, signum)
-        except (ProcessLookupError, PermissionError):
-            continue
+    signal_all(_remaining(process), signal.SIGKILL)
 
 
 def _remaining(process: Process) -> set[int]:

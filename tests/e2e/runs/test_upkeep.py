@@ -30,7 +30,7 @@ def host():
 def server(host, repo, tmp_path):
     """Start a run, and return the pid of a server that its second task has started. That task's next attempt passes."""
     file = tmp_path / "server"
-    hang = f"touch half; setsid sleep 600 >/dev/null 2>&1 & echo $! > {file}; exec sleep 600"
+    hang = f"touch half; setsid sleep 600 >/dev/null 2>&1 & echo $! > {file}; sleep 600"
     tasks = [f"DO: mkdir {tmp_path}/once && touch a", f"hunter2 DO: test -e {file} || {{ {hang}; }}; touch b"]
     started = run(host, repo, tasks, "--check", "true", "--attempts", "1")
     assert started.code == 0, started.err

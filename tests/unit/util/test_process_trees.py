@@ -4,8 +4,12 @@ import os
 import subprocess
 import sys
 
+import pytest
+import trio
+
 from fleettrio._util.process_trees import end_tree, tree_mark
-from fleettrio._util.processes import is_running
+from fleettrio._util.processes import is_running, wait_for_exit
+from fleettrio.panes.processes import end_process, process_of
 
 LEAVES_SERVERS = """
 import signal, subprocess
@@ -29,3 +33,24 @@ def test_orphans_end_and_other_trees_stay(tmp_path):
         assert [is_running(pid) for pid in first + second] == [False] * 3 + [True] * 3
     finally:
         assert end_tree(f"{tmp_path}/2", grace_s=0)
+
+
+@pytest.mark.parametrize("is_tree", [False, True], ids=["session", "tree"])
+def test_no_shell_runs_its_next_command(tmp_path, monkeypatch, is_tree):
+    """The pids are spread out, so that a set does not happen to list them in order."""
+    script = """
+    nest() { seq 20 | xargs -n1 true; if [ $1 = 0 ]; then echo; exec sleep 300; fi; (nest $(($1 - 1))); : > next; }
+    nest 12
+    """
+    kill = os.kill
+    monkeypatch.setattr(os, "kill", lambda pid, signum: (kill(pid, signum), wait_for_exit(pid, 0.1)))
+    env = os.environ | tree_mark(str(tmp_path))
+    with subprocess.Popen(
+        ["sh", "-c", script], cwd=tmp_path, env=env, stdout=subprocess.PIPE, start_new_session=True
+    ) as shell:
+        shell.stdout.readline()
+        if is_tree:
+            assert end_tree(str(tmp_path))
+        else:
+            trio.run(end_process, process_of(shell.pid))
+    assert not (tmp_path / "next").exists()
