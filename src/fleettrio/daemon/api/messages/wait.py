@@ -263,7 +263,7 @@ class WaitMethods:
         keys = [key for row in rows if row.answered_by and (key := (row.answered_by, row.sender)) not in offered]
         stored = await self._store.lookup_inbox(keys) if keys else []
         if not all(stored):  # the core knows of a reply before its commit, which a read does not wait for
-            await self._store.submit((), self._executor.clock.now().wall).failure()
+            await self._store.wait_for_commits()
             stored = await self._store.lookup_inbox(keys)
         return [row for row in stored if row is not None and row.state is not InboxState.FAILED]
 
