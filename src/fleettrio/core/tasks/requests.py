@@ -156,7 +156,7 @@ class Requests:
             if not name and row.msg_id != pending.notice:
                 continue
             changed.append(task)
-            if row.state is InboxState.INJECTING and task.is_between_turns:
+            if row.state is InboxState.INJECTING and task.is_between_turns and task.hop:  # or it never had a turn
                 pending.carrier = row.msg_id if not name or pending.is_continued_by(name) else pending.carrier
             if not name:
                 pending.notice = pending.notice if row.state in _UNREAD else None

@@ -160,3 +160,20 @@ def test_a_turn_that_the_work_of_no_open_task_has_started_holds_none(ended, held
     worker.run(ev.TurnSeen(worker.gid, "woken"), ev.WorkEnded(worker.gid, ended, "woken"))
     worker.run(ev.WorkStarted(worker.gid, "b", ev.SUBAGENT, "woken"))
     assert [*beta.gateway.tasks.get(worker.gid, task).pending.work] == held_by
+
+
+def test_the_result_of_a_request_does_not_answer_a_task_that_no_turn_has_received():
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    helper = Model(world, beta, "helper")
+    task = alpha.send("worker@beta")
+    world.settle()
+    worker.run(ev.AgentReserved(worker.gid, task))
+    beta.send("helper", sender="worker")  # from a background command, while the task is being pasted
+    worker.run(ev.Injected(worker.gid, task, "unconfirmed", "tmux"), ev.AgentSeen(worker.gid, "idle", True))
+    worker.wait(GRACE_S)
+    helper.take()
+    helper.end(b"42")
+    worker.take()
+    worker.end(b"Something else.")
+    assert (alpha.sent(task).state, alpha.sent(task).answer) == ("unconfirmed", "ended")
