@@ -169,7 +169,7 @@ async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, no
     for publish, (header, body, leaf), (sig, proof) in zip(batch, encoded, signatures, strict=True):
         signed.append(Signed(publish, header, body, leaf, sig, proof))
         for row in () if publish.sealed else publish.sent:
-            current = _current(row, realm) if row.has_other_copy or row.owes else row
+            current = _current(row, realm)
             records.append(RecordSent(msgspec.structs.replace(current, wire_leaf=leaf), body=publish.body))
         if publish.key_record:
             records.append(publish.key_record)
@@ -189,7 +189,7 @@ async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, no
 
 
 def _current(row: SentRow, realm: Realm) -> SentRow:
-    """Return the row of a resent message, for whose earlier copy a receipt may have arrived while it was queued."""
+    """Return the row to store. While it was queued, a revocation or an earlier copy's receipt may have ended it."""
     latest = realm.gateway.outbox.get(row.key)
     return latest if latest and latest.state not in AWAITING_CONFIRM else row
 
