@@ -113,6 +113,9 @@ def _met_large_skew(message: Message, history: History) -> bool:
 
 
 def _may_have_lost_receipt(message: Message, history: History) -> bool:
+    """Another fleet's host is never queried, so nothing replaces a receipt that it loses with its store."""
+    if message.kind == "COORD" and history.had_fault("lost store", message.to.host, since=message.sent_at):
+        return True
     return history.had_fault("lost receipt", (message.to.host, message.sender.host), since=message.sent_at)
 
 
@@ -266,7 +269,7 @@ def _check_not_refused(message: Message, statuses: list[Status], history: Histor
     refused = [reason for reason in failures if reason.startswith(("refused", RECIPIENT_GONE))]
     if message.to.gid in history.removed:
         refused = [reason for reason in refused if RECIPIENT_GONE not in reason]
-    refused = [reason for reason in refused if not reason.startswith(history.resent_after.get(message.key, ()))]
+    refused = [reason for reason in refused if not reason.startswith(history.explained_refusals.get(message.key, ()))]
     if refused and not exempt.apply(
         "not refused",
         missing_key=history.has_missing_key and all(reason.startswith(UNDECRYPTABLE) for reason in refused),

@@ -254,8 +254,8 @@ class History:
         """When each kind of fault last affected a host, a pair of hosts, a party's gid or a message's id."""
         self.has_missing_key = False
         """Whether a host retired or lacked a key for which messages may have been sealed."""
-        self.resent_after: dict[tuple[int, Gid], tuple[str, ...]] = {}
-        """For each reply that was resent under its sender's new key, the refusals that the former key can explain."""
+        self.explained_refusals: dict[tuple[int, Gid], tuple[str, ...]] = {}
+        """For each message, the refusals that a change of its sender's key explains. All other checks apply."""
         self.has_large_skew = False
         """Whether clock skew may have made hosts reject each other's messages, including receipts."""
         self.spoiled: set[tuple[str, Content, str]] = set()

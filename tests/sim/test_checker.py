@@ -95,6 +95,24 @@ def test_only_a_fault_between_its_hosts_excuses_a_late_receipt(fault, elsewhere,
     assert find_violations(history) == []
 
 
+@pytest.mark.parametrize(("kind", "host"), [("COORD", "beta"), ("COORD", "gamma"), ("SEND", "beta")])
+def test_a_lost_store_excuses_a_late_receipt_only_from_another_fleet(kind, host):
+    history = sent("held", stores=[1])
+    history.messages[1, TO.gid].kind = kind
+    history.settled_at = 200.0
+    history.statuses.append(Status(900.0, "id", TO.gid, "injected", "", "peer", False, 10.0, 1))
+    history.record_fault("lost store", host)
+    assert (find_violations(history) == []) == ((kind, host) == ("COORD", "beta"))
+
+
+@pytest.mark.parametrize("stores", [[], [1]])
+def test_a_message_with_an_explained_refusal_must_still_not_be_delivered(stores):
+    history = sent("failed", "refused: key-generation at beta", stores=stores)
+    assert find_violations(history)
+    history.explained_refusals[1, TO.gid] = ("refused: key-generation",)
+    assert bool(find_violations(history)) == bool(stores)
+
+
 @pytest.mark.parametrize("exemption", [REVOKED, "erased", "sender replaced"])
 @pytest.mark.parametrize(("store", "codes"), [(1, ["P2"]), (2, ["P2"]), (CLONE_STORE, [])])
 def test_only_a_clone_may_inject_an_exempt_message_again(exemption, store, codes):

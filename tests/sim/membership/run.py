@@ -242,10 +242,8 @@ class KeyChanges(Feature):
                 self.violations.append(f"R4 {message.name} was refused after it was reported as possibly delivered")
             if is_forgotten:
                 history.exempt[key] = "sender replaced"
-            elif is_refused and self.hosts[message.sender.host].has_rotated and key not in delivered:
-                history.exempt[key] = "key refused"
-            elif is_refused and self.hosts[message.sender.host].has_rotated and message.kind == "REPLY":
-                history.resent_after[key] = KEY_REFUSALS
+            elif is_refused and self.hosts[message.sender.host].has_rotated:
+                history.explained_refusals[key] = KEY_REFUSALS
         history.exempt_revoked()
 
 

@@ -255,6 +255,7 @@ class Checker:
             LEDGER_LOST: self._has_lost_store(model, message.sent_at if self._has_true_clocks else 0.0),
             HOST_REVOKED: not history.cut_off.isdisjoint((message.sender.host, model.party.host)),
             f"refused: {HOST_REVOKED} at {model.party.host}": model.party.host in history.cut_off,
+            f"refused: revoked at {model.party.host}": message.sender.host in history.cut_off,
             REPLY_FAILED: any(one.msg_id in replies and one.state in NOT_DELIVERED for one in history.statuses)
             or bool(task and task.tried_to_reply and not replies),
         }
