@@ -455,7 +455,7 @@ class TaskTracker:
                 is_typed=is_typed,
                 may_read=self._may_read(task, tasks[0].joined or tasks[0].row.from_host),
                 may_peek=self._may_peek(task.row.from_host),
-                has_work=task.pending.has_work,
+                has_work=task.pending.has_work or bool(task.pending.missed),
                 stalls=stalls,
             )
             actions += self._complete(task, decide(event, facts), now, next(ids, None), len(tasks))

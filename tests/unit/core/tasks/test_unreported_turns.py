@@ -177,3 +177,26 @@ def test_the_result_of_a_request_does_not_answer_a_task_that_no_turn_has_receive
     worker.take()
     worker.end(b"Something else.")
     assert (alpha.sent(task).state, alpha.sent(task).answer) == ("unconfirmed", "ended")
+
+
+def test_no_turn_answers_before_the_model_is_told_of_a_result_that_it_may_have_missed():
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    helper = Model(world, beta, "helper")
+    task = alpha.send("worker@beta")
+    worker.take()
+    worker.start("a")
+    beta.send("helper", sender="worker")
+    worker.end(b"Started.")
+    helper.take()
+    helper.end(b"42")
+    result = worker.queued()[0].msg_id
+    worker.run(ev.AgentReserved(worker.gid, result), ev.Injected(worker.gid, result, "unconfirmed", "tmux"))
+    worker.turn = "woken"
+    worker.run(ev.TurnSeen(worker.gid, "woken"), ev.WorkEnded(worker.gid, "a", "woken"))
+    worker.end(b"Still waiting for the helper.")
+    assert alpha.sent(task).answer == ""
+    worker.wait(RESUME_S)
+    worker.take()
+    worker.end(b"It says 42.")
+    assert alpha.sent(task).answer == "auto"
