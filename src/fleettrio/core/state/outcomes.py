@@ -284,7 +284,7 @@ def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: Sou
 
 def _turn_ended_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str, Any]:
     """Return the changes for a turn that ended without a reply. A later reply still counts."""
-    is_settled = row.said_by is Source.PEER and row.state not in REPLY_COMPATIBLE_STATES
+    is_settled = row.said_by is Source.PEER and row.state not in REPLY_COMPATIBLE_STATES and not is_refusal(row)
     is_known = row.answer is Answer.ENDED and row.state is not SentState.UNCONFIRMED
     if said_by is not Source.PEER or row.answered_by or is_known or is_settled:
         return {}

@@ -158,6 +158,13 @@ def test_delivery_receipt_overrides_earlier_refusal() -> None:
     assert not [n for n in alpha.journal if n.what == "contradiction"]
 
 
+def test_end_of_a_turn_overrides_earlier_refusal():
+    _, alpha, beta, _, message = three_hosts()
+    alpha.receive(failed(beta, alpha, *message, reason="refused: signature at beta"))
+    alpha.receive(outcome(beta, alpha, (*message, "ended")))
+    assert (alpha.sent_state(message[0]), alpha.sent(message[0]).answer) == ("injected", "ended")
+
+
 def test_message_held_after_refusal_is_recalled_on_expiry() -> None:
     _, alpha, beta, _, message = three_hosts()
     alpha.receive(failed(beta, alpha, *message, reason="refused: signature at beta"))
