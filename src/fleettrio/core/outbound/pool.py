@@ -528,7 +528,8 @@ class Pools:
 
 def _last_reason(queued: SentRow) -> str:
     """Return why a returned task fails, as `reclaim` would have reported it had no other member been left then."""
-    return next((last.reason for last in handoffs_of(queued)[-1:] if last.reason in _MEMBER_UNFIT), NO_MEMBER)
+    reasons = (last.reason for last in handoffs_of(queued)[-1:])
+    return next((reason for reason in reasons if refusal_reason(reason) in _MEMBER_UNFIT), NO_MEMBER)
 
 
 def _may_repeat(row: SentRow, task: _Task) -> bool:

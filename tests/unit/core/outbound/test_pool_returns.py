@@ -8,6 +8,7 @@ from fleettrio.core.model import requests as ask
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import fleet_of
 from tests.support.core.files import FileWorld, content_of, some_bytes
+from tests.support.core.messages import failed
 from tests.support.core.pools import ModelPool, run
 
 
@@ -149,3 +150,14 @@ def test_files_go_along_to_the_next_attempt(tmp_path):
     beta.run(ask.FailureReported(beta.call(), beta.row(task, "other"), "no good"))
     world.pass_time(2)
     assert (gamma.drain("other"), gamma.file("alpha", data)) == ([task], data)
+
+
+def test_a_late_failure_keeps_the_refusal_of_the_last_member():
+    pool = ModelPool("only@beta")
+    pool.restart(pool.alpha)
+    pool.world.route = lambda *_: None
+    row = pool.alpha.sent(task := pool.send())
+    pool.alpha.receive(failed(pool.beta, pool.alpha, *row.key, row.leaf, reason="refused: malformed at beta"))
+    assert pool.holder(task) == "queued"
+    pool.wait(12)
+    assert pool.outcome(task) == "failed(refused: malformed at beta)"
