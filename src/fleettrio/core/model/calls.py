@@ -18,7 +18,7 @@ import msgspec
 
 from fleettrio.core.model.actions import Action, Fail, Resolve
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
-from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow, SentState
+from fleettrio.core.model.rows import Entity, InboxRow, Key, Owed, SentRow, SentState
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId, MsgId
 
@@ -43,6 +43,7 @@ __all__ = (
 
 NO_CALL = 0
 """The call id of sends that the gateway initiates itself, for which no client is waiting."""
+_PUBLISHED = (SentState.CONFIRMED, SentState.OUTCOME_UNKNOWN)
 AWAITING_CONFIRM = frozenset({SentState.ACCEPTED, SentState.WRITTEN})
 
 
@@ -64,6 +65,14 @@ class Accepted(msgspec.Struct, frozen=True):
     """Result of a send, reply or retry, once the publish result is known for every recipient."""
 
     rows: tuple[SentRow, ...]
+
+    def without_commit(self) -> Accepted | None:
+        """Return the result that holds if its commit fails. After an error, a published task would be sent twice."""
+        if any(row.recalling or row.kind == "REPLY" or row.state is SentState.QUEUED for row in self.rows):
+            return None
+        if not any(row.wire_leaf and row.state in _PUBLISHED for row in self.rows):
+            return None
+        return Accepted(tuple(msgspec.structs.replace(row, owes=Owed.NOTHING) for row in self.rows))
 
 
 class Offered(msgspec.Struct, frozen=True):

@@ -30,6 +30,7 @@ from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
+from fleettrio.core.model.calls import Accepted
 from fleettrio.core.model.events import (
     AgentEnded,
     AgentFoundReady,
@@ -393,10 +394,13 @@ class Executor(Requester):
         COUNTERS.count("store-failed")
         calls: list[int] = []
         for action in effects:
-            if isinstance(action, do.Resolve) and not action.needs_commit:
-                self.dispatch(action)
-            elif isinstance(action, do.Resolve | do.Fail):
-                calls.append(action.call)
+            match action:
+                case do.Resolve(needs_commit=False):
+                    self.dispatch(action)
+                case do.Resolve(call, Accepted() as result) if published := result.without_commit():
+                    self.dispatch(do.Resolve(call, published))
+                case do.Resolve(call) | do.Fail(call):
+                    calls.append(call)
         failed = StoreFailed(str(error), tuple(reversed(records)), tuple(calls))
         await self.handle(failed, *follow_ups, *filter(None, (_skipped(action, str(error)) for action in effects)))
 

@@ -72,6 +72,20 @@ async def test_nothing_is_published_before_it_is_stored(tmp_path: Path, memory: 
         assert isinstance(result, Accepted)
 
 
+@pytest.mark.parametrize("queue", [False, True])
+async def test_a_published_message_is_not_refused_when_the_store_fails(tmp_path, memory, monkeypatch, queue):
+    async with two_hosts(tmp_path, memory) as (alpha, _):
+        apply_result = alpha.gateway.outbox.on_publish_result
+
+        def lose_confirm(key, _result, detail, now):
+            alpha.store.refuses_writes = True
+            return apply_result(key, "outcome-unknown", detail, now)
+
+        monkeypatch.setattr(alpha.gateway.outbox, "on_publish_result", lose_confirm)
+        _, result = await alpha.send("worker@beta", queue=queue)
+        assert [(row.state, row.is_queued) for row in result.rows] == [("outcome-unknown", False)]
+
+
 async def test_publisher_commit_timeout_stops_the_daemon(
     tmp_path: Path, memory: MemoryBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
