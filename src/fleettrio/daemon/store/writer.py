@@ -6,13 +6,15 @@ Invariants:
   deferred outbox update can be overtaken, by transactions that write other rows (`store.delayed`).
 - All queued transactions, up to `GROUP_LIMIT`, share one commit and one fsync. The writer never waits for a group to
   fill, but a deferred transaction (`may_wait`) waits for the next commit until it is due.
-- An invalid transaction fails alone. A commit or disk error fails the whole group.
+- An invalid transaction fails alone. A commit or disk error fails the whole group. The deferred transactions at the
+  start of the first such group join the next commit, because nobody waits for them to roll back their changes.
 - Waiters are woken after the commit, never before.
 """
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import math
 import os
 import queue
@@ -77,6 +79,8 @@ class Writer:
         self._deferred: deque[Ticket] = deque()
         """Deferred transactions, some of which may have been committed. Only the Trio thread uses this."""
         self._delayed = DelayedUpdates[Ticket]()
+        self._unwritten: list[Ticket] | None = None
+        """The deferred transactions to try again, or None unless the last commit failed."""
         self._idle_s = TRUNCATE_AFTER_S
         """Idle time before the next checkpoint, or infinity if none is needed."""
         self._truncates = True
@@ -176,6 +180,8 @@ class Writer:
 
     def _commit(self, group: list[Ticket]) -> None:
         self.transactions += len(group)
+        if self._unwritten:
+            group = [*self._unwritten, *group]
         try:
             if self._connection.in_transaction:  # a disk error made the previous rollback fail
                 self._connection.execute("ROLLBACK")
@@ -192,15 +198,24 @@ class Writer:
             if counter:
                 counter.committed()
             self.commits += 1
+            self._unwritten = None
             self._idle_s = TRUNCATE_AFTER_S if self._truncates else IDLE_S
         except sqlite3.Error as error:
             for ticket in group:
                 ticket.fail(store_error(error, "writing the store"))
             self._roll_back()
             self.health.on_error(store_error(error, "writing the store"))
+            self._keep_deferred(group, error)
         else:
             if not is_batched:
                 self._run_after_commit(group)
+
+    def _keep_deferred(self, failed: list[Ticket], error: sqlite3.Error) -> None:
+        """Choose the transactions to try again. One that meets a damaged page would fail every later commit."""
+        if not is_fatal(error) or store_error(error, "").reason == "corrupt":
+            self._unwritten = []
+        elif self._unwritten is None:  # a later one may build on a change that is rolled back
+            self._unwritten = list(itertools.takewhile(lambda ticket: ticket.may_wait, failed))
 
     def _run_after_commit(self, group: list[Ticket]) -> None:
         for ticket in group:

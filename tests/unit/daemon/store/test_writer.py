@@ -82,6 +82,24 @@ async def test_deferred_transactions_join_next_commit_in_order(writer: Writer, t
     assert stored(tmp_path / "store.db", "SELECT value FROM setting WHERE key = 'order'") == [("2",)]
 
 
+@pytest.mark.parametrize(("code", "kept"), [(sqlite3.SQLITE_FULL, [("kept",)]), (sqlite3.SQLITE_CORRUPT, [])])
+async def test_deferred_transactions_outlast_failed_commits_unless_the_store_is_damaged(writer, tmp_path, code, kept):
+    def fail(_connection):
+        error = sqlite3.DatabaseError()
+        error.sqlite_errorcode = code
+        raise error
+
+    writer._connection.execute("PRAGMA query_only = ON")
+    writer.submit(Transaction([RecordSetting("kept", "deferred")], NOW), may_wait=True)
+    assert await writer.submit(Transaction([commit(1)], NOW)).failure()
+    assert await writer.submit(Transaction([RecordSetting("later", "deferred")], NOW), may_wait=True).failure()
+    writer._connection.execute("PRAGMA query_only = OFF")
+    assert await writer.submit(fail).failure()
+    await writer.submit(Transaction([commit(3)], NOW)).done()
+    assert stored(tmp_path / "store.db", "SELECT key FROM setting WHERE value = 'deferred'") == kept
+    assert stored(tmp_path / "store.db", "SELECT msg_id FROM ledger") == [(msg_id(3),)]
+
+
 async def test_deferred_transaction_commits_alone_after_timeout(writer: Writer) -> None:
     with trio.fail_after(10):
         await writer.submit(Transaction([commit(1)], NOW), may_wait=True).done()
