@@ -395,7 +395,7 @@ class Executor(Requester):
         calls: list[int] = []
         for action in effects:
             match action:
-                case do.Resolve(needs_commit=False):
+                case do.Resolve(needs_commit=False) | do.Launch(again=True):
                     self.dispatch(action)
                 case do.Resolve(call, Accepted() as result) if published := result.without_commit():
                     self.dispatch(do.Resolve(call, published))
