@@ -421,10 +421,10 @@ class Outbox:
 
         The host may have delivered them before that, so they are unconfirmed and not failed.
         """
-        rows = [row for row in self.rows.values() if row.to_host == host and row.kind not in ENDS_ELSEWHERE]
+        keys = [key for key, row in self.rows.items() if row.to_host == host and row.kind not in ENDS_ELSEWHERE]
         outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": "", "recalling": False}
         actions: list[Action] = []
-        for row in rows:
+        for row in filter(None, map(self.rows.get, keys)):  # the end of a SPAWN also ends its prompt
             if row.state in UNSENT_STATES:
                 actions += self.end_queued(row, SentState.FAILED, now, HOST_REVOKED)
             else:

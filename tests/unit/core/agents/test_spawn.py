@@ -12,7 +12,7 @@ from fleettrio.ids import MsgId
 from fleettrio.wire.bodies import Failed, Outcome
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.kinds import RECEIPT_KINDS
-from tests.support.core.builders import Host, agent, summarise
+from tests.support.core.builders import Host, agent, fleet_of, summarise
 from tests.support.core.messages import signed_query
 from tests.support.core.spawning import (
     control_state,
@@ -558,3 +558,14 @@ def test_recall_does_not_cancel_spawn_in_progress() -> None:
     assert summary == ["publish OUTCOME alpha waiting", "ack"]
     ready(beta)
     assert control_state(beta, parsed.envelope.msg_id) == "ready"
+
+
+def test_a_revocation_after_a_store_failure_ends_a_prompt_once():
+    world, alpha, _ = hosts()
+    spawn(alpha, brief=b"count the tests")
+    world.settle()
+    alpha.store_broken = True
+    alpha.trust(fleet_of(("alpha", "beta"), revoked=["beta"], rev=2))
+    alpha.store_broken = False
+    records = [action.row for action in alpha.run(ev.StoreRecovered()) if isinstance(action, do.RecordSent)]
+    assert [row.state for row in records if row.kind == Kind.SEND] == ["failed"]
