@@ -36,6 +36,9 @@ def answer_to(client, text):
     client.model.replies[name := word()] = text
     task = client.send(f"SAY {name}")
     assert task.result()[0] == 0
+    if client.route == "qwen":  # it takes no input until it has drawn the answer
+        client.draft("¤")
+        client.keys("BSpace")
     return task.output["answers"][0]["text"].encode()
 
 

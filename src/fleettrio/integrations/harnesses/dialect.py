@@ -162,6 +162,8 @@ class Dialect(abc.ABC):
     """Whether the prompt hook also runs for a queued prompt, which the user may still withdraw."""
     begins_idle: ClassVar[bool]
     """Whether a session starts before its first prompt, rather than with it."""
+    drawing_s: ClassVar[float] = 0.0
+    """How long drawing an answer on a busy machine may keep the client from writing its transcript."""
     confirms_decisions: ClassVar[bool] = False
     """Whether an event reports each answer to a permission request."""
     input_marks: ClassVar[tuple[bytes, ...]] = ()

@@ -36,7 +36,10 @@ __all__ = ("SAVED", "Call", "complete", "identify", "number_in")
 SAVED = Connection(pid=0, uid=-1)
 """A placeholder connection for spooled events, whose hook has already exited."""
 LAG_S = 9.0
-"""How long the end of a turn waits for its transcript. It is less than the core's `GRACE_S`."""
+"""How long the end of a turn waits for its transcript. It is less than the core's `GRACE_S`.
+
+With `Dialect.drawing_s`, it is less than the `QUIET_MS` after which an idle screen overrides the last hook.
+"""
 _T = TypeVar("_T")
 
 log = get_logger("hooks")
@@ -132,7 +135,8 @@ async def complete(call: Call, states: AgentStateTracker, work: Collection[str])
         await call.search_transcript(lambda tail, until: dialect.has_end(tail, until, end) or None, TURN_BYTES)
     read = functools.partial(with_transcript, end, dialect, known=work)
     end = await call.search_transcript(read, TURN_BYTES) or read(b"", math.inf)
-    may_wait = (is_done or end.outage) and not call.is_token_only and time.monotonic() < call.at + LAG_S
+    deadline = call.at + LAG_S + dialect.drawing_s
+    may_wait = (is_done or end.outage) and not call.is_token_only and time.monotonic() < deadline
     return None if end.is_unrecorded and may_wait else dataclasses.replace(call, event=end)
 
 

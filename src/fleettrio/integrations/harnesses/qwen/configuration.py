@@ -35,7 +35,9 @@ EVENTS = (
     "SessionEnd",
 )
 _SYSTEM_FOLDER = "/Library/Application Support/QwenCode" if sys.platform == "darwin" else "/etc/qwen-code"
-_HOOK_S, _DECIDE_MS = 10, 86_400_000
+_HOOK_S = 60
+"""It includes the time that Qwen Code spends drawing a long answer before it has written all of the hook's input."""
+_DECIDE_MS = 86_400_000
 """Qwen Code reads a timeout of 1,000 or more as milliseconds."""
 
 

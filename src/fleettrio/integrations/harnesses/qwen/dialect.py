@@ -30,6 +30,7 @@ class Qwen(CommandDialect):
 
     queues = False
     begins_idle = True
+    drawing_s = 20.0
     event_types = _EVENT_TYPES
     context_events = ("SessionStart", "UserPromptSubmit", "Stop")
     turn_field = "prompt_id"

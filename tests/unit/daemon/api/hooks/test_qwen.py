@@ -128,3 +128,12 @@ async def test_memory_agent_neither_keeps_the_agent_working_nor_receives_message
     await session.send("urgent", "now")
     assert await session.fire("memory result") is None
     assert session.host.executor.gateway.roster.entities[session.gid].status == "idle"
+
+
+async def test_the_end_of_a_turn_waits_while_the_answer_is_drawn(session, tmp_path, monkeypatch):
+    monkeypatch.setattr("fleettrio.daemon.api.hooks.calls.LAG_S", 0.0)
+    monkeypatch.setattr("fleettrio.daemon.api.hooks.transcript.RECORD_S", 0.0)
+    task = await session.send("do it", "now")
+    await session.fire("tool results")
+    await session.fire("stop", transcript_path=str(tmp_path / "session.jsonl"))
+    assert await session.answer(task) == ""
