@@ -326,7 +326,9 @@ class Steering:
         own = [row for row in received if is_own(row) and row.kind not in ANSWER_KINDS]
         if turn is None or not own:
             return _NO_OWN_TASK
-        affected = (*self._tasks.in_progress(gid), *filter(None, map(self._turns[gid].joined_by, own)))
+        writing = (row for row in self._inbox.rows.values() if row.gid == gid and row.state is InboxState.INJECTING)
+        in_hooks = (row for row in writing if row.wants_reply and not self._turns[gid].is_receiving())
+        affected = (*self._tasks.in_progress(gid), *in_hooks, *filter(None, map(self._turns[gid].joined_by, own)))
         if turn.name in self._turns[gid].typed or not all(map(is_own, affected)):
             return "it is working for someone else in the same turn"
         return ""

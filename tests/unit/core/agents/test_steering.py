@@ -110,6 +110,17 @@ def test_sender_interrupts_its_own_task_without_a_grant(turn):
     ]
 
 
+def test_a_task_that_a_hook_has_just_taken_protects_the_turn():
+    fleet = Fleet()
+    task = fleet.start_task(fleet.alpha, "lead", "t1")
+    other = fleet.gamma.send("worker@beta", when="now")
+    fleet.world.settle()
+    limits = {"whens": frozenset({"now"}), "max_chars": 9_000, "max_messages": 1}
+    fleet.beta.run(ask.HookDeliveryRequested(call=fleet.beta.call(), session="hook", gid=WORKER, via="hook", **limits))
+    assert fleet.beta.state(other, "worker") == "injecting"
+    assert fleet.reason(fleet.alpha, "interrupt", "lead", task=task) == "not-yours"
+
+
 def test_agent_cannot_use_its_hosts_grant():
     fleet = Fleet(alpha=["interrupt"])
     fleet.start_task(fleet.gamma)
