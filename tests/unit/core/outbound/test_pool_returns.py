@@ -5,6 +5,8 @@ import pytest
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.rows import Source
+from fleettrio.core.state.outcomes import Receipt
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import fleet_of
 from tests.support.core.files import FileWorld, content_of, some_bytes
@@ -161,3 +163,16 @@ def test_a_late_failure_keeps_the_refusal_of_the_last_member():
     assert pool.holder(task) == "queued"
     pool.wait(12)
     assert pool.outcome(task) == "failed(refused: malformed at beta)"
+
+
+def test_a_recall_does_not_turn_a_reported_failure_into_a_cancellation():
+    pool = ModelPool("only@beta")
+    pool.world.route = lambda *_: None
+    task = pool.send()
+    gateway = pool.alpha.gateway
+    now = pool.world.clock.now
+    for state, reason, source in (("failed", "inbox-full", Source.REPORT), ("recalled", "", Source.PEER)):
+        row = pool.alpha.sent(task)
+        receipt = Receipt(*row.key, row.leaf, state, reason, "", "", now.wall)
+        pool.alpha.perform(gateway.settle(gateway.outbox.apply_receipt(row, receipt, source, now), now))
+    assert pool.outcome(task) == "failed(inbox-full)"
