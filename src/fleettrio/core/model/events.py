@@ -425,7 +425,7 @@ class WorkStarted(Event, frozen=True):
     kind: str
     turn: str = ""
     is_older: bool = False
-    """Whether the transcript shows that it began before `turn`. If it is news, any open task may own it."""
+    """Whether it began before `turn`, or after a missed start. Unless an earlier turn had it, any task may own it."""
 
 
 class WorkEnded(Event, frozen=True):

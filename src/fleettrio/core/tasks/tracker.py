@@ -314,7 +314,7 @@ class TaskTracker:
         agent = self._turns[event.gid]
         if (entity := self._roster.entities.get(event.gid)) is None or not entity.is_model:
             return []
-        if event.id not in agent.work:
+        if event.id not in agent.work or (event.is_older and agent.work[event.id] == event.turn):
             agent.work[event.id] = event.turn
             tasks = self._tasks_of(event.gid, event.turn)
             earlier = [task for task in self._tasks.of(event.gid) if task.hop or task.may_have_turn]

@@ -20,7 +20,7 @@ import trio
 from fleettrio._util.answers import omission
 from fleettrio._util.files import read_backwards
 from fleettrio._util.processes import environment_of
-from fleettrio.core.model.events import ConversationChecked, Event, PromptTyped
+from fleettrio.core.model.events import ConversationChecked, Event, PromptTyped, WorkStarted
 from fleettrio.core.model.rows import Conversation, Entity, InboxState
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.turn_end import report_end, turn_ended
@@ -69,13 +69,17 @@ async def end_checked_turn(
     gid: Gid, end: HookEvent, how: str, turn: str, executor: Executor, *then: Event, lost_hooks: bool = False
 ) -> None:
     """Report the end of a turn. `lost_hooks` says that hooks could be neither answered nor saved for a part of it."""
+    agent = executor.gateway.turns[gid]
     has_start = _has_start(end.prompts)
     has_gap = lost_hooks and (end.is_unrecorded or not has_start)
-    if any(map(_is_typed, end.prompts)) and turn not in executor.gateway.turns[gid].typed:
+    if any(map(_is_typed, end.prompts)) and turn not in agent.typed:
         has_gap = True
         if not end.is_unrecorded:  # or else the prompt may be an earlier turn's
             await executor.handle(PromptTyped(gid, turn))
     missed_start = has_start and _missed_start(gid, end, executor)
+    if missed_start and end.work and turn in agent.typed:  # its work may be a task's after all
+        begun = [(work, kind) for work, kind in (end.work.running or {}).items() if agent.work.get(work) == turn]
+        await executor.handle(*(WorkStarted(gid, work, kind, turn, is_older=True) for work, kind in begun if kind))
     if end.lacks_start and end.final_output:
         await executor.handle(ConversationChecked(gid, is_empty=False))
     is_unrecorded = end.is_unrecorded or end.lacks_start

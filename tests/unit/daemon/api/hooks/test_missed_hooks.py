@@ -193,6 +193,15 @@ async def test_a_turn_whose_notification_was_missed_answers_no_task_that_joins_i
     assert (await turn.stop(user(TOLD), REST) == "unverified") != is_reported
 
 
+async def test_the_work_of_a_typed_turn_holds_the_task_whose_missed_notification_began_it(turn):
+    await turn.stop(await turn.begin(), STARTED, REST, running=LISTED)
+    turn.name = "next"
+    await turn.fire("UserPromptSubmit", prompt="private")
+    started = user([{"type": "tool_result"}], extra={"toolUseResult": {"backgroundTaskId": "job2"}})
+    await turn.stop(user(TOLD), JOINED, started, REST, running=[{"id": "job2", "type": "shell"}])
+    assert "job2" in turn.executor.gateway.tasks.get(turn.session.gid, turn.task).pending.work
+
+
 @pytest.fixture
 def without_peek(monkeypatch):
     monkeypatch.setattr(Trust, "may_steer", lambda *_: False)
