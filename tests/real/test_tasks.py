@@ -148,7 +148,8 @@ def test_the_model_is_told_how_its_tasks_are_answered(client):
 
 @on("codex", "opencode")
 def test_the_model_is_told_again_after_compaction(client):
-    assert give(client, f"SAY {(first := word())}").result() == (0, [(first, True)])
+    first = word()
+    assert give(client, f"SAY {first}").result() == (0, [(first, True)])
     if client.harness == "codex":  # it refuses the command until its turn has closed, which follows the last hook
         client.wait_screen(rf"• {first}\s+Worked for")
     client.prompt("/compact")
