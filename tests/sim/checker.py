@@ -183,17 +183,26 @@ def _check_not_lost(
         superseded=message.was_superseded,
         short_lifetime=message.expires_at <= history.healed_at + (TRANSFER_S if history.has_files else DELIVERY_S),
         explained_by_a_fault=statuses and _is_explained(message, statuses[-1], history),
+        rejected_copy=history.had_fault("rejected", message.msg_id)
+        and [status.reason for status in statuses[-3:]] == ["other-copy", "no-receipt", ""],
+        no_member_left=last == "expired" and _has_no_member_left(message, history),
         dropped=message.number in history.dropped,
         clone=_met_clone(message, history),
         large_skew=_met_large_skew(message, history),
-        # A COORD cannot be queried, so it ends `unknown` if the broker drops the receipt that it is unconfirmed.
+        # A COORD cannot be queried, so it ends `unknown` if it is lost with a store, or its `unconfirmed` receipt is.
         other_fleet=message.kind == "COORD"
-        and message.to.is_push
+        and (message.to.is_push or history.had_fault("lost store", message.to.host, since=message.sent_at))
         and last == "unknown"
         and _may_have_lost_receipt(message, history),
     ):
         return []
     return [f"{message.name} was accepted but lost: {last} ({statuses[-1].reason if statuses else ''})"]
+
+
+def _has_no_member_left(task: Message, history: History) -> bool:
+    """Return whether a spawned member of a task's pool was stopped, and the hosts of the others are cut off."""
+    members = {gid for msg_id, gid in history.hand_outs if msg_id == task.msg_id}
+    return bool(members & history.removed) and task.member_hosts <= history.cut_off
 
 
 def _is_explained(message: Message, status: Status, history: History) -> bool:
@@ -326,6 +335,7 @@ def _check_failure_is_final(
     is_refused = any(status.reason.startswith("refused") for status in failures)
     if is_refused and exempt.apply(
         "failure is final",
+        duplicate=message.key in history.explained_refusals and history.had_fault("duplicate", message.msg_id),
         forgery=history.had_fault("forgery", message.msg_id),
         large_skew=_met_large_skew(message, history),
     ):
@@ -366,7 +376,8 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
         place = message.accepted_as or (message.number, 0), message.number
         if last.get(stream, place) > place:
             violations.append(f"{message.name} was delivered after #{last[stream][1]}")
-        last[stream] = max(last.get(stream, place), place)
+        if not history.had_fault("reply copy", message.msg_id):  # its copy may pass what waits before a full inbox
+            last[stream] = max(last.get(stream, place), place)
     return violations
 
 

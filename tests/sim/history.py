@@ -80,6 +80,8 @@ class Message:
     """The state that the send call returned, or empty if it never returned. A scheduled send gets it when it is due."""
     send_reason: str = ""
     """The reason for `send_state`. Only `Sender.send_with` records it."""
+    ended_during_send: bool = False
+    """Whether the result of the send call already said that no answer will come."""
     is_unlisted: bool = False
     """Whether this member of a broadcast was missing from its sender's roster, so that it may never be tracked."""
     mailbox: Gid | None = None
@@ -362,6 +364,8 @@ class History:
         status = Status(self._world.now, row.msg_id, row.gid, *fields, row.answer == "ended", row.detail, row.re)
         if row.kind == "REPLY" and row.state in ("accepted", "queued"):
             self._record_resend(row)
+            if row.has_other_copy and row.owes:
+                self.record_fault("reply copy", row.msg_id)
         self.statuses.append(status)
         if row.pool and not row.is_unassigned:
             self.hand_outs.setdefault(row.key, set()).add(row.leaf)

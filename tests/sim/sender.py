@@ -101,6 +101,7 @@ class Sender:
         async def callback(result: object) -> None:
             message.send_state = str(result.rows[0].state) if isinstance(result, Accepted) else "refused"
             message.send_reason = result.rows[0].reason if isinstance(result, Accepted) else result.reason
+            message.ended_during_send = isinstance(result, Accepted) and result.rows[0].answer == "ended"
             if self._world.rng.random() < self.cancel_chance:
                 self._later(message, self._cancel)
 
@@ -341,6 +342,7 @@ class Sender:
             states = {row.gid: str(row.state) for row in result.rows} if isinstance(result, Accepted) else {}
             for message in messages:
                 message.send_state = states.get(message.row_gid, "refused")
+                message.ended_during_send = bool(states) and all(row.answer == "ended" for row in result.rows)
                 if message.kind in ("SEND", "COORD"):
                     self._maybe_follow_up(message)
                 is_waiting = self._world.has_files and message.kind == "SEND" and not message.sender.is_push

@@ -9,7 +9,7 @@ F5. No partial file, quota or transfer state is left behind.
 
 from collections import Counter, defaultdict
 
-from tests.sim.checker import ACCEPTED, DEFERRED, TERMINAL
+from tests.sim.checker import ACCEPTED, DEFERRED, LEDGER_LOST, TERMINAL
 from tests.sim.files.folder import PUSH_BYTES
 from tests.sim.history import TRANSFER_S
 from tests.sim.world import QUIET_S
@@ -55,7 +55,7 @@ def _outstanding(world):
 def _check_abandoned(world, folder):
     """Check that no large partial file outlives its messages. Small ones may be stored ahead of a message."""
     host = folder.host
-    if host.process is None or host.process.number > 1 or world.faults.fault_counts["store-failure"]:
+    if host.process is None or host.process.number > 1 or world.history.had_fault("store failure", host.name):
         return  # a crash may come between an outcome and the deletion, which is then left to the daily pruning
     wanted = {content.digest.hex() for _, content in host.process.executor.gateway.files_in_use()}
     for path in folder.list("*.part"):
@@ -77,10 +77,10 @@ def _check_failures(world):
     history = world.history
     messages = {message.msg_id: message for message in history.messages.values()}
     stores = {host.name: host.store_number for host in world.hosts}
-    refused = set()  # the refusal of a misrouted copy ends the transfer, even if the original has arrived
+    refused = set()  # a refused copy or a lost ledger ends the transfer, even if the original then arrives
     for status in history.statuses:
         message, reason = messages.get(status.msg_id), status.reason
-        if reason.startswith("refused"):
+        if reason.startswith(("refused", LEDGER_LOST)):
             refused.add((status.msg_id, "file-missing"))
         if message is None or status.state != "failed" or "file" not in reason or history.has_clone:
             continue

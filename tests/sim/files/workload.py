@@ -91,6 +91,7 @@ def _fill_disk(host):
 
 def fail_store(host):
     """Make the database reject writes for a while."""
+    host.world.history.record_fault("store failure", host.name)
     host.disk.execute("PRAGMA query_only = ON")
 
     async def repair():

@@ -227,7 +227,9 @@ class KeyChanges(Feature):
             sender_knew = (
                 min(self.known[message.sender.host].get(party, math.inf) for party in parties) < message.sent_at
             )
-            if message.kind == "SEND" and len(parties) == 2 and sender_knew and message.send_state in ACCEPTED:
+            was_sent = not message.is_scheduled or message.row_gid == message.to.gid  # a restore may end it before
+            is_accepted = was_sent and message.send_state in ACCEPTED
+            if message.kind == "SEND" and len(parties) == 2 and sender_knew and is_accepted:
                 self.violations.append(f"R3 {message.name} was accepted despite a revocation")
             is_refused = (message.msg_id, message.to.gid) in refused
             is_forgotten = any(

@@ -32,6 +32,8 @@ class Turn:
     """The ids of the messages that the transport wrote, including the gateway's warnings."""
     writers: list = dataclasses.field(default_factory=list)
     """The process that wrote each of `messages`."""
+    begun_by: str = ""
+    """The host whose notice or automatic reply began it. `messages` has neither."""
     follows_unreported: bool = False
     """Whether its first message was `now` while no hook had reported an earlier task, which may thus be in it."""
     request: str = ""
@@ -62,7 +64,11 @@ class SteeredAgent(Agent):
     def receive(self, text, prompt_id=None):
         """Add a message to the running turn, or start one. `prompt_id` is the id of a message that was typed."""
         turn = self.running or self._begin()
-        if not is_warning(text):
+        if is_warning(text):
+            row = self.host.process.executor.gateway.ledger.get((prompt_id, self.party.gid)) if prompt_id else None
+            if row and not (turn.messages or turn.prompts):
+                turn.begun_by = row.from_host
+        else:
             turn.messages.append(self._world.history.find(message_number(text), self.party))
             turn.writers.append(self.host.process)
             self.on_message(turn.messages[-1], self)
@@ -179,7 +185,7 @@ class SteerableTransport(AgentTransport):
         if world.rng.random() < 0.1:
             return Delivery.nothing("the pane was in copy mode")
         world.history.record_injection(body, agent.party, process.host.store_number)
-        row = process.executor.gateway.being_injected(agent.party.gid)  # a stop during the write ends the injection
+        row = world.history.arrivals[text.ids[0], agent.party.gid].row  # a stop may have ended the injection
         if agent.style == COMMAND:
             self._submit(body, row)
         await world.pass_time(world.rng.uniform(0.05, 0.5))

@@ -112,7 +112,7 @@ class Checker:
                 self._report(f"S7 {message.name} was answered with unfinished output")
             if row.detail == END_DETAILS["joined"]:
                 self._counts["reply-withheld"] += 1
-                if message is first and not turn.follows_unreported:
+                if message is first and turn.begun_by in ("", there) and not turn.follows_unreported:
                     self._report(f"S7 {message.name} was denied the final message of its own turn")
             elif has_output and not is_first and first.kind != "REPLY":
                 self._counts["reply-shared"] += 1

@@ -104,7 +104,7 @@ class Checker:
 
     def _over_at(self, model, message):
         """Return when the model had learnt all that it can about a request."""
-        if message.was_cancelled or message.send_state in (*NOT_DELIVERED, "refused"):
+        if message.was_cancelled or message.ended_during_send or message.send_state in (*NOT_DELIVERED, "refused"):
             return 0.0
         return self._told_at(model, message.msg_id)
 

@@ -165,6 +165,8 @@ class Client:
                 self._unsaved.append((process, report.at))
             if report.kind in ENDS or (report.turn and report.kind is None):
                 self._applied_at[report.turn] = self._world.now
+            if report.kind in ENDS and any(one.row.msg_id in self.unreported for one in report.turn.arrivals):
+                self.unreported = ()  # the next daemon reads the stream only from here
             self._reports.popleft()
         if self._model.style == REWAKE and self._listening_at is not process and not self._model.running:
             await self._listen(process)

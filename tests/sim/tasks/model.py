@@ -390,7 +390,7 @@ class Model(Agent):
         if task.reminders < PATIENCE:
             return False
         sent = (one for one in self._world.history.messages.values() if one.sender == self.party and one.kind == "SEND")
-        awaited = (one for one in sent if one.to.is_push or one.is_call)
+        awaited = (one for one in sent if one.to.is_push or one.is_call or one.route == "any")
         unanswered = (one for one in awaited if self._is_open(one) or self._is_reopened(one))
         return any(self._may_hold(one, task) for one in unanswered if one.msg_id not in self.load.notes)
 

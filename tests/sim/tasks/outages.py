@@ -99,6 +99,7 @@ class Outages:
             if not reports or model.client.lost_report(reports[-1].at, task.taken_at[-1]):
                 continue
             last, reasons = reports[-1], [*model.provider.responses, *self._resumes(model)]
+            reasons += {*model.host.stores_lost_at} - {end for _, end in model.client.gaps}  # a new, empty store
             if last.outage.until:
                 reasons.append(max(last.at, self._world.seconds(last.outage.until)) if has_true_clocks else last.at)
             elif last.outage.reason in TRANSIENT:  # a stalled task was the next try, but has ended
