@@ -377,6 +377,8 @@ class TurnEnded(Event, frozen=True):
     """The cause of that, if it would fail any task. Report it before the agent is seen idle."""
     has_gap: bool = False
     """Whether hooks may have been missed, and the transcript cannot show whose turn it was."""
+    begun_for: tuple[MsgId, ...] = ()
+    """The waiting tasks whose notice, result or work began the turn, according to the transcript."""
     missed_start: bool = False
     """Whether the transcript shows that a message or notification began the turn, which no hook has reported."""
     is_unrecorded: bool = False
@@ -425,7 +427,7 @@ class WorkStarted(Event, frozen=True):
     kind: str
     turn: str = ""
     is_older: bool = False
-    """Whether it began before `turn`, or after a missed start. Unless an earlier turn had it, any task may own it."""
+    """Whether the transcript shows that it began before `turn`. If it is news, any open task may own it."""
 
 
 class WorkEnded(Event, frozen=True):

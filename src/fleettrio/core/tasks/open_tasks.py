@@ -64,7 +64,7 @@ class Task(msgspec.Struct, eq=False):
     @property
     def is_in_turn(self) -> bool:
         """Whether the end of a turn can settle it."""
-        return self.allows(Trigger.FINISH)
+        return Trigger.FINISH in TRANSITIONS[self.state]
 
     @property
     def is_between_turns(self) -> bool:
@@ -76,9 +76,6 @@ class Task(msgspec.Struct, eq=False):
         pending = self.pending
         has_cause = pending.work or pending.finished or pending.outage or pending.carrier or pending.doubtful
         return self.state is TaskState.DELIVERED or (self.is_between_turns and bool(has_cause))
-
-    def allows(self, trigger: Trigger) -> bool:
-        return trigger in TRANSITIONS[self.state]
 
 
 def was_received(row: InboxRow) -> bool:

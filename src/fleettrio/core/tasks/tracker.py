@@ -314,7 +314,7 @@ class TaskTracker:
         agent = self._turns[event.gid]
         if (entity := self._roster.entities.get(event.gid)) is None or not entity.is_model:
             return []
-        if event.id not in agent.work or (event.is_older and agent.work[event.id] == event.turn):
+        if event.id not in agent.work:
             agent.work[event.id] = event.turn
             tasks = self._tasks_of(event.gid, event.turn)
             earlier = [task for task in self._tasks.of(event.gid) if task.hop or task.may_have_turn]
@@ -459,6 +459,8 @@ class TaskTracker:
                 stalls=stalls,
             )
             actions += self._complete(task, decide(event, facts), now, next(ids, None), len(tasks))
+        begun = [task for task in self._tasks.of(event.gid) if is_typed and task.row.msg_id in event.begun_for]
+        actions += self._end(begun, Trigger.ABORT, "typed", now)  # as if the turn's first hook had run
         if event.outage and event.missed_start:  # the client would continue whatever began this turn
             actions += self._set_aside(event.gid, now)
         return actions

@@ -20,11 +20,11 @@ import trio
 from fleettrio._util.answers import omission
 from fleettrio._util.files import read_backwards
 from fleettrio._util.processes import environment_of
-from fleettrio.core.model.events import ConversationChecked, Event, PromptTyped, WorkStarted
+from fleettrio.core.model.events import ConversationChecked, Event, PromptTyped
 from fleettrio.core.model.rows import Conversation, Entity, InboxState
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.turn_end import report_end, turn_ended
-from fleettrio.ids import Gid, short_id
+from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.integrations.harnesses import find_integration
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent
 from fleettrio.integrations.harnesses.reports import Prompt
@@ -69,23 +69,21 @@ async def end_checked_turn(
     gid: Gid, end: HookEvent, how: str, turn: str, executor: Executor, *then: Event, lost_hooks: bool = False
 ) -> None:
     """Report the end of a turn. `lost_hooks` says that hooks could be neither answered nor saved for a part of it."""
-    agent = executor.gateway.turns[gid]
     has_start = _has_start(end.prompts)
     has_gap = lost_hooks and (end.is_unrecorded or not has_start)
-    if any(map(_is_typed, end.prompts)) and turn not in agent.typed:
+    if any(map(_is_typed, end.prompts)) and turn not in executor.gateway.turns[gid].typed:
         has_gap = True
         if not end.is_unrecorded:  # or else the prompt may be an earlier turn's
             await executor.handle(PromptTyped(gid, turn))
     missed_start = has_start and _missed_start(gid, end, executor)
-    if missed_start and end.work and turn in agent.typed:  # its work may be a task's after all
-        begun = [(work, kind) for work, kind in (end.work.running or {}).items() if agent.work.get(work) == turn]
-        await executor.handle(*(WorkStarted(gid, work, kind, turn, is_older=True) for work, kind in begun if kind))
     if end.lacks_start and end.final_output:
         await executor.handle(ConversationChecked(gid, is_empty=False))
     is_unrecorded = end.is_unrecorded or end.lacks_start
     output = end.final_output.encode("utf-8", "replace") if end.final_output else None
     ended = turn_ended(gid, output, how, executor, turn, end.problem, end.outage)
     ended = msgspec.structs.replace(ended, has_gap=has_gap, missed_start=missed_start, is_unrecorded=is_unrecorded)
+    if has_start and not is_unrecorded:
+        ended = msgspec.structs.replace(ended, begun_for=tuple(_begun_for(gid, end.prompts[0], executor)))
     await report_end(ended, executor, *then)
 
 
@@ -137,6 +135,15 @@ def _has_start(prompts: Iterable[Prompt]) -> bool:
 
 def _is_typed(prompt: Prompt) -> bool:
     return prompt.text is not None and is_typed(prompt.text)
+
+
+def _begun_for(gid: Gid, first: Prompt, executor: Executor) -> Iterator[MsgId]:
+    for task in (task for task in executor.gateway.tasks.of(gid) if not task.turn):
+        pending = task.pending
+        own_work = {*pending.work, *pending.finished} - {*pending.doubtful}
+        is_carried = pending.carrier and short_id(pending.carrier) in short_ids_in(first.text or "")
+        if is_carried or not own_work.isdisjoint(first.ended_work):
+            yield task.row.msg_id
 
 
 def _missed_start(gid: Gid, end: HookEvent, executor: Executor) -> bool:

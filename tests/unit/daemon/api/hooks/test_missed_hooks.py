@@ -193,13 +193,13 @@ async def test_a_turn_whose_notification_was_missed_answers_no_task_that_joins_i
     assert (await turn.stop(user(TOLD), REST) == "unverified") != is_reported
 
 
-async def test_the_work_of_a_typed_turn_holds_the_task_whose_missed_notification_began_it(turn):
+@pytest.mark.parametrize(("prompts", "result"), [([user(TOLD), JOINED], "typed"), ([user("private")], None)])
+async def test_a_typed_turn_ends_the_task_whose_missed_notification_began_it(turn, prompts, result):
+    """Its work and requests were counted as the operator's, so a later turn would answer too early."""
     await turn.stop(await turn.begin(), STARTED, REST, running=LISTED)
     turn.name = "next"
     await turn.fire("UserPromptSubmit", prompt="private")
-    started = user([{"type": "tool_result"}], extra={"toolUseResult": {"backgroundTaskId": "job2"}})
-    await turn.stop(user(TOLD), JOINED, started, REST, running=[{"id": "job2", "type": "shell"}])
-    assert "job2" in turn.executor.gateway.tasks.get(turn.session.gid, turn.task).pending.work
+    assert await turn.stop(*prompts, REST) == result
 
 
 @pytest.fixture
