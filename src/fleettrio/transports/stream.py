@@ -11,7 +11,8 @@
 5. An interrupt asks the program to end its turn. If it does not support that, or takes longer than `GRACE_S`, it is
    terminated and restarted.
 6. Until a turn that has ended is committed, nothing is delivered and the program is not restarted.
-7. Claude Code starts a turn by itself when background work ends. If a message crosses that, the result is not its own.
+7. Claude Code starts a turn by itself when background work ends, and delivery waits briefly for it. If a message
+   crosses it all the same, the result is not its own.
 """
 
 from __future__ import annotations
@@ -125,7 +126,7 @@ class StreamTransport:
 
     def glance(self) -> Reserved | None:
         overflowed = not self._read_output()
-        if overflowed or not self._child.is_alive or self._child.in_turn:
+        if overflowed or not self._child.is_alive or self._child.in_turn or self.work.expects_turn:
             return None
         return Reserved(self._child.generation, AgentState.IDLE)
 
@@ -266,6 +267,8 @@ class StreamTransport:
         self._was_alive = True
         if self._child.in_turn:
             return NotReady(AgentState.WORKING, "the agent is working on an earlier message")
+        if self.work.expects_turn:
+            return NotReady(AgentState.IDLE, "the agent is about to continue after its background work")
         return Reserved(self._child.generation, AgentState.IDLE)
 
     def _restart(self) -> Reserved | NotReady:

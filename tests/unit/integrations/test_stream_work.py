@@ -79,3 +79,17 @@ def test_the_adapter_reports_a_prompts_result_before_the_turn_that_follows(capfd
     records.release()
     lines = [json.loads(line)["record"] for line in capfd.readouterr().out.splitlines()]
     assert lines == [INIT, {"type": "result", "result": "text"}]
+
+
+def test_a_turn_is_expected_for_ended_work_until_it_starts_or_is_overdue(monkeypatch):
+    ended = {"type": "system", "subtype": "task_notification", "task_id": "job"}
+    clock = "fleettrio.integrations.harnesses.stream_work.monotonic"
+    monkeypatch.setattr(clock, lambda: 100.0)
+    work = StreamWork()
+    work.observe(ended, in_turn=True)
+    monkeypatch.setattr(clock, lambda: 200.0)
+    assert not work.expects_turn
+    work.observe({"type": "result"}, in_turn=True)
+    assert work.expects_turn
+    work.observe({"type": "system", "subtype": "init"}, in_turn=True)
+    assert not work.expects_turn

@@ -7,6 +7,7 @@ next tool result, or else in a turn that Claude Code starts by itself, with an `
 from __future__ import annotations
 
 from collections.abc import Mapping
+from time import monotonic
 from typing import Any
 
 from fleettrio.core.model.events import COMMAND, SUBAGENT
@@ -16,6 +17,8 @@ __all__ = ("SUBTYPES", "StreamWork", "ends_nothing", "is_unprompted")
 
 SUBTYPES = ("init", "task_started", "task_notification", "background_tasks_changed", "compact_boundary")
 """The `system` records that a stream transport reads."""
+OWN_TURN_S = 3.0
+"""How long a turn is expected for work that has ended. None may come, for example after an interrupt."""
 _KINDS = {"local_bash": COMMAND, "local_agent": SUBAGENT, "local_workflow": SUBAGENT}
 
 
@@ -29,14 +32,22 @@ class StreamWork:
         """The kind of the work that was seen to start and is not yet in the background."""
         self._untold: list[str] = []
         self._reports: list[WorkReport] = []
+        self._observed_at = 0.0
 
     @property
     def may_start_turn(self) -> bool:
         """Whether Claude Code has a reason to start a turn by itself."""
         return bool(self._untold or self._running)
 
+    @property
+    def expects_turn(self) -> bool:
+        """Whether Claude Code is about to start a turn, whose answer a message would make unusable by crossing it."""
+        return bool(self._untold) and monotonic() < self._observed_at + OWN_TURN_S
+
     def observe(self, record: Mapping[str, Any], *, in_turn: bool) -> None:
         """Apply the next record."""
+        if in_turn or record.get("subtype") == "task_notification":
+            self._observed_at = monotonic()
         match record:
             case {"type": "system", "subtype": "background_tasks_changed", "tasks": list(tasks)}:
                 self._on_list([task for task in tasks if isinstance(task, dict) and not task.get("ambient")])
