@@ -168,7 +168,12 @@ class Client:
 
     def prompt(self, text):
         self.draft(text)
+        if self.harness == "codex" and text.startswith("/"):  # its turn outlasts the last hook, and blocks commands
+            wait_until("the turn is closed", lambda: not self._shows_turn())
         self.keys("Enter")
+
+    def _shows_turn(self):
+        return re.match("[⠀-⣿] ", self.tmux("display", "-p", "#{pane_title}")) or "esc to interrupt" in self.screen()
 
     def interrupt(self):
         self.facts.interrupt(self)

@@ -148,10 +148,7 @@ def test_the_model_is_told_how_its_tasks_are_answered(client):
 
 @on("codex", "opencode")
 def test_the_model_is_told_again_after_compaction(client):
-    first = word()
-    assert give(client, f"SAY {first}").result() == (0, [(first, True)])
-    if client.harness == "codex":  # it refuses the command until its turn has closed, which follows the last hook
-        client.wait_screen(rf"• {first}\s+Worked for")
+    assert give(client, "SAY first").result() == (0, [("first", True)])
     client.prompt("/compact")
     client.wait_screen("Context compacted|Compaction ·.* · ")
     assert give(client, f"SAY {(text := word())}").result() == (0, [(text, True)])
