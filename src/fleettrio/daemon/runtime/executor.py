@@ -397,6 +397,8 @@ class Executor(Requester):
             match action:
                 case do.Resolve(needs_commit=False) | do.Launch(again=True):
                     self.dispatch(action)
+                case do.Resolve(result=SteeredBody()) | do.Fail(reason="host-silent"):  # another host may have acted
+                    self.dispatch(action)
                 case do.Resolve(call, Accepted() as result) if published := result.without_commit():
                     self.dispatch(do.Resolve(call, published))
                 case do.Resolve(call) | do.Fail(call):

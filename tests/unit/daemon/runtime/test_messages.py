@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from fleettrio import schema
+from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted
 from fleettrio.core.model.requests import AttachRequested
@@ -20,6 +21,7 @@ from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.errors import StoreError
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import DeliveryOutcome
+from fleettrio.wire.bodies import SteeredBody
 from tests.support.core.builders import agent
 from tests.support.runtime_host import LIMIT_S, running, two_hosts, until, until_stored
 
@@ -84,6 +86,19 @@ async def test_a_published_message_is_not_refused_when_the_store_fails(tmp_path,
         monkeypatch.setattr(alpha.gateway.outbox, "on_publish_result", lose_confirm)
         _, result = await alpha.send("worker@beta", queue=queue)
         assert [(row.state, row.is_queued) for row in result.rows] == [("outcome-unknown", False)]
+
+
+async def test_a_store_failure_does_not_replace_the_result_of_remote_steering(tmp_path, memory):
+    async with running("alpha", tmp_path, memory, connected=False) as alpha:
+        calls = alpha.executor.calls
+        done = do.Resolve(calls.new(), SteeredBody(result={}))
+        silent = do.Fail(calls.new(), 8, "host-silent", "", "")
+        alpha.store.refuses_writes = True
+        await alpha.executor._perform([do.RecordSetting("other", "1"), done, silent], alpha.executor.clock.now())
+        assert await calls.result(done.call) == done.result
+        with pytest.raises(CallFailed) as failed:
+            await calls.result(silent.call)
+        assert failed.value.reason == "host-silent"
 
 
 async def test_publisher_commit_timeout_stops_the_daemon(
