@@ -42,6 +42,7 @@ from fleettrio.core.model.rows import UNSENT_STATES, Answer, BridgeStage, Key, O
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.open_requests import MAY_BE_DELIVERED, OpenRequests, awaits_reply
 from fleettrio.core.state.outcomes import (
+    HOST_REMOVED,
     NO_REPLY_DETAILS,
     PROGRESS_STATES,
     REPLY_COMPATIBLE_STATES,
@@ -66,7 +67,6 @@ __all__ = (
     "FOLLOW_S",
     "FOLLOW_TIMER",
     "GRACE_MS",
-    "HOST_REMOVED",
     "NO_CONFIRM",
     "NO_RECEIPT",
     "PARTLY",
@@ -90,7 +90,6 @@ MAX_FOLLOWED = 8_192
 MIN_RESCAN_S = 1.0
 FORGET_MS = 31 * 24 * 60 * 60 * 1000
 PARTIAL_QUERY_DELAY_S = 2.0
-HOST_REMOVED = "host-removed"
 BROKER_REBUILT = "broker-rebuilt"
 PARTLY = "partly"
 """The reason on a broadcast that may have reached only some members, because one member's broker queue was full."""

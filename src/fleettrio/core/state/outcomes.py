@@ -20,6 +20,7 @@ from typing import Any
 
 import msgspec
 
+from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import AWAITING_CONFIRM
 from fleettrio.core.model.outcome import Outcome, outcome_of
@@ -30,6 +31,7 @@ from fleettrio.wire.envelope import Kind
 
 __all__ = (
     "DELIVERIES",
+    "HOST_REMOVED",
     "NOT_KEPT",
     "NO_REPLY_DETAILS",
     "OFFERED",
@@ -58,6 +60,7 @@ __all__ = (
 
 REFUSED = "refused: "
 """The prefix of a refusal's reason. The host did not accept the message, but may accept a retry."""
+HOST_REMOVED = "host-removed"
 OTHER_COPY = "other-copy"
 """Reason code: one copy failed, as the detail describes, but another may have arrived or may still arrive."""
 OFFERED = "offered"
@@ -279,6 +282,8 @@ def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: Sou
     }
     if row.reason == REPLY_FAILED and new in REPLY_COMPATIBLE_STATES:  # the reply overtook this receipt
         fields |= {"reason": row.reason, "detail": row.detail}
+    if row.reason == HOST_REMOVED and row.answer is Answer.ENDED and new in REPLY_COMPATIBLE_STATES:
+        fields["reason"] = receipt.reason or HOST_REVOKED
     if receipt.reason == LEDGER_LOST and (doubt := source_lost_changes(row))["has_other_copy"]:
         return fields | doubt  # the lost ledger may have held a copy, so the failure of another proves nothing
     return fields

@@ -64,6 +64,17 @@ def test_open_messages_to_a_revoked_host_are_finished(world):
     assert alpha.sent_state(msg_id) == "unconfirmed(host-removed)"
 
 
+def test_a_late_receipt_keeps_the_reason_why_no_reply_is_expected(world):
+    alpha, beta, _ = world.hosts
+    msg_id, _ = send_task(alpha, beta)
+    alpha.trust(WITHOUT_BETA)
+    alpha.await_answer(msg_id)
+    alpha.trust(fleet_of(NAMES, rev=3))
+    beta.inject(msg_id, "worker")
+    world.settle()
+    assert (alpha.sent_state(msg_id), alpha.sent(msg_id).answer) == ("injected(host-revoked)", "ended")
+
+
 def test_a_revocation_during_a_store_failure_is_applied_when_the_store_recovers(world):
     alpha, beta, _ = world.hosts
     outgoing = alpha.send("human@beta")
