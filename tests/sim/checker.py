@@ -367,6 +367,7 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
             no_outcome=history.exempt.get(message.key) not in (None, REVOKED),
             unconfirmed_send=not (is_queued or message.send_state in ACCEPTED),
             retried=message.retries,
+            first_copy_lost=is_queued and message.number in history.dropped,
             refused=(message.msg_id, message.row_gid) in refused,
             unordered_route=message.route in ("any", "after", "wait", "fresh"),
             clone=_met_clone(message, history),

@@ -106,7 +106,8 @@ class Checker:
         """Return when the model had learnt all that it can about a request."""
         if message.was_cancelled or message.ended_during_send or message.send_state in (*NOT_DELIVERED, "refused"):
             return 0.0
-        return self._told_at(model, message.msg_id)
+        statuses = (one for one in self._history.statuses if message.was_superseded and one.msg_id == message.msg_id)
+        return min([self._told_at(model, message.msg_id), *(one.at for one in statuses if one.state == "superseded")])
 
     def _told_at(self, model, msg_id):
         results = (
@@ -255,7 +256,7 @@ class Checker:
             LEDGER_LOST: self._has_lost_store(model, message.sent_at if self._has_true_clocks else 0.0),
             HOST_REVOKED: not history.cut_off.isdisjoint((message.sender.host, model.party.host)),
             f"refused: {HOST_REVOKED} at {model.party.host}": model.party.host in history.cut_off,
-            f"refused: revoked at {model.party.host}": message.sender.host in history.cut_off,
+            **{f"refused: revoked at {host}": not history.cut_off.isdisjoint(message.hosts) for host in self._hosts},
             REPLY_FAILED: any(one.msg_id in replies and one.state in NOT_DELIVERED for one in history.statuses)
             or bool(task and task.tried_to_reply and not replies),
         }
@@ -269,13 +270,13 @@ class Checker:
     def _check_told(self, model, row):
         history = self._history
         message = next((one for one in history.messages.values() if one.msg_id == row.msg_id), None)
-        statuses = (one for one in history.statuses if one.msg_id == row.msg_id and one.gid == row.gid)
+        statuses = [one for one in history.statuses if one.msg_id == row.msg_id and one.gid == row.gid]
         at = next(
             (one.at for one in statuses if one.is_answered or one.is_ended or one.state in NOT_DELIVERED), math.inf
         )
         if may_get_reply(row) or at > history.settled_at - TASK_S or self._has_lost_store(model, message.sent_at):
             return
-        if not message.send_state and at == message.sent_at:  # the call that would have returned it was cut off
+        if not message.send_state and at == statuses[0].at:  # the call that would have returned it was cut off
             return
         self._counts["outcome-told"] += row.msg_id in model.heard and not row.answered_by
         is_own_doing = message.was_superseded or self.interrupted_at(row.msg_id, row.sender) < math.inf
