@@ -35,7 +35,7 @@ class Turn:
     begun_by: str = ""
     """The host whose notice or automatic reply began it. `messages` has neither."""
     follows_unreported: bool = False
-    """Whether its first message was `now` while no hook had reported an earlier task, which may thus be in it."""
+    """Whether its first message was `now` while no hook had reported an earlier message, which may thus be in it."""
     request: str = ""
     """The open permission request."""
     idle_seen_by: object = None
@@ -204,7 +204,9 @@ class SteerableTransport(AgentTransport):
         is_first = agent.running is None or not agent.running.messages
         agent.receive(body, row.msg_id)
         if is_first and row.when == "now":
-            agent.running.follows_unreported = bool(self._process.executor.gateway.tasks_without_turn(row.gid))
+            gateway = self._process.executor.gateway
+            is_missed = agent.style == HOOKS and gateway.turns[row.gid].unreported
+            agent.running.follows_unreported = bool(is_missed or gateway.tasks_without_turn(row.gid))
 
     async def output(self, lines):
         return f"#0 OUTPUT of {self._agent.party.address} {SECRET}"

@@ -291,7 +291,7 @@ class TaskTracker:
     def _joined_by(self, row: InboxRow, turn: str) -> HostId | None:
         """Return the host whose turn a task has joined.
 
-        A hook may have failed to report that host's task, so any earlier open task of another host could be it. One
+        A hook may have failed to report that host's message: the last one written, or any earlier open task. One
         whose turn was typed in is not: that turn has a stored owner for as long as it runs.
         """
         if host := self._turns[row.gid].inherited_host(row, turn):
@@ -302,7 +302,8 @@ class TaskTracker:
         earlier = itertools.takewhile(lambda task: task.row.key != row.key, tasks)
         running = (t for t in earlier if t.is_in_turn and t.turn in ("", turn) and not t.is_ending)
         hosts = (t.row.from_host for t in running if t.turn or t.pending.withheld != "typed")
-        return next((host for host in hosts if host != row.from_host), None)
+        first = self._ledger.get((missed, row.gid)) if tasks and (missed := self._turns[row.gid].unreported) else None
+        return next((host for host in hosts if host != row.from_host), first.from_host if first else None)
 
     def _may_read(self, task: Task, first: HostId) -> bool:
         """Return whether a task may be answered with the final message of a turn that belongs to the host `first`."""

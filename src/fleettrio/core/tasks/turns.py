@@ -80,7 +80,7 @@ class AgentTurn(msgspec.Struct):
     _inherited: _Owner | None = None
     """The owner of the running turn, if that began under an earlier daemon."""
     _written: tuple[MsgId, WallMs] | None = None
-    _unreported: MsgId | None = None
+    unreported: MsgId | None = None
     """The message that started the running turn, until a hook reports it."""
 
     def restore(self, entity: Entity) -> None:
@@ -139,7 +139,7 @@ class AgentTurn(msgspec.Struct):
         if (turn := self.running) and row.msg_id in turn.messages:
             return
         if row.when != "now":
-            self._unreported = row.msg_id
+            self.unreported = row.msg_id
         if not self.has_hooks:
             begun = self._begin(now.wall)
             begun.messages[row.msg_id] = row
@@ -160,10 +160,10 @@ class AgentTurn(msgspec.Struct):
         """Record the result of a delivery, or evidence that the turn `name` received the message."""
         turn = self.running
         if row.state is InboxState.WAITING:
-            if turn and row.msg_id in (*turn.messages, self._unreported):
-                self.running = self._unreported = None
-        elif turn and name and name == turn.name and self._unreported in (None, row.msg_id):
-            self._unreported = None
+            if turn and row.msg_id in (*turn.messages, self.unreported):
+                self.running = self.unreported = None
+        elif turn and name and name == turn.name and self.unreported in (None, row.msg_id):
+            self.unreported = None
             if len(turn.messages) < MAX_MESSAGES:
                 turn.messages.setdefault(row.msg_id, row)
 
@@ -189,7 +189,7 @@ class AgentTurn(msgspec.Struct):
 
     def on_status(self, event: AgentSeen, now: Now) -> None:
         if event.status not in _BUSY:
-            self.running = self._unreported = None
+            self.running = self.unreported = None
         elif self.running is None:
             self._begin(now.wall)
         if event.status == "idle" and self._inherited and not self._inherited.turn:

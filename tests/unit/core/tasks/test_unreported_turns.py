@@ -200,3 +200,17 @@ def test_no_turn_answers_before_the_model_is_told_of_a_result_that_it_may_have_m
     worker.take()
     worker.end(b"It says 42.")
     assert alpha.sent(task).answer == "auto"
+
+
+def test_a_task_does_not_read_the_turn_of_another_hosts_note_whose_hook_was_missed():
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    worker.run(ev.TurnSeen(worker.gid, "earlier"), ev.AgentSeen(worker.gid, "idle", True))
+    beta.send("worker@beta", wants_reply=False)
+    write(worker)
+    task = alpha.send("worker@beta", when="now")
+    write(worker)
+    worker.turn = "shared"
+    worker.run(ev.TurnSeen(worker.gid, "shared"), ev.HookDeliveryObserved(worker.gid, (task,), "shared"))
+    worker.end(b"private")
+    assert (alpha.sent(task).answered_by, alpha.sent(task).detail) == (None, END_DETAILS["joined"])
