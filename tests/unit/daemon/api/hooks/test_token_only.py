@@ -42,6 +42,7 @@ async def test_transcript_is_opened_only_for_the_main_socket(tmp_path, monkeypat
         monkeypatch.setattr(module, "open", lambda *a, _open=original, **k: opened.append(str(a[0])) or _open(*a, **k))
     monkeypatch.setattr(transcript, "RECORD_S", 0.0)
     monkeypatch.setattr(calls, "LAG_S", 0.0)
+    monkeypatch.setattr("fleettrio.integrations.harnesses.qwen.dialect.Qwen.drawing_s", 0.0)
     event = {"hook_event_name": "Stop", "session_id": "s-1", "transcript_path": str(path)}
     event |= {"last_assistant_message": "done", "timestamp": "2026-01-01T00:00:00.000Z"}
 
