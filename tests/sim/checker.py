@@ -185,7 +185,6 @@ def _check_not_lost(
         explained_by_a_fault=statuses and _is_explained(message, statuses[-1], history),
         rejected_copy=history.had_fault("rejected", message.msg_id)
         and [status.reason for status in statuses[-3:]] == ["other-copy", "no-receipt", ""],
-        no_member_left=last == "expired" and _has_no_member_left(message, history),
         dropped=message.number in history.dropped,
         clone=_met_clone(message, history),
         large_skew=_met_large_skew(message, history),
@@ -197,12 +196,6 @@ def _check_not_lost(
     ):
         return []
     return [f"{message.name} was accepted but lost: {last} ({statuses[-1].reason if statuses else ''})"]
-
-
-def _has_no_member_left(task: Message, history: History) -> bool:
-    """Return whether a spawned member of a task's pool was stopped, and the hosts of the others are cut off."""
-    members = {gid for msg_id, gid in history.hand_outs if msg_id == task.msg_id}
-    return bool(members & history.removed) and task.member_hosts <= history.cut_off
 
 
 def _is_explained(message: Message, status: Status, history: History) -> bool:
@@ -377,7 +370,7 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
         place = message.accepted_as or (message.number, 0), message.number
         if last.get(stream, place) > place:
             violations.append(f"{message.name} was delivered after #{last[stream][1]}")
-        if not history.had_fault("reply copy", message.msg_id):  # its copy may pass what waits before a full inbox
+        if not history.had_fault("reply copy", message.msg_id):  # a reply to a full inbox may overtake (P7)
             last[stream] = max(last.get(stream, place), place)
     return violations
 

@@ -9,7 +9,7 @@ F5. No partial file, quota or transfer state is left behind.
 
 from collections import Counter, defaultdict
 
-from tests.sim.checker import ACCEPTED, DEFERRED, LEDGER_LOST, TERMINAL
+from tests.sim.checker import ACCEPTED, DEFERRED, TERMINAL
 from tests.sim.files.folder import PUSH_BYTES
 from tests.sim.history import TRANSFER_S
 from tests.sim.world import QUIET_S
@@ -77,10 +77,10 @@ def _check_failures(world):
     history = world.history
     messages = {message.msg_id: message for message in history.messages.values()}
     stores = {host.name: host.store_number for host in world.hosts}
-    refused = set()  # a refused copy or a lost ledger ends the transfer, even if the original then arrives
+    refused = set()  # the refusal of a misrouted copy ends the transfer, even if the original has arrived
     for status in history.statuses:
         message, reason = messages.get(status.msg_id), status.reason
-        if reason.startswith(("refused", LEDGER_LOST)):
+        if reason.startswith("refused"):
             refused.add((status.msg_id, "file-missing"))
         if message is None or status.state != "failed" or "file" not in reason or history.has_clone:
             continue
