@@ -92,7 +92,7 @@ def test_task_that_the_agent_received_just_before_a_crash_is_answered(fleet, sta
         agent.finish(name)
     agent.host.up()
     if not ends_while_down:
-        known = wait_until("a receipt", lambda: (got := view(agent.sender, msg_id)).state != "confirmed" and got)
+        known = wait_until("a receipt", lambda: (got := view(agent.sender, msg_id)).state != "waiting" and got)
         assert known.state == "injected"
         agent.finish(name)
     agent.assert_answered(name, msg_id)
