@@ -17,34 +17,53 @@ from fleettrio.transports.steering import SteeringError
 
 __all__ = ("answer", "question_on")
 
-_KEYS = 6
-"""The limit on presses. A program may discard those that come while the question opens."""
-_REDRAW_S, _POLL_S = 1.5, 0.05
+_STEPS = 7
+"""The limit on presses and redraws. A program may discard the keys that come while the question opens."""
+_STEADY_S = 0.6
+"""How long a question must be unchanged before a press. Claude Code resets its selection soon after it opens one."""
+_REDRAW_S = 1.5
+_POLL_S = 0.05
 
 
 def question_on(view: View, harness: Harness) -> str:
     """Return the question without the mark of the selected answer, or "" if there is none that keys would reach."""
-    found = harness.first_run.search(view.text.rstrip()) if harness.first_run and not view.obstacle else None
-    return textwrap.dedent(re.sub(r"(?m)^( *)[❯›]", r"\1 ", found[0])) if found else ""
+    return textwrap.dedent(re.sub(r"(?m)^( *)[❯›]", r"\1 ", _as_shown(view, harness)))
 
 
 async def answer(keyboard: Keyboard, enter: Callable[[], Awaitable[bool]], harness: Harness, *, allow: bool) -> None:
     """Approve the question, or refuse it with Escape, which may end the program. Raises `SteeringError`."""
     if not (question := question_on(view := await keyboard.view(), harness)):
         raise SteeringError("no-request", "the question was answered in its terminal first")
-    for _ in range(_KEYS):
-        is_selected, before = view.shows(harness.first_run_yes), view.text
-        await (enter() if allow and is_selected else keyboard.send_key("Down" if allow else "Escape"))
-        deadline = trio.current_time() + _REDRAW_S
-        try:
-            while (view := await keyboard.view()).text == before and trio.current_time() < deadline:  # noqa: ASYNC110
-                await trio.sleep(_POLL_S)
-        except SteeringError:  # the program has exited
-            if allow:
-                raise
-            return
-        if question_on(view, harness) != question:
-            if is_selected or not allow:
-                return
-            break
-    raise SteeringError("not-decidable", "its client did not take the answer")
+    is_answered = False
+    try:
+        for _ in range(_STEPS):
+            if later := await _changed(keyboard, view, harness, _STEADY_S):
+                view = later
+                continue
+            if question_on(view, harness) != question:
+                break
+            is_selected = view.shows(harness.first_run_yes)
+            is_answered = is_selected or not allow
+            await (enter() if allow and is_selected else keyboard.send_key("Down" if allow else "Escape"))
+            view = await _changed(keyboard, view, harness, _REDRAW_S) or view
+    except SteeringError:  # the program has exited
+        if allow or not is_answered:
+            raise
+        return
+    if not is_answered or question_on(view, harness) == question:
+        raise SteeringError("not-decidable", "its client did not take the answer")
+
+
+def _as_shown(view: View, harness: Harness) -> str:
+    found = harness.first_run.search(view.text.rstrip()) if harness.first_run and not view.obstacle else None
+    return found[0] if found else ""
+
+
+async def _changed(keyboard: Keyboard, view: View, harness: Harness, limit_s: float) -> View | None:
+    """Wait for the question or its selection to change. The rest of the screen may be animated."""
+    deadline = trio.current_time() + limit_s
+    while trio.current_time() < deadline:
+        await trio.sleep(_POLL_S)
+        if _as_shown(later := await keyboard.view(), harness) != _as_shown(view, harness):
+            return later
+    return None

@@ -43,10 +43,9 @@ async def decide_first_run(gid: Gid, request: str, executor: Executor, *, allow:
     if question is None or terminal is None or question.request != request:
         return False
     await terminal.answer_first_run(allow=allow)
-    for other in filter(None, (_terminal(each, executor) for each in _siblings(gid, executor) * allow)):
-        if (await other.first_run_question()).partition("\n")[0] == question.text.partition("\n")[0]:
-            with contextlib.suppress(SteeringError):  # it stays blocked
-                await other.answer_first_run(allow=True)
+    async with trio.open_nursery() as nursery:
+        for other in filter(None, (_terminal(each, executor) for each in _siblings(gid, executor) * allow)):
+            nursery.start_soon(_approve_same, other, question.text)
     with trio.move_on_after(NEXT_SCREEN_S):  # so that `peek` then shows whether it has another question
         while (state := await settled_state(terminal)) is AgentState.UNKNOWN:  # noqa: ASYNC110 - no event to wait for
             await trio.sleep(0.1)
@@ -72,6 +71,12 @@ async def settled_state(transport: Transport) -> AgentState:
                 return state
         await trio.sleep(0.2)
     return await transport.state()
+
+
+async def _approve_same(terminal: Pasting, question: str) -> None:
+    if (await terminal.first_run_question()).partition("\n")[0] == question.partition("\n")[0]:
+        with contextlib.suppress(SteeringError):  # it stays blocked
+            await terminal.answer_first_run(allow=True)
 
 
 def _terminal(gid: Gid, executor: Executor) -> Pasting | None:
