@@ -252,6 +252,8 @@ class QuestionItem(Record, frozen=True, kw_only=True):
     """In a QUERY: the message's trace, if its sender awaits the reply and wants it resent."""
     replaces: Annotated[Leaf, a_leaf] | None = None
     """In a RECALL: the field of that name in the message's header."""
+    ts: Annotated[WallMs, a_number] = WallMs(0)
+    """That of the header. It is later than the time in the id if the message has waited on its sender's host."""
 
 
 class Question(Body, frozen=True, kw_only=True):

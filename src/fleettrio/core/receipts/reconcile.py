@@ -23,6 +23,7 @@ it arrives, but the lack of a record does not prove that it was not delivered be
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Sequence
 
 import msgspec
@@ -54,6 +55,7 @@ from fleettrio.core.state.open_requests import MAY_BE_DELIVERED
 from fleettrio.core.state.outbox import PARTLY, Outbox
 from fleettrio.core.state.outcomes import NOT_KEPT, RECIPIENT_GONE, REPLY_FAILED
 from fleettrio.core.state.receipt_queue import MAX_RECEIPTS_PER_BATCH, outcome_of
+from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
@@ -206,7 +208,10 @@ class Reconciler:
     def _item(self, kind: Kind, row: SentRow) -> QuestionItem:
         if_unseen = kind == Kind.RECALL and self._is_withdrawal(row)
         trace_id = row.trace_id if row.state in MAY_BE_DELIVERED else ""
-        replaces = decode_envelope(row.header).replaces if row.handoffs and kind == Kind.RECALL else None
+        envelope = None
+        with contextlib.suppress(MalformedEnvelope):  # a damaged row must not stop the request for the others
+            envelope = decode_envelope(row.header)
+        replaces = envelope.replaces if envelope and kind == Kind.RECALL else None
         return QuestionItem(
             msg_id=row.msg_id,
             gid=row.gid,
@@ -215,6 +220,7 @@ class Reconciler:
             if_unseen=if_unseen,
             trace_id=trace_id,
             replaces=Leaf(replaces) if replaces else None,
+            ts=WallMs(envelope.ts if envelope else 0),
         )
 
     # --- answering requests
@@ -323,10 +329,10 @@ class Reconciler:
         return row if row.from_host == host else None
 
     def _predates_store(self, item: QuestionItem, host: HostId) -> bool:
-        return self._inbox.intake.predates_store(msg_id_wall_ms(MsgId(item.msg_id)), host)
+        return self._inbox.intake.predates_store(_sent_at(item), host)
 
     def _may_predate_restore(self, item: QuestionItem) -> bool:
-        earliest = WallMs(msg_id_wall_ms(MsgId(item.msg_id)) - SKEW_MS)
+        earliest = WallMs(_sent_at(item) - SKEW_MS)
         return self._is_restored and self._inbox.intake.predates_restore(earliest)
 
     def _outcome(
@@ -360,8 +366,13 @@ class Reconciler:
         return [self._links.publish(ForControl(), envelope, Outcome(fates=tuple(outcomes)).to_bytes())]
 
 
+def _sent_at(item: QuestionItem) -> WallMs:
+    """Return the time by which the message is judged if it arrives. Hosts before 0.5.0 do not state it."""
+    return item.ts or msg_id_wall_ms(MsgId(item.msg_id))
+
+
 def _is_recent(item: QuestionItem, now: Now) -> bool:
-    return now.wall < msg_id_wall_ms(MsgId(item.msg_id)) + SKEW_MS
+    return now.wall < _sent_at(item) + SKEW_MS
 
 
 def _may_be_marked(row: InboxRow, item: QuestionItem, host: HostId) -> bool:

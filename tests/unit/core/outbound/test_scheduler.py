@@ -354,3 +354,20 @@ def test_job_is_retried_if_its_deletion_fails() -> None:
     alpha.open()
     alpha.wait(30)
     assert [row.msg_id for publish in alpha.out for row in publish.sent] == [msg_id]
+
+
+def test_message_first_sent_after_its_recipient_lost_its_store_is_not_in_doubt() -> None:
+    world, alpha, beta = pair()
+    msg_id = schedule(alpha, "worker@beta", 10)
+    world.clock.advance(5)
+    beta.store_created_at = beta.clock.now.wall
+    beta.start()
+    beta.open()
+    world.settle()
+    alpha.wait(5)
+    for publish in alpha.pop_publishes():  # they stay at the broker
+        alpha.write_publish(publish)
+        alpha.settle_publish(publish)
+    alpha.run(CancelRequested(alpha.call(), alpha.sent(msg_id)))
+    world.settle()
+    assert alpha.sent_state(msg_id) == "recalled"
