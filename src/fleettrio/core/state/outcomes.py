@@ -224,7 +224,8 @@ def _state_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str,
         return _copy_failed_changes(row, new, receipt, said_by)
     if _is_ledger_lost(row):
         return {} if new is row.state else _receipt_fields(row, new, receipt, said_by) | {"answer": Answer.NONE}
-    if row.pool and row.said_by is Source.REPORT and new is SentState.RECALLED:
+    has_failed = row.said_by is Source.REPORT or (row.state is SentState.FAILED and not row.recalling)
+    if row.pool and has_failed and new is SentState.RECALLED:
         return {}  # the pool's own recall would count as a cancellation
     if row.said_by is Source.PEER and not is_refusal(row):
         return _later_receipt_changes(row, new, receipt) if said_by is Source.PEER else {}

@@ -165,14 +165,17 @@ def test_a_late_failure_keeps_the_refusal_of_the_last_member():
     assert pool.outcome(task) == "failed(refused: malformed at beta)"
 
 
-def test_a_recall_does_not_turn_a_reported_failure_into_a_cancellation():
+@pytest.mark.parametrize(
+    ("why", "by"), [("inbox-full", Source.REPORT), ("refused: undecryptable at beta", Source.PEER)]
+)
+def test_a_recall_does_not_turn_a_reported_failure_into_a_cancellation(why, by):
     pool = ModelPool("only@beta")
     pool.world.route = lambda *_: None
     task = pool.send()
     gateway = pool.alpha.gateway
     now = pool.world.clock.now
-    for state, reason, source in (("failed", "inbox-full", Source.REPORT), ("recalled", "", Source.PEER)):
+    for state, reason, source in (("failed", why, by), ("recalled", "", Source.PEER)):
         row = pool.alpha.sent(task)
         receipt = Receipt(*row.key, row.leaf, state, reason, "", "", now.wall)
         pool.alpha.perform(gateway.settle(gateway.outbox.apply_receipt(row, receipt, source, now), now))
-    assert pool.outcome(task) == "failed(inbox-full)"
+    assert pool.outcome(task) == f"failed({why})"
