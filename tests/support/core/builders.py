@@ -20,7 +20,7 @@ from fleettrio.core.inbound.deduplication import known_leaf
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import Accepted, AttachedAs, Offered, PongReceived, WaitResult
+from fleettrio.core.model.calls import Accepted, AttachedAs, Offered, PongReceived, WaitResult, without_commit
 from fleettrio.core.model.drift import Drift
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of
 from fleettrio.core.model.notices import request_of
@@ -336,9 +336,8 @@ class Host:
 
     def _not_recorded(self, actions: Sequence[do.Action]) -> list[do.Action]:
         records = [a for a in actions if isinstance(a, _RECORDED)]
-        kept = [a for a in actions if isinstance(a, do.Resolve) and not a.needs_commit]
-        self.perform(kept)
-        calls = tuple(a.call for a in actions if isinstance(a, do.Resolve | do.Fail) and a not in kept)
+        self.perform([*filter(None, map(without_commit, actions))])
+        calls = tuple(a.call for a in actions if isinstance(a, do.Resolve | do.Fail) and not without_commit(a))
         failed = ev.StoreFailed(FULL, tuple(reversed(records)), calls)
         return self.run(failed, *(event for action in actions for event in _skipped_events(action)))
 

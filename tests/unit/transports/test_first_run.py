@@ -37,7 +37,8 @@ class Question:
     async def view(self):
         is_yes, answers = self.replay(trio.current_time())
         no, yes = " ❯" if is_yes else "❯ "
-        text = f" Trust this folder?\n {no} No, exit\n {yes} Yes, I trust this folder\n enter to confirm · esc to cancel"
+        text = f" Trust this folder?\n {no} No, exit\n {yes} Yes, I trust this folder\n"
+        text += " enter to confirm · esc to cancel"
         return View(AgentState.BLOCKED, None, f"logo {trio.current_time()}\n{'' if answers else text}")
 
     async def send_key(self, key="Enter"):

@@ -16,7 +16,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
-from fleettrio.core.model.actions import Action, Fail, Resolve
+from fleettrio.core.model.actions import Action, Fail, Launch, Resolve
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Owed, SentRow, SentState
 from fleettrio.errors import FAILED
@@ -39,6 +39,7 @@ __all__ = (
     "WaitResult",
     "is_awaited",
     "not_attached",
+    "without_commit",
 )
 
 NO_CALL = 0
@@ -66,13 +67,19 @@ class Accepted(msgspec.Struct, frozen=True):
 
     rows: tuple[SentRow, ...]
 
-    def without_commit(self) -> Accepted | None:
-        """Return the result that holds if its commit fails. After an error, a published task would be sent twice."""
-        if any(row.recalling or row.kind == "REPLY" or row.state is SentState.QUEUED for row in self.rows):
-            return None
-        if not any(row.wire_leaf and row.state in _PUBLISHED for row in self.rows):
-            return None
-        return Accepted(tuple(msgspec.structs.replace(row, owes=Owed.NOTHING) for row in self.rows))
+
+def without_commit(action: Action) -> Action | None:
+    """Return what remains true of an action if the commit before it fails."""
+    match action:
+        case Resolve(needs_commit=False) | Launch(again=True):
+            return action
+        case Fail(reason="host-silent"):  # another host may have acted
+            return action
+        case Resolve(call, Accepted(rows)):  # after an error, its sender would send a published task again
+            is_undone = any(row.recalling or row.kind == "REPLY" or row.state is SentState.QUEUED for row in rows)
+            if not is_undone and any(row.wire_leaf and row.state in _PUBLISHED for row in rows):
+                return Resolve(call, Accepted(tuple(msgspec.structs.replace(row, owes=Owed.NOTHING) for row in rows)))
+    return None
 
 
 class Offered(msgspec.Struct, frozen=True):

@@ -30,7 +30,7 @@ from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.calls import Accepted
+from fleettrio.core.model.calls import without_commit
 from fleettrio.core.model.events import (
     AgentEnded,
     AgentFoundReady,
@@ -394,15 +394,10 @@ class Executor(Requester):
         COUNTERS.count("store-failed")
         calls: list[int] = []
         for action in effects:
-            match action:
-                case do.Resolve(needs_commit=False) | do.Launch(again=True):
-                    self.dispatch(action)
-                case do.Resolve(result=SteeredBody()) | do.Fail(reason="host-silent"):  # another host may have acted
-                    self.dispatch(action)
-                case do.Resolve(call, Accepted() as result) if published := result.without_commit():
-                    self.dispatch(do.Resolve(call, published))
-                case do.Resolve(call) | do.Fail(call):
-                    calls.append(call)
+            if kept := without_commit(action):
+                self.dispatch(kept)
+            elif isinstance(action, do.Resolve | do.Fail):
+                calls.append(action.call)
         failed = StoreFailed(str(error), tuple(reversed(records)), tuple(calls))
         await self.handle(failed, *follow_ups, *filter(None, (_skipped(action, str(error)) for action in effects)))
 
