@@ -75,7 +75,7 @@ async def end_checked_turn(
         has_gap = True
         if not end.is_unrecorded:  # or else the prompt may be an earlier turn's
             await executor.handle(PromptTyped(gid, turn))
-    missed_start = has_start and _missed_start(gid, end, executor)
+    missed_start = has_start and _missed_start(gid, end, turn, executor)
     if end.lacks_start and end.final_output:
         await executor.handle(ConversationChecked(gid, is_empty=False))
     is_unrecorded = end.is_unrecorded or end.lacks_start
@@ -146,14 +146,24 @@ def _begun_for(gid: Gid, first: Prompt, executor: Executor) -> Iterator[MsgId]:
             yield task.row.msg_id
 
 
-def _missed_start(gid: Gid, end: HookEvent, executor: Executor) -> bool:
+def _joined_unseen(gid: Gid, turn: str, first_prompt: str, executor: Executor) -> bool:
+    """Return whether a `now` task counts as the turn's first message, although the transcript shows another."""
+    task = next((task for task in executor.gateway.tasks.of(gid) if task.turn == turn), None)
+    if task is None or task.row.when != "now" or task.joined or task.hop:
+        return False
+    shown = short_ids_in(first_prompt)
+    return bool(shown) and short_id(task.row.msg_id) not in shown
+
+
+def _missed_start(gid: Gid, end: HookEvent, turn: str, executor: Executor) -> bool:
     gateway = executor.gateway
     text = end.prompts[0].text or ""
     ended = {*end.prompts[0].ended_work} - {*(end.work.running or () if end.work else ())}
     rows = filter(None, (gateway.ledger.get((one, gid)) for one in executor.nonces.delivered(nonces_in(text), gid)))
     unopened = (row for row in rows if row.wants_reply and not (row.answer or gateway.tasks.get(gid, row.msg_id)))
     return (
-        any(not ended.isdisjoint(task.pending.work) for task in gateway.tasks.of(gid))
+        (not end.is_unrecorded and _joined_unseen(gid, turn, text, executor))
+        or any(not ended.isdisjoint(task.pending.work) for task in gateway.tasks.of(gid))
         or not short_ids_in(text).isdisjoint(map(short_id, gateway.unreported_messages(gid)))
         or any(row.state is InboxState.INJECTING for row in unopened)
     )

@@ -19,6 +19,7 @@ from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.runtime.tasks import agent_watch, turn_evidence
+from fleettrio.ids import short_id
 from fleettrio.integrations import hook
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.outages import classify
@@ -67,8 +68,8 @@ class Turn:
         caller = Caller(self.session.gid, "worker", is_token_only=self.is_token_only)
         await self.hooks.hook(Hook("claude", data, transcript=hook._transcript_tail(data)), caller, PIPE)
 
-    async def begin(self):
-        self.task = await self.session.send("task", "idle")
+    async def begin(self, when="idle"):
+        self.task = await self.session.send("task", when)
         take = HookDeliverer(self.executor).take
         (taken,) = await take(self.session.gid, whens=ALL, budget=9000, limit=1, via="hook", connection=PIPE)
         await self.fire("UserPromptSubmit", prompt=taken.text.framed)
@@ -191,6 +192,14 @@ async def test_a_turn_whose_notification_was_missed_answers_no_task_that_joins_i
     turn.task = await turn.session.send("another", "now")
     await turn.fire("PostToolUse")
     assert (await turn.stop(user(TOLD), REST) == "unverified") != is_reported
+
+
+@pytest.mark.parametrize("has_joined", [False, True])
+async def test_a_turn_that_a_forgotten_message_began_answers_no_task_that_joins_it(turn, has_joined):
+    """A restart forgets a note whose hook was missed."""
+    own = await turn.begin("now")
+    note = json.loads(json.dumps(own).replace(short_id(turn.task), "0" * len(short_id(turn.task))))
+    assert await turn.stop(note if has_joined else own, REST) == ("unverified" if has_joined else "Tests pass.")
 
 
 @pytest.mark.parametrize(("prompts", "result"), [([user(TOLD), JOINED], "typed"), ([user("private")], None)])
