@@ -81,7 +81,14 @@ class Intake:
         self._recent_replies = deque[InboxRow](maxlen=MAX_RECENT_REPLIES)
 
     def receive(
-        self, message: VerifiedEnvelope, gid: Gid, now: Now, sender: Gid | None = None, *, subject: str = ""
+        self,
+        message: VerifiedEnvelope,
+        gid: Gid,
+        now: Now,
+        sender: Gid | None = None,
+        *,
+        subject: str = "",
+        is_published: bool = False,
     ) -> list[Action]:
         """Store and queue a verified message for `gid`.
 
@@ -91,7 +98,9 @@ class Intake:
         entity = self._roster.entities[gid]
         is_push = entity.takes == "push"
         row, guard_actions = self._loop_guard.on_received(
-            self._row_for(message, gid, now, skip_receipt=is_push, sender=sender, subject=subject),
+            self._row_for(
+                message, gid, now, skip_receipt=is_push, sender=sender, subject=subject, is_published=is_published
+            ),
             message.envelope,
             message.body,
             now,
@@ -245,13 +254,13 @@ class Intake:
         decision = self._gate.check(reply, now)
         return decision is None or not (isinstance(decision, End) or is_withheld(decision))
 
-    def predates_store(self, ts: int, host: HostId) -> bool:
+    def predates_store(self, ts: int, host: HostId, *, is_published: bool = False) -> bool:
         """Return whether a message sent at `ts` predates this store and so may have been delivered already.
 
-        `ts` is corrected for the clock offset of `host`. Local messages never qualify: they are written straight to
-        this store, so no broker can redeliver them.
+        `ts` is corrected for the clock offset of `host`. Local messages are written straight to this store, so one
+        qualifies only if it `is_published`: the broker returns a broadcast to its sender's host too.
         """
-        if not self._receipts.is_remote(host):
+        if not (is_published or self._receipts.is_remote(host)):
             return False
         peer = self._roster.peers.get(host)
         return ts - (peer.offset_ms if peer else 0) < self._clock_guard.store_created_at
@@ -262,7 +271,8 @@ class Intake:
         rows = [row for queue in self._ledger.queue(gid).queues() for row in queue if row.repeat]
         actions: list[Action] = []
         for row in rows:
-            if row.arrived_at < created_at or self.predates_store(row.ts, row.from_host):
+            is_broadcast = row.kind == Kind.BROADCAST
+            if row.arrived_at < created_at or self.predates_store(row.ts, row.from_host, is_published=is_broadcast):
                 actions += self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason=LEDGER_LOST)
         return [*actions, *self._ledger.check_full(gid, now)]
 
@@ -293,6 +303,7 @@ class Intake:
         skip_receipt: bool,
         sender: Gid | None = None,
         subject: str = "",
+        is_published: bool = False,
     ) -> InboxRow:
         """Build the ledger row for `message`. Set `skip_receipt` if its initial state needs no receipt."""
         envelope = message.envelope
@@ -320,7 +331,7 @@ class Intake:
             wants_reply=envelope.expects_reply,
             auto=bool(envelope.auto),
             depth=envelope.depth or 0,
-            repeat=self.predates_store(envelope.ts, envelope.host),
+            repeat=self.predates_store(envelope.ts, envelope.host, is_published=is_published),
             notified=skip_receipt or not self._receipts.is_remote(envelope.host),
             to=envelope.spawn_id or ("" if envelope.to == gid else envelope.to),
             turn_id=envelope.turn_id or "",

@@ -410,3 +410,19 @@ def test_unconfirmed_broadcast_is_done_after_expiry() -> None:
     alpha.wait(3600 + 31)
     assert outcomes(alpha, msg_id) == {"broadcast.nobody": "done(no-confirm)"}
     assert list(alpha.gateway.outbox.open_rows()) == []
+
+
+def test_the_brokers_copy_is_not_injected_at_home_after_the_store_is_lost() -> None:
+    world, alpha, _ = fleet_with_groups()
+    msg_id = alpha.broadcast()
+    (publish,) = publishes(alpha.last)
+    alpha.inject(msg_id, "near")
+    alpha.pop_publishes()
+    world.clock.advance(1)
+    alpha.ledger.clear()
+    alpha.outbox.clear()
+    alpha.store_created_at = alpha.clock.now.wall
+    alpha.start()
+    alpha.open()
+    world.route(alpha, publish)
+    assert alpha.state(msg_id, "near") == "unconfirmed(ledger-lost)"
