@@ -46,7 +46,7 @@ class SteeringProcess(Process):
 
     def tracker(self, gid):
         if gid not in self._trackers:
-            self._trackers[gid] = TurnTracker(gid, "s", self.executor.gateway.current_turn(gid))
+            self._trackers[gid] = TurnTracker.from_store(gid, "s", self.executor.gateway)
         return self._trackers[gid]
 
     def _on_result(self, number, result):

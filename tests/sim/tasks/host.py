@@ -29,9 +29,7 @@ class ModelProcess(Process):
 
     def tracker(self, gid):
         if gid not in self._model_trackers:
-            gateway = self.executor.gateway
-            stored = gateway.current_turn(gid), gateway.has_queued_prompt(gid)
-            self._model_trackers[gid] = TurnTracker(gid, SESSION, *stored)
+            self._model_trackers[gid] = TurnTracker.from_store(gid, SESSION, self.executor.gateway)
         return self._model_trackers[gid]
 
     def _steer(self, action):

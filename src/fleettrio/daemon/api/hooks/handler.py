@@ -323,7 +323,7 @@ class HookMethods:
         """
         gid, session, gateway = entity.gid, entity.session, self._executor.gateway
         if gid not in self._agents:
-            turns = TurnTracker(gid, session, gateway.current_turn(gid), gateway.has_queued_prompt(gid))
+            turns = TurnTracker.from_store(gid, session, gateway)
             if self._spool and (handed := self._spool.load_handed(gid)):
                 turns.restore(handed, gateway.unreported_messages(gid))
                 if unanswered_at <= handed.at:

@@ -20,6 +20,7 @@ import dataclasses
 from collections import deque
 from collections.abc import Collection, Iterable
 
+from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.events import Event, HookDeliveryObserved, PromptTyped, TurnResumed, TurnSeen
 from fleettrio.daemon.api.hooks.spool import Handed
 from fleettrio.ids import Gid, MsgId
@@ -75,6 +76,16 @@ class TurnTracker:
         self._newest = 0.0
         self._queued: list[MsgId] = []
         self._queued_typed = has_queued_prompt
+        self._earlier: set[MsgId] = set()
+        """The messages that began a turn before the stored one, and whose prompt hooks may yet arrive."""
+
+    @classmethod
+    def from_store(cls, gid: Gid, session: str, gateway: Gateway) -> TurnTracker:
+        tracker = cls(gid, session, gateway.current_turn(gid), gateway.has_queued_prompt(gid))
+        bound_at = max((task.row.at for task in gateway.tasks.of(gid) if task.turn), default=0)
+        rows = (row for row in gateway.tasks_without_turn(gid) if row.when != "now")
+        tracker._earlier = {row.msg_id for row in rows if row.at < bound_at}
+        return tracker
 
     @property
     def has_queued(self) -> bool:
@@ -132,7 +143,8 @@ class TurnTracker:
             if not is_prompt or at < old.interrupted_at:
                 return Step(name, is_late=True, events=[HookDeliveryObserved(self._gid, ids, "")] if ids else [])
             del self._turns[name]
-        step = Step(name, self._is_late(event, name, at))
+        is_earlier = name != self._turn and bool(ids) and self._earlier.issuperset(ids)
+        step = Step(name, is_earlier or self._is_late(event, name, at))
         if not step.is_late:
             self._newest = at
             if event.session not in ("", self.session):

@@ -4,11 +4,12 @@ import os
 
 import pytest
 
-from fleettrio.core.model.events import HookDeliveryObserved
+from fleettrio.core.model.events import AgentReserved, AgentSeen, HookDeliveryObserved, Injected, TurnSeen
 from fleettrio.daemon.api.hooks.spool import Spool
 from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.schema import Hook
+from tests.support.core.builders import pair
 
 FRAME = "[fleettrio 0123abcd] a task"
 
@@ -64,3 +65,20 @@ def test_events_that_the_store_lacks_are_bounded(tmp_path, monkeypatch):
     for at in range(10):
         spool.keep_if_unstored(Hook("claude", b"%d" % at * 100), at)
     assert [hook.input[:1] for hook in Spool(tmp_path).drain()] == [b"0", b"1"]
+
+
+@pytest.mark.parametrize("missed", [0, 1])
+def test_prompt_of_a_turn_before_the_stored_one_is_late_after_a_restart(missed):
+    world, _, beta = pair()
+    gid = beta.gid("worker")
+    tasks = []
+    for number in range(2):
+        world.clock.advance(1)
+        beta.run(AgentSeen(gid, "idle", True))
+        tasks.append(beta.send("worker"))
+        beta.run(AgentReserved(gid, tasks[-1]), Injected(gid, tasks[-1], "submitted", "tmux"))
+        if number != missed:
+            beta.run(TurnSeen(gid, "stored"), HookDeliveryObserved(gid, (tasks[-1],), "stored"))
+    beta.start()
+    tracker = TurnTracker.from_store(gid, "s", beta.gateway)
+    assert tracker.observe(event(EventType.PROMPT, prompt=FRAME), 1.0, (tasks[missed],)).is_late == (missed == 0)
