@@ -364,8 +364,6 @@ class History:
         status = Status(self._world.now, row.msg_id, row.gid, *fields, row.answer == "ended", row.detail, row.re)
         if row.kind == "REPLY" and row.state in ("accepted", "queued"):
             self._record_resend(row)
-            if row.has_other_copy and row.owes:
-                self.record_fault("reply copy", row.msg_id)
         self.statuses.append(status)
         if row.pool and not row.is_unassigned:
             self.hand_outs.setdefault(row.key, set()).add(row.leaf)

@@ -231,6 +231,8 @@ class Sessions:
 
     def _ports(self, session: _Session, lane: _Lane) -> LanePorts:
         def enqueue(publish: do.Publish) -> None:
+            if publish.envelope.kind == "REPLY" and not publish.sent:  # it goes to the gateway, and has no row
+                self.world.history.record_fault("reply copy", publish.envelope.msg_id)
             lane.publishes.append(publish)
             if len(lane.publishes) == 1:
                 self.schedule(self.world.short_delay(0.0001, 0.003), lambda: self._publish(session, lane))

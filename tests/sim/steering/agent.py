@@ -4,7 +4,7 @@ import dataclasses
 import itertools
 
 from fleettrio._util.answers import OUTPUT_LIMIT
-from fleettrio.core.model.events import AgentSeen, SessionSeen
+from fleettrio.core.model.events import AgentSeen, HookDeliveryObserved, SessionSeen
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS
 from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
@@ -56,6 +56,8 @@ class SteeredAgent(Agent):
         self._rng = world.rng
         self.on_message = lambda *_: None
         """Called with each message that it receives, and with the agent."""
+        self.reported_to = {}
+        """The process to which a hook has named the turn of each message."""
         self._requests = (f"{party.name}-{party.host}-r{number}" for number in itertools.count(1))
 
     def transport(self, process):
@@ -152,6 +154,8 @@ class SteeredAgent(Agent):
             status = "blocked" if event.kind is EventType.NEEDS_INPUT else "working"
             await executor.handle(AgentSeen(gid, status, observed=True))
         await executor.handle(*step.events, SessionSeen(gid, event.session))
+        for seen in (each for each in step.events if isinstance(each, HookDeliveryObserved) and each.turn):
+            self.reported_to |= dict.fromkeys(() if step.is_late else seen.ids, process)
         if step.end:
             await executor.handle(
                 turn_ended(
@@ -205,8 +209,9 @@ class SteerableTransport(AgentTransport):
         agent.receive(body, row.msg_id)
         if is_first and row.when == "now":
             gateway = self._process.executor.gateway
-            is_missed = agent.style == HOOKS and gateway.turns[row.gid].unreported
-            agent.running.follows_unreported = bool(is_missed or gateway.tasks_without_turn(row.gid))
+            missed = [each.msg_id for each in gateway.tasks_without_turn(row.gid)]
+            missed += filter(None, [agent.style == HOOKS and gateway.turns[row.gid].unreported])
+            agent.running.follows_unreported = any(agent.reported_to.get(each) is not self._process for each in missed)
 
     async def output(self, lines):
         return f"#0 OUTPUT of {self._agent.party.address} {SECRET}"
