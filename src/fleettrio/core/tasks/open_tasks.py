@@ -181,13 +181,9 @@ class OpenTasks:
         is_news = waits_for != row.waits_for or task.progress != row.progress
         if not is_news and pending == row.pending and turn == row.turn_id:
             return []
-        changes: dict[str, Any] = {
-            "turn_id": turn,
-            "pending": pending,
-            "waits_for": waits_for,
-            "progress": task.progress,
-        }
-        actions = self._write(row, now, is_news=is_news, **changes)
+        actions = self._write(
+            row, now, is_news=is_news, turn_id=turn, pending=pending, waits_for=waits_for, progress=task.progress
+        )
         task.row = self.row(task)
         return actions
 
@@ -222,6 +218,10 @@ class OpenTasks:
         """Record that the agent sent a reply itself."""
         row = self._ledger.get(row.key) or row
         actions = list[Action]()
+        is_early = row.state is InboxState.INJECTING and row.wants_reply and not row.answer
+        if is_early and (early := self.open(row)).state is TaskState.INJECTING:
+            self.advance(early, Trigger.DELIVER)  # which holds even if the reply cannot be stored
+            early.worked = True
         if task := self.get(row.gid, row.msg_id):
             self._replied.put(row.key, msgspec.structs.replace(task))
             self.advance(task, Trigger.REPLY)

@@ -10,6 +10,7 @@ from fleettrio.core.tasks.tracker import GRACE_S
 from fleettrio.core.tasks.waiting import RESUME_S
 from fleettrio.ids import short_id
 from tests.support.core.builders import pair
+from tests.support.core.hook_delivery import HookClient
 from tests.support.core.models import Model
 
 
@@ -139,3 +140,21 @@ def test_a_task_stays_open_if_its_explicit_reply_could_not_be_stored(is_overtake
     scene.repair()
     worker.wait(GRACE_S) if is_overtaken else worker.end(b"42")
     assert outcome_of(scene.alpha.sent(scene.task)) is (Outcome.ENDED if is_overtaken else Outcome.ANSWERED)
+
+
+def test_a_task_ends_if_the_reply_that_confirmed_its_delivery_could_not_be_stored():
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    HookClient(beta).rewake()
+    task = alpha.send("worker@beta")
+    world.settle()
+    row = beta.row(task, "worker")
+    assert row.state == "injecting"
+    beta.store_broken = True
+    beta.run(ReplyRequested(call=beta.call(), sender=worker.gid, original=row, body=b"42", msg_id=beta.new_id()))
+    beta.store_broken = False
+    beta.run(ev.SessionClosed(1, "store"), ev.StoreRecovered())
+    beta.open()
+    worker.run(ev.AgentSeen(worker.gid, "idle", True))
+    worker.wait(GRACE_S)
+    assert outcome_of(alpha.sent(task)) is Outcome.ENDED
