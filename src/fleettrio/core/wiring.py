@@ -416,7 +416,7 @@ class Components:
         )
 
     def _build_files(self, settings: Settings) -> None:
-        self.file_sender = FileSender(settings.me, self.links, self.outbox, self.timers)
+        self.file_sender = FileSender(settings.me, self.links, self.outbox, self.timers, self._is_withdrawal)
         self.file_receiver = FileReceiver(settings.me, self.roster, self.links, self.inbox, self.timers)
         self.files = Transfers(self.file_sender, self.file_receiver)
 

@@ -12,7 +12,7 @@ Invariants:
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 
 import msgspec
 
@@ -72,11 +72,19 @@ class _Transfer(msgspec.Struct):
 class FileSender:
     """Decides which chunks to read and publish, and follows them until they are confirmed."""
 
-    def __init__(self, me: GatewayIdentity, links: Links, outbox: Outbox, timers: Timers) -> None:
+    def __init__(
+        self,
+        me: GatewayIdentity,
+        links: Links,
+        outbox: Outbox,
+        timers: Timers,
+        is_withdrawal: Callable[[SentRow], bool],
+    ) -> None:
         self._me = me
         self._links = links
         self._outbox = outbox
         self._timers = timers
+        self._is_withdrawal = is_withdrawal
         self._reset()
         self.handlers: Handlers = {ChunkRead: self._on_read}
         self.timer_handlers: TimerHandlers = {"chunks": self._on_rested}
@@ -116,10 +124,14 @@ class FileSender:
     def on_recorded(self, key: Key) -> None:
         """Start a transfer once its message has left this host, and end it with the message."""
         row = self._outbox.rows.get(key)
-        if row is None or row.recalling or row.state is SentState.QUEUED:
+        if row is None or self._is_cancelled(row) or row.state is SentState.QUEUED:
             self._end(key)
         elif row.to_host != self._me.host and row.state not in AWAITING_CONFIRM:
             self._transfer(row)
+
+    def _is_cancelled(self, row: SentRow) -> bool:
+        """A pool's own recall does not count: the member may keep the task, and then needs its files."""
+        return row.recalling and not self._is_withdrawal(row)
 
     def _transfer(self, row: SentRow) -> _Transfer:
         key, host = row.key, row.to_host
@@ -178,7 +190,7 @@ class FileSender:
         row = self._outbox.rows.get(key)
         if row is None or row.to_host != host or not row.files:
             return self._no_files(key, host, message.envelope.trace_id, FILE_MISSING, now) if want.ranges else []
-        if row.recalling:
+        if self._is_cancelled(row):
             return []
         transfer = self._transfer(row)
         if not want.ranges:

@@ -179,3 +179,19 @@ def test_a_recall_does_not_turn_a_reported_failure_into_a_cancellation(why, by):
         receipt = Receipt(*row.key, row.leaf, state, reason, "", "", now.wall)
         pool.alpha.perform(gateway.settle(gateway.outbox.apply_receipt(row, receipt, source, now), now))
     assert pool.outcome(task) == f"failed({why})"
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_files_are_served_during_a_withdrawal_but_not_after_a_cancellation(tmp_path, is_cancelled):
+    world = FileWorld(tmp_path)
+    alpha, beta, gamma = world.hosts
+    world.lose_kind(Kind.CHUNK, Kind.RECALL)
+    task = file_task(world, some_bytes(5_000))
+    gamma.pull("other", wait=True)
+    world.pass_time(10)
+    assert alpha.sent(task).recalling
+    if is_cancelled:
+        alpha.cancel(task)
+    world.lose_kind(Kind.RECALL)
+    world.pass_time(90)
+    assert beta.drain("other") == ([] if is_cancelled else [task])
