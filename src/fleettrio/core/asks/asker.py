@@ -288,10 +288,13 @@ class PendingAsks:
         return []
 
     def on_store_recovered(self, now: Now) -> list[Action]:
-        """End the questions whose end the store failed to record. Nobody waits for them any more."""
+        """End the questions whose end the store failed to record, and let those whose answer it lost take one."""
         actions: list[Action] = []
-        for row in [row for row in self._outbox.rows.values() if row.kind == Kind.ASK and row.key not in self._asks]:
-            actions += self._close(row, "" if row.expires_at <= now.wall else ABANDONED, "", now)
+        for row in [row for row in self._outbox.rows.values() if row.kind == Kind.ASK]:
+            if ask := self._asks.get(row.key):
+                ask.answer = ask.answer if row.answered_by else None
+            else:
+                actions += self._close(row, "" if row.expires_at <= now.wall else ABANDONED, "", now)
         return actions
 
     def _arm(self, ask: _PendingAsk, now: Now) -> None:

@@ -328,6 +328,22 @@ def test_question_that_expires_during_a_store_failure_ends_when_the_store_recove
     assert beta.sent_state(question) == "expired"
 
 
+def test_answer_that_could_not_be_stored_counts_when_it_is_redelivered() -> None:
+    world, alpha, beta = pair()
+    start_listening(alpha)
+    question = send_question(beta)
+    world.settle()
+    reply, _ = send_answer(alpha, question)
+    (message,) = [alpha.signed(each) for each in alpha.pop_publishes() if each.envelope.msg_id == reply]
+    beta.store_broken = True
+    beta.receive(message)
+    beta.store_broken = False
+    beta.run(ev.StoreRecovered())
+    beta.open()
+    beta.receive(message)
+    assert answer_ids(beta, wait_for_answer(beta, question)) == [reply]
+
+
 def test_recipient_restart_fails_open_questions_as_no_waiter() -> None:
     world, alpha, beta = pair()
     _, question = open_question(world, alpha, beta)
