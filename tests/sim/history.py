@@ -351,11 +351,11 @@ class History:
                 each.retries.append((self._world.now, len(self.statuses)))
 
     def _record_resend(self, reply: SentRow) -> None:
-        """Count it as a retry if a host resends a failed reply, as it does when the requester's host asks for it."""
+        """Count it as a retry if a host resends a reply that failed or that the broker lost."""
         earlier = (one for one in reversed(self.statuses) if (one.msg_id, one.gid) == reply.key)
-        if (last := next(earlier, None)) and last.state == "failed":
+        if (last := next(earlier, None)) and last.state in ("failed", "outcome-unknown"):
             for message in self.messages.values():
-                if message.msg_id == reply.msg_id:
+                if message.msg_id == reply.msg_id and (last.state == "failed" or message.number in self.dropped):
                     self.record_retry(message)
 
     def record_status(self, row: SentRow) -> None:

@@ -65,6 +65,7 @@ class Host:
         self.clock = Clock(world, name)
         self.store_number = 1
         """Identifies the store, which changes when it is restored or replaced."""
+        self.exits_at: list[float] = []
         self.stores_lost_at: list[float] = []
         self.disk = new_disk(WallMs(START - 86_400_000))
         self.folder = Folder(world, self)
@@ -185,6 +186,7 @@ class Host:
 
     def on_process_exit(self) -> None:
         self.process = None
+        self.exits_at.append(self.world.now)
         self.world.history.record_fault("exit", self.name)
         self.world.after(self.world.rng.uniform(0.2, 6.0), self.start)
 
