@@ -23,7 +23,7 @@ import msgspec
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import AWAITING_CONFIRM
-from fleettrio.core.model.outcome import Outcome, outcome_of
+from fleettrio.core.model.outcome import UNDELIVERED_STATES, Outcome, outcome_of
 from fleettrio.core.model.rows import ENDED, UNSENT_STATES, Answer, Key, SentRow, SentState, Source
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
@@ -281,6 +281,8 @@ def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: Sou
         "stale": receipt.stale,
         "recalling": row.recalling and new is SentState.HELD,
     }
+    if new in UNDELIVERED_STATES and row.answer is Answer.ENDED:  # which would say that it was delivered
+        fields["answer"] = Answer.NONE
     if row.reason == REPLY_FAILED and new in REPLY_COMPATIBLE_STATES:  # the reply overtook this receipt
         fields |= {"reason": row.reason, "detail": row.detail}
     if row.reason == HOST_REMOVED and row.answer is Answer.ENDED and new in REPLY_COMPATIBLE_STATES:

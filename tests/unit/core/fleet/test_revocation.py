@@ -8,10 +8,11 @@ from fleettrio.core.inbound.trust import LAST_RECEIPTS_S
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import AutoReply
 from fleettrio.core.model.events import StoreRecovered
+from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.errors import FAILED
 from tests.support.core.builders import TRACE, World, agent, fleet_of, summarise
 from tests.support.core.leads import leads_fleet, route_between, two_leads
-from tests.support.core.messages import send_task
+from tests.support.core.messages import failed, send_task
 
 NAMES = ("alpha", "beta", "gamma")
 WITHOUT_BETA = fleet_of(NAMES, revoked=("beta",), rev=2)
@@ -73,6 +74,17 @@ def test_a_late_receipt_keeps_the_reason_why_no_reply_is_expected(world):
     beta.inject(msg_id, "worker")
     world.settle()
     assert (alpha.sent_state(msg_id), alpha.sent(msg_id).answer) == ("injected(host-revoked)", "ended")
+
+
+def test_a_late_failure_replaces_the_end_of_a_wait(world):
+    alpha, beta, _ = world.hosts
+    msg_id, _ = send_task(alpha, beta)
+    alpha.trust(WITHOUT_BETA)
+    alpha.await_answer(msg_id)
+    alpha.trust(fleet_of(NAMES, rev=3))
+    row = alpha.sent(msg_id)
+    alpha.receive(failed(beta, alpha, *row.key, row.leaf))
+    assert outcome_of(alpha.sent(msg_id)) is Outcome.FAILED
 
 
 def test_a_revocation_during_a_store_failure_is_applied_when_the_store_recovers(world):
