@@ -209,8 +209,7 @@ class OpenTasks:
         if reason in FAILURES or reason == INTERRUPTED:
             self._withdraw(task.row)
         pending = task.pending.encode() if task.state is TaskState.OVERDUE and task.pending.work else ""
-        row = self.row(task)
-        ended = self._record_end(row, reason, detail, now, pending=pending, progress=task.progress)
+        ended = self._record_end(self.row(task), reason, detail, now, pending=pending, progress=task.progress)
         task.row = self.row(task)
         return [*self.withdraw_notice(task, now), *ended]
 

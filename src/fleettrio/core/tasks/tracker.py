@@ -267,10 +267,9 @@ class TaskTracker:
         row = task.row
         actions = list[Action]()
         if task.is_between_turns:
-            task.worked, task.is_overtaken = self._turns[row.gid].is_working, False
+            task.worked = self._turns[row.gid].is_working
             actions = self._tasks.withdraw_notice(task, now)
             task.pending.resume()
-            self._tasks.advance(task, Trigger.DELIVER)
         self._depths.resume(row.gid, task.hop or HopContext(row.depth, row.trace_id))
         self._turns[row.gid].on_resumed(row, turn)
         return [*actions, *self._enter_turn(task, turn, now)]
@@ -284,7 +283,7 @@ class TaskTracker:
             self._set_deadline(task, None if turn == agent.name else GRACE_S, now)
         if task.turn in agent.typed:
             task.pending.withheld = "typed"
-        elif task.turn and not self._may_read(task, task.joined or task.row.from_host):
+        elif task.turn and not self._may_read(task, task):
             task.pending.withheld = "joined"
         return self._tasks.save(task, now, "" if task.pending.withheld else task.turn)
 
@@ -305,9 +304,9 @@ class TaskTracker:
         first = self._ledger.get((missed, row.gid)) if tasks and (missed := self._turns[row.gid].unreported) else None
         return next((host for host in hosts if host != row.from_host), first.from_host if first else None)
 
-    def _may_read(self, task: Task, first: HostId) -> bool:
-        """Return whether a task may be answered with the final message of a turn that belongs to the host `first`."""
-        return task.row.from_host == first or self._may_peek(task.row.from_host)
+    def _may_read(self, task: Task, first: Task) -> bool:
+        """Return whether a task may be answered with the final message of the turn whose first task is `first`."""
+        return task.row.from_host == (first.joined or first.row.from_host) or self._may_peek(task.row.from_host)
 
     # --- background work
 
@@ -454,7 +453,7 @@ class TaskTracker:
             facts = Facts(
                 is_auto=self._reply_mode(event.gid) == AUTO,
                 is_typed=is_typed,
-                may_read=self._may_read(task, tasks[0].joined or tasks[0].row.from_host),
+                may_read=self._may_read(task, tasks[0]),
                 may_peek=self._may_peek(task.row.from_host),
                 has_work=task.pending.has_work or bool(task.pending.missed),
                 stalls=stalls,

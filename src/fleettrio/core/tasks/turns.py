@@ -79,7 +79,7 @@ class AgentTurn(msgspec.Struct):
     """Its latest absence is a detach that did not end its program."""
     _inherited: _Owner | None = None
     """The owner of the running turn, if that began under an earlier daemon."""
-    _written: tuple[MsgId, WallMs] | None = None
+    _written: InboxRow | None = None
     unreported: MsgId | None = None
     """The message that started the running turn, until a hook reports it."""
 
@@ -133,9 +133,9 @@ class AgentTurn(msgspec.Struct):
     def on_write(self, now: Now) -> None:
         """Apply the write that is in progress, if there is one. Call this before its result is recorded."""
         row = self.being_injected(self.gid)
-        if row is None or self._written == (row.msg_id, row.at):
-            return
-        self._written = row.msg_id, row.at
+        if row is None or ((last := self._written) and last.key == row.key and (last.at == row.at or row.answer)):
+            return  # a new time means another attempt, unless the task's end has set it
+        self._written = row
         if (turn := self.running) and row.msg_id in turn.messages:
             return
         if row.when != "now":
@@ -164,6 +164,8 @@ class AgentTurn(msgspec.Struct):
                 self.running = self.unreported = None
         elif turn and name and name == turn.name and self.unreported in (None, row.msg_id):
             self.unreported = None
+            if (written := self.being_injected(self.gid)) and written.key == row.key:
+                self._written = written  # the turn may end before the transport has a result
             if len(turn.messages) < MAX_MESSAGES:
                 turn.messages.setdefault(row.msg_id, row)
 

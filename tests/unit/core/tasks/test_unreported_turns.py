@@ -214,3 +214,22 @@ def test_a_task_does_not_read_the_turn_of_another_hosts_note_whose_hook_was_miss
     worker.run(ev.TurnSeen(worker.gid, "shared"), ev.HookDeliveryObserved(worker.gid, (task,), "shared"))
     worker.end(b"private")
     assert (alpha.sent(task).answered_by, alpha.sent(task).detail) == (None, END_DETAILS["joined"])
+
+
+@pytest.mark.parametrize("wants_reply", [False, True])
+def test_a_turn_that_ends_before_its_write_has_a_result_does_not_own_the_next(wants_reply):
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    note = beta.send("worker@beta", wants_reply=wants_reply)
+    worker.turn = "quick"
+    worker.run(ev.AgentReserved(worker.gid, note))
+    worker.run(ev.TurnSeen(worker.gid, "quick"), ev.HookDeliveryObserved(worker.gid, (note,), "quick"))
+    world.clock.advance(1)
+    worker.end(None)
+    worker.run(ev.Injected(worker.gid, note, "submitted", "tmux"))
+    task = alpha.send("worker@beta", when="now")
+    write(worker)
+    worker.turn = "own"
+    worker.run(ev.TurnSeen(worker.gid, "own"), ev.HookDeliveryObserved(worker.gid, (task,), "own"))
+    worker.end(b"42")
+    assert alpha.sent(task).answer == "auto"
