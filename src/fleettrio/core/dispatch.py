@@ -164,9 +164,9 @@ class Dispatcher:
 
     def _broadcast(self, message: VerifiedEnvelope, gid: Gid, now: Now) -> list[Action]:
         """Queue a broadcast, unless this member of the group is its sender."""
-        return (
-            [] if gid == message.envelope.sender else self._inbox.intake.receive(message, gid, now, is_published=True)
-        )
+        if gid == message.envelope.sender:
+            return []
+        return self._inbox.intake.receive(message, gid, now, is_published=True)
 
     def _refuse(self, event: Arrived, reason: str, detail: str, now: Now) -> list[Action]:
         envelope = event.message.envelope
