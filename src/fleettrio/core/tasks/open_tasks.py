@@ -276,8 +276,7 @@ class OpenTasks:
             return [RecordInbox(changed, row), *self._receipts.enqueue(changed, now)]
         if not notified and row.state is not InboxState.INJECTING:
             self._receipts.add_pending(changed)
-        is_answer = changed.answer is not row.answer and changed.answer is not Answer.ENDED
-        return [RecordInbox(changed, row, may_wait=is_answer, reply=reply)]  # committed with the reply that follows
+        return [RecordInbox(changed, row, may_wait=bool(reply), reply=reply)]  # committed with the reply that follows
 
     # --- store failures
 

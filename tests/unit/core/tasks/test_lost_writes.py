@@ -142,6 +142,15 @@ def test_a_task_stays_open_if_its_explicit_reply_could_not_be_stored(is_overtake
     assert outcome_of(scene.alpha.sent(scene.task)) is (Outcome.ENDED if is_overtaken else Outcome.ANSWERED)
 
 
+def test_an_explicit_reply_does_not_defer_the_end_of_its_task():
+    """The failure of a deferred write is not rolled back, so the task would be closed in memory alone."""
+    scene = Scene()
+    beta = scene.beta
+    row = beta.row(scene.task, "worker")
+    actions = beta.run(ReplyRequested(call=beta.call(), sender=row.gid, original=row, body=b"42", msg_id=beta.new_id()))
+    assert [action.may_wait for action in actions if isinstance(action, do.RecordInbox)] == [False]
+
+
 def test_a_task_ends_if_the_reply_that_confirmed_its_delivery_could_not_be_stored():
     world, alpha, beta = pair()
     worker = Model(world, beta, "worker")
