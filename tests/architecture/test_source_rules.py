@@ -28,6 +28,7 @@ NURSERY_OWNERS = {
     "daemon/runtime/relay/sessions.py",
     "daemon/runtime/ssh/attempt.py",
     "daemon/runtime/ssh/keeper.py",
+    "daemon/runtime/tasks/first_run.py",
     "daemon/runtime/tasks/steering.py",
     "ssh/far_end.py",
     "ssh/tunnel.py",
