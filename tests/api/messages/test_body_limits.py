@@ -67,3 +67,11 @@ def test_long_reply_with_a_key_is_sent_once(fleet):
     for _ in range(2):
         call(large, "reply", worker, re=task, body=b"x" * (LIMIT + 1), key="once")
     assert len(inbox(large, worker, sent=True)) == 1
+
+
+def test_receipts_are_not_subject_to_the_limit(fleet):
+    name, worker = new_agent(fleet["large"])
+    sent = [send(fleet["small"], f"{name}@large").msg_id for _ in range(40)]
+    wait_state(fleet["small"], sent[-1], "held")
+    take(fleet["large"], worker, len(sent))
+    assert {wait_state(fleet["small"], each, "drained").state for each in sent} == {"drained"}

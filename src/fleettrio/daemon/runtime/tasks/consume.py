@@ -31,7 +31,7 @@ from fleettrio.daemon.store.crash_guard import InFlightSlot, header_digest
 from fleettrio.errors import SessionLost, StoreError
 from fleettrio.ids import BRIDGE_EPOCH, Gid, MsgId
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope
-from fleettrio.wire.kinds import FILE_KINDS
+from fleettrio.wire.kinds import FILE_KINDS, Kind
 from fleettrio.wire.signing import Duplicate, Parsed, Refusal, Verifier, parse_delivery, parse_many
 
 __all__ = ("CRASH_SUSPECT", "MAX_BATCH", "PAUSE_S", "Consumer", "HeartbeatPacer", "log_refusal")
@@ -43,6 +43,8 @@ _CRASH_DETAIL = "the daemon crashed twice while handling this message, so it was
 IsKnown = Callable[[RawDelivery, QueueOwner, Parsed], Awaitable[bool]]
 
 MAX_BATCH = crash_guard.MAX_IN_FLIGHT
+_FIXED_LIMIT_KINDS = FILE_KINDS | RECEIPT_KINDS | {Kind.QUERY, Kind.RECALL, Kind.PRESENCE, Kind.ROSTER, Kind.TRACED}
+"""Gateways fill these without regard to `[limits] body_bytes`. Their formats bound their size."""
 PAUSE_S = 0.25
 UNPACED_RATE = 16.0
 """The heartbeats per second that are handled as they arrive. This is the rate of 80 hosts."""
@@ -261,7 +263,7 @@ class Consumer:
                     events.append(RefusedArrival(raw.tag, owner, result))
                 case _ if raw.redelivered and (refusal := self._earlier_refusal(owner, item)):
                     events.append(RefusedArrival(raw.tag, owner, refusal))
-                case _ if len(result.body) > self._body_limit and item.envelope.kind not in FILE_KINDS:
+                case _ if len(result.body) > self._body_limit and item.envelope.kind not in _FIXED_LIMIT_KINDS:
                     # The exact size is not for an unencrypted refusal.
                     detail = f"body: over the limit of {self._body_limit} bytes"
                     refusal = Refusal.of(item.envelope, item.leaf, "malformed", detail, signature_good=True)
