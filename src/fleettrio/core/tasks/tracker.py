@@ -214,10 +214,10 @@ class TaskTracker:
         return is_later and not any(each is task for each in self._waiting.continued_by(row))
 
     def _is_watched_on_screen(self, task: Task) -> bool:
-        """Return whether only polls show the end of a model's turn. They miss it if a message follows at once."""
+        """Return whether only polls show the end of a task's turn. They miss it if a message follows at once."""
         entity = self._roster.entities[task.row.gid]
-        is_on_screen = entity.is_model and not entity.session and entity.transport not in COMMAND_TRANSPORTS
-        return is_on_screen and task.is_in_turn and task.worked
+        is_on_screen = not entity.session and entity.transport not in COMMAND_TRANSPORTS
+        return is_on_screen and task.is_in_turn and task.worked and (entity.is_model or task.pending.went_idle)
 
     def on_sending(self, gid: Gid) -> None:
         """Track the task that is being written to a model, because what the model sends now is for that task."""

@@ -233,3 +233,18 @@ def test_a_turn_that_ends_before_its_write_has_a_result_does_not_own_the_next(wa
     worker.run(ev.TurnSeen(worker.gid, "own"), ev.HookDeliveryObserved(worker.gid, (task,), "own"))
     worker.end(b"42")
     assert alpha.sent(task).answer == "auto"
+
+
+def test_a_program_that_was_seen_to_finish_ends_its_task_although_the_next_follows_at_once():
+    world, alpha, beta = pair()
+    gid = beta.gid("worker")
+    assert not beta.gateway.roster.entities[gid].is_model
+    tasks = [alpha.send("worker@beta") for _ in range(2)]
+    for task in tasks:
+        world.settle()
+        world.clock.advance(1)
+        beta.run(ev.AgentSeen(gid, "idle", True))
+        beta.run(ev.AgentReserved(gid, task))
+        beta.run(ev.AgentSeen(gid, "working", True), ev.Injected(gid, task, "submitted", "tmux"))
+    world.settle()
+    assert [alpha.sent(task).answer for task in tasks] == ["ended", ""]
