@@ -65,7 +65,7 @@ def test_answered_flag_needs_no_commit_of_its_own() -> None:
     beta.pop_publishes()
     beta.reply(msg_id, "worker")
     assert summarise(beta.last) == ["record injected owed", "publish REPLY"]
-    assert do.may_wait(do.split_actions(beta.last)[0])
+    assert [action.shares_commit for action in do.split_actions(beta.last)[1]] == [True]
 
 
 def test_unobserved_injection_is_unconfirmed_and_never_repeated() -> None:
