@@ -274,7 +274,8 @@ class Ledger:
         self.queue(row.gid).remove(row)
         needs_receipt = send_receipt and self._receipts.is_remote(row.from_host)
         if row.answer and row.answer is Answer.ENDED and state is InboxState.INJECTED:  # its turn has ended already
-            reason, detail = row.reason if row.state is InboxState.INJECTING else reason, row.detail
+            reason = row.reason if row.state is InboxState.INJECTING or row.reason in _NOBODY_WORKS else reason
+            detail = row.detail
         elif row.answer and row.answer is Answer.ENDED and row.reason and state is InboxState.UNCONFIRMED:
             reason, detail = row.reason, row.detail
         done = msgspec.structs.replace(

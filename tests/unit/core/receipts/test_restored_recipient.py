@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from fleettrio.core.model.events import HookDeliveryObserved
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.state.clock_guard import RESTORED_SETTING
 from fleettrio.ids import WallMs
@@ -182,3 +183,15 @@ def test_a_withdrawal_that_overtakes_a_task_after_a_restore_neither_ends_nor_mov
     world.settle()
     beta.receive(alpha.signed(publish))
     assert (alpha.sent_state(task), beta.state(task, "worker")) == ("confirmed", "waiting")
+
+
+def test_late_evidence_of_a_delivery_keeps_the_reason_why_its_task_has_ended() -> None:
+    world, alpha, beta = pair()
+    task = alpha.send("worker@beta")
+    world.clock.advance(1)
+    lose_store(beta)
+    world.settle()
+    assert beta.state(task, "worker") == "unconfirmed(ledger-lost)"
+    beta.run(HookDeliveryObserved(beta.gid("worker"), (task,), "turn"))
+    world.settle()
+    assert (alpha.sent_state(task), alpha.sent(task).answer) == ("injected(ledger-lost)", "ended")
