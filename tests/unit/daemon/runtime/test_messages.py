@@ -91,7 +91,7 @@ async def test_a_published_message_is_not_refused_when_the_store_fails(tmp_path,
 async def test_a_store_failure_does_not_replace_the_result_of_remote_steering(tmp_path, memory):
     async with running("alpha", tmp_path, memory, connected=False) as alpha:
         calls = alpha.executor.calls
-        done = do.Resolve(calls.new(), SteeredBody(result={}))
+        done = do.Resolve(calls.new(), SteeredBody(result={}), needs_commit=False)  # as `Steering` responds
         silent = do.Fail(calls.new(), 8, "host-silent", "", "")
         alpha.store.refuses_writes = True
         await alpha.executor._perform([do.RecordSetting("other", "1"), done, silent], alpha.executor.clock.now())
