@@ -362,6 +362,7 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
             retried=message.retries,
             first_copy_lost=is_queued and message.number in history.dropped,
             refused=(message.msg_id, message.row_gid) in refused,
+            unseen_nack=is_queued and history.had_fault("rejected", message.msg_id),
             unordered_route=message.route in ("any", "after", "wait", "fresh"),
             clone=_met_clone(message, history),
         ):
