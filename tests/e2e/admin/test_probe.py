@@ -26,7 +26,7 @@ def test_probe_that_starts_a_turn_is_seen(host: Host, room: TmuxRoom) -> None:
 
     found = done.json()
     assert (done.code, found["outcome"], found["agent"]) == (0, "seen", "seen")
-    assert len(agent.saw(found["id"])) == 1
+    assert len(agent.wait_saw(found["id"])) == 1
 
 
 def test_probe_without_an_observed_turn_is_not_known(host: Host, room: TmuxRoom) -> None:

@@ -153,7 +153,7 @@ async def test_reply_to_the_latest_delivery_does_not_query_the_store(
         older, _ = await shell.send("worker", b"one")
         await until(lambda: len(shell.panes[shell.gid("worker")].texts) == 1, "the first text")
         latest, _ = await shell.send("worker", b"two")
-        await until(lambda: len(shell.panes[shell.gid("worker")].texts) == 2, "the second text")
+        await until_stored(lambda: shell.is_sent_state(latest, shell.gid("worker"), "injected"))
         queries, find = list[str](), shell.store.find
 
         async def found(ending: str, *, allow_stale: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
