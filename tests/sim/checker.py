@@ -346,6 +346,7 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
     """
     refused = {(s.msg_id, s.gid) for s in history.statuses if s.state == "failed" and s.reason.startswith("refused")}
     refused |= {(s.msg_id, s.gid) for s in history.statuses if s.reason in ("nacked", "unroutable", "other-copy")}
+    cut_off = {s.msg_id for s in history.statuses if s.state == "outcome-unknown"}
     first_pulls = [h for h in history.pulls if not h.is_repeat]
     delivered = [
         *((t.number, t.agent.gid) for t in history.injections),
@@ -360,9 +361,9 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
             no_outcome=history.exempt.get(message.key) not in (None, REVOKED),
             unconfirmed_send=not (is_queued or message.send_state in ACCEPTED),
             retried=message.retries,
-            first_copy_lost=is_queued and message.number in history.dropped,
+            first_copy_lost=(is_queued or message.was_resent) and message.number in history.dropped,
             refused=(message.msg_id, message.row_gid) in refused,
-            unseen_nack=is_queued and history.had_fault("rejected", message.msg_id),
+            unseen_nack=is_queued and message.msg_id in cut_off and history.had_fault("rejected", message.msg_id),
             unordered_route=message.route in ("any", "after", "wait", "fresh"),
             clone=_met_clone(message, history),
         ):

@@ -89,6 +89,8 @@ class Message:
     was_cancelled: bool = False
     retries: list[tuple[float, int]] = dataclasses.field(default_factory=list)
     """The time of each retry, and how many statuses had been recorded before it."""
+    was_resent: bool = False
+    """Whether it is a reply that its host sent again while its outcome was unknown."""
     was_superseded: bool = False
     route: str = ""
     """`queue`, `any`, `after` or `fresh` if the send had that option, or `wait` for a reply that a call waited for.
@@ -351,12 +353,14 @@ class History:
                 each.retries.append((self._world.now, len(self.statuses)))
 
     def _record_resend(self, reply: SentRow) -> None:
-        """Count it as a retry if a host resends a reply that failed or that the broker lost."""
+        """Record that a host resends a reply. That is a retry if the reply has failed."""
         earlier = (one for one in reversed(self.statuses) if (one.msg_id, one.gid) == reply.key)
         if (last := next(earlier, None)) and last.state in ("failed", "outcome-unknown"):
-            for message in self.messages.values():
-                if message.msg_id == reply.msg_id and (last.state == "failed" or message.number in self.dropped):
+            for message in (one for one in self.messages.values() if one.msg_id == reply.msg_id):
+                if last.state == "failed":
                     self.record_retry(message)
+                else:
+                    message.was_resent = True
 
     def record_status(self, row: SentRow) -> None:
         is_answered, changed_at = row.answered_by is not None, self._world.seconds(row.at)

@@ -126,3 +126,33 @@ def test_only_the_first_exemption_that_holds_is_counted():
     assert not exempt.apply("order", clone=False)
     assert exempt.apply("order", retried=[], large_skew=True, clone=True)
     assert exempt == {"order: large skew": 1}
+
+
+def overtaken(**fields):
+    """Return a history in which the first of two messages with these fields is delivered last."""
+    history = World(0, has_files=False).history
+    for number in (2, 1):
+        message = Message(number, f"id{number}", SENDER, TO, "SEND", "idle", 0.0, 900.0, **fields)
+        history.record_send(message)
+        history.record_injection(message.body.decode(), TO, 1)
+        history.statuses.append(Status(1.0, message.msg_id, TO.gid, "injected", "", "peer", False, 1.0, 1))
+    return history
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+@pytest.mark.parametrize("is_unseen", [False, True])
+def test_a_queued_message_loses_its_place_if_its_sender_missed_a_rejection(is_rejected, is_unseen):
+    history = overtaken(route="queue", send_state="queued")
+    if is_rejected:
+        history.record_fault("rejected", "id1")
+    if is_unseen:
+        history.statuses.insert(0, Status(0.5, "id1", TO.gid, "outcome-unknown", "no-confirm", "", False, 0.5, 0))
+    assert [one.split()[0] for one in find_violations(history)] == ([] if is_rejected and is_unseen else ["P7"])
+
+
+@pytest.mark.parametrize("is_dropped", [False, True])
+@pytest.mark.parametrize("was_resent", [False, True])
+def test_a_resent_reply_loses_its_place_only_if_the_broker_lost_it(is_dropped, was_resent):
+    history = overtaken(send_state="confirmed", was_resent=was_resent)
+    history.dropped = {1} if is_dropped else set()
+    assert [one.split()[0] for one in find_violations(history)] == ([] if is_dropped and was_resent else ["P7"])
