@@ -277,6 +277,8 @@ class Pools:
         if row.handoffs and (answered := self.late_replies.instead_of_ending(before, row, now)) is not None:
             return answered
         task = self._tasks.get(row.msg_id)
+        if task and row.recalling and row.state is SentState.FAILED and row.said_by is Source.OWN:
+            return []  # the recall may leave a marker, which the next copy must name: its answer moves the task
         if task and not row.is_unassigned and (_never_arrived(row) or _may_repeat(row, task)):
             member = self._address(row)
             why = f"{member}: {refusal_reason(row.reason) or 'withdrawn'}"

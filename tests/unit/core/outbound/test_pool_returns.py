@@ -195,3 +195,19 @@ def test_files_are_served_during_a_withdrawal_but_not_after_a_cancellation(tmp_p
     world.lose_kind(Kind.RECALL)
     world.pass_time(90)
     assert beta.drain("other") == ([] if is_cancelled else [task])
+
+
+def test_a_task_whose_withdrawal_overtook_a_failed_publish_can_return_to_its_member():
+    pool = ModelPool("only@beta")
+    alpha = pool.alpha
+    task = alpha.send("only@beta", any=True)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.wait(5)
+    alpha.perform(alpha.gateway.components.outbound.recall([alpha.sent(task)], alpha.clock.now))
+    for recall in alpha.pop_publishes():
+        pool.world.route(alpha, recall)
+    assert pool.beta.state(task, "only") == "recalled"
+    alpha.settle_publish(publish, "nacked")
+    pool.wait(60)
+    assert pool.only.take().msg_id == task
