@@ -252,7 +252,6 @@ class Checker:
         replies = {one.msg_id for one in history.statuses if one.re == status.msg_id}
         task = model.tasks.get(status.msg_id)
         return {
-            "crashed": bool(task) and self._has_lost_store(model, task.at),  # the backup caught its delivery
             LEDGER_LOST: self._has_lost_store(model, message.sent_at if self._has_true_clocks else 0.0),
             HOST_REVOKED: not history.cut_off.isdisjoint((message.sender.host, model.party.host)),
             f"refused: {HOST_REVOKED} at {model.party.host}": model.party.host in history.cut_off,

@@ -294,7 +294,7 @@ class Ledger:
 
     def end_restored_task(self, row: InboxRow, now: Now) -> list[Action]:
         """Tell the sender of a task in a restored store to expect no answer: its turns since the backup are unknown."""
-        why = {"reason": LEDGER_LOST, "detail": NO_REPLY_DETAILS[LEDGER_LOST]} if not row.reason else {}
+        why = {"reason": LEDGER_LOST, "detail": NO_REPLY_DETAILS[LEDGER_LOST]}
         notified = not self._receipts.is_remote(row.from_host)
         ended = msgspec.structs.replace(
             row, answer=Answer.ENDED, pending="", waits_for="", at=now.wall, notified=notified, **why

@@ -40,6 +40,7 @@ from fleettrio.core.model.kinds import (
 from fleettrio.core.model.outcome import UNDELIVERED_STATES
 from fleettrio.core.model.rows import UNSENT_STATES, Answer, BridgeStage, Key, Owed, SentRow, SentState, Source, Waits
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
+from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.open_requests import MAY_BE_DELIVERED, OpenRequests, awaits_reply
 from fleettrio.core.state.outcomes import (
     HOST_REMOVED,
@@ -64,6 +65,7 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import SKEW_MS
 
 __all__ = (
+    "FOLLOW_LOST_S",
     "FOLLOW_S",
     "FOLLOW_TIMER",
     "GRACE_MS",
@@ -84,6 +86,8 @@ SCAN_INTERVAL_S = 60.0
 SCAN_TIMER = ("look",)
 FOLLOW_TIMER, FOLLOW_S = "follow", 600.0
 """The timer of each host that owes a reply, and its longest interval (`core.receipts.follow`)."""
+FOLLOW_LOST_S = 10.0
+"""That interval after a host has reported `ledger-lost`, in which the request may yet arrive from the broker."""
 UNDO_RETRY_S = 5.0
 
 MAX_FOLLOWED = 8_192
@@ -307,6 +311,8 @@ class Outbox:
     def _follow(self, row: SentRow, now: Now) -> None:
         if self.requests.update(row):
             self._timers.set_if_unset((FOLLOW_TIMER, row.to_host), Seconds(now.mono + FOLLOW_S))
+        if row.reason == LEDGER_LOST and awaits_reply(row):
+            self._timers.set_if_earlier((FOLLOW_TIMER, row.to_host), Seconds(now.mono + FOLLOW_LOST_S))
 
     def _put(self, row: SentRow) -> Key:
         key = row.key

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from fleettrio.core.model.events import HookDeliveryObserved
+from fleettrio.core.model.events import AgentReserved, HookDeliveryObserved
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.state.clock_guard import RESTORED_SETTING
+from fleettrio.core.state.outbox import FOLLOW_LOST_S
 from fleettrio.ids import WallMs
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import agent, pair
@@ -195,3 +196,34 @@ def test_late_evidence_of_a_delivery_keeps_the_reason_why_its_task_has_ended() -
     beta.run(HookDeliveryObserved(beta.gid("worker"), (task,), "turn"))
     world.settle()
     assert (alpha.sent_state(task), alpha.sent(task).answer) == ("injected(ledger-lost)", "ended")
+
+
+def test_a_task_that_the_backup_caught_during_its_delivery_ends_as_ledger_lost() -> None:
+    world, alpha, beta = pair()
+    task = alpha.send("worker@beta")
+    world.settle()
+    beta.run(AgentReserved(beta.gid("worker"), task))
+    world.clock.advance(1)
+    beta.store_created_at = WallMs(beta.clock.wall)
+    beta.settings[RESTORED_SETTING] = "1"
+    beta.start()
+    beta.open()
+    beta.run(HookDeliveryObserved(beta.gid("worker"), (task,), "turn"))
+    world.settle()
+    assert (alpha.sent_state(task), alpha.sent(task).answer) == ("injected(ledger-lost)", "ended")
+
+
+def test_the_wait_ends_soon_after_a_recall_has_met_a_restored_store() -> None:
+    world, alpha, beta = pair()
+    restore_under_a_slow_clock(beta)
+    world.settle()
+    task = alpha.send("worker@beta")
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
+    alpha.cancel(task)
+    world.settle()
+    assert (alpha.sent_state(task), alpha.sent(task).answer) == ("unconfirmed(ledger-lost)", "")
+    alpha.wait(FOLLOW_LOST_S)
+    world.settle()
+    assert alpha.sent(task).answer == "ended"
