@@ -239,6 +239,21 @@ def test_reporter_crash_between_report_and_move_does_not_duplicate_report(
     assert message_count(fleet, "fleet.dlq") == 0
 
 
+def test_a_message_above_the_reporters_own_limit_is_reported(fleet: Fleet, inbox: tuple[str, str]) -> None:
+    queue, gid = inbox
+    replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
+    alpha = fleet["alpha"]
+    alpha.stop()
+    alpha.up(env={"FLEETTRIO_LIMITS_BODY_BYTES": "1024"})
+    try:
+        msg_id = _send(fleet, "x" * 20_000)
+        wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
+        assert _wait_for_dead_letter(fleet, msg_id).reason == "expired"
+    finally:
+        alpha.stop()
+        alpha.up()
+
+
 def test_operator_can_drop_dead_letters_and_agent_may_not_list_them(fleet: Fleet, inbox: tuple[str, str]) -> None:
     queue, gid = inbox
     replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))

@@ -179,7 +179,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
                 realm.set_session(ports)
                 await _consume_own(intake, session, lanes, owners)
                 await realm.handle(ev.SessionOpened(epoch, creation_time_in(lanes.control.cluster_name)))
-                await intake.start(run_dead_letters, lanes.data, realm, session.verifier, session.body_limit)
+                await intake.start(run_dead_letters, lanes.data, realm, session.verifier)
                 for task in (*session.tasks, *(session.distributor.tasks if session.distributor else ())):
                     intake.start_soon(task, lanes)
                 lane, why = lanes.data.io_path

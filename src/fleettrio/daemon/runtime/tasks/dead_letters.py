@@ -13,6 +13,7 @@ from collections.abc import Mapping
 import msgspec
 import trio
 
+from fleettrio._util.answers import MAX_BODY_BYTES
 from fleettrio._util.observe import COUNTERS, failpoint, get_logger
 from fleettrio.core.model.kinds import REPORTED_KINDS
 from fleettrio.core.model.requests import ReportRequested, RepublishRequested
@@ -48,7 +49,6 @@ async def run_dead_letters(
     broker: BrokerSession,
     realm: Realm,
     verifier: Verifier,
-    body_limit: int,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
@@ -60,7 +60,7 @@ async def run_dead_letters(
     log.info("reporting dead letters", fleet=realm.fleet.fleet_id)
     async for batch in letters:
         for letter in batch:
-            while not await _process(letter, broker, realm, verifier, body_limit):  # noqa: ASYNC110 - retry loop
+            while not await _process(letter, broker, realm, verifier):  # noqa: ASYNC110 - retry loop
                 await trio.sleep(RETRY_S)
 
 
@@ -85,11 +85,9 @@ async def _try_consume(broker: BrokerSession, realm: Realm, send: trio.MemorySen
     return True
 
 
-async def _process(
-    letter: RawDelivery, broker: BrokerSession, realm: Realm, verifier: Verifier, body_limit: int
-) -> bool:
+async def _process(letter: RawDelivery, broker: BrokerSession, realm: Realm, verifier: Verifier) -> bool:
     """Report, move and acknowledge one dead letter, in that order. Return False if a step was not confirmed."""
-    parsed = parse_delivery(letter.headers, letter.body, body_limit=body_limit)
+    parsed = parse_delivery(letter.headers, letter.body, body_limit=MAX_BODY_BYTES)
     death = _death_of(letter)
     unverified = _verification_error(parsed, verifier)
     if not unverified and isinstance(parsed, Parsed) and parsed.envelope.kind not in REPORTED_KINDS:
