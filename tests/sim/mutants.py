@@ -67,7 +67,7 @@ from fleettrio.core.tasks.states import TaskState
 from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
-from fleettrio.core.tasks.workers import WorkerFailures
+from fleettrio.core.tasks.workers import Workers
 from fleettrio.daemon.api.messages import work
 from fleettrio.daemon.broker import bundles
 from fleettrio.daemon.routing import routes
@@ -853,7 +853,7 @@ MUTANTS = (
         ((PullDelivery, "on_lease_due", lambda _: PullDelivery.end_lease),),
         _workers_with(),
     ),
-    Mutant("workers: failure dropped", ((WorkerFailures, "report", _returning([])),), _workers_with()),
+    Mutant("workers: failure dropped", ((Workers, "_fail", _returning([])),), _workers_with()),
     Mutant("workers: returned task stays", ((Members, "share", _returning(0)),), _workers_with(), seed=2),
     Mutant("workers: place never freed", ((Members, "on_task_changed", _never_free_a_place),), _workers_with(), seed=2),
     Mutant(

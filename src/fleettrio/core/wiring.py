@@ -117,7 +117,7 @@ from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.turns import Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
-from fleettrio.core.tasks.workers import WorkerFailures, Workers
+from fleettrio.core.tasks.workers import Workers
 from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.bodies import TEAMS
 from fleettrio.wire.envelope import Envelope, Kind
@@ -393,7 +393,6 @@ class Components:
         self.turns = Turns(self.roster, settings.epoch, self.inbox.push_delivery.current_injection)
         self.withdrawals = Withdrawals(self.roster)
         self.tasks = OpenTasks(self.ledger, self.receipts, self.timers, self.auto_replier.send, self.withdrawals.add)
-        self.worker_failures = WorkerFailures(self.roster, self.inbox, self.tasks)
         self.task_requests = Requests(self.roster, self.ledger, self.outbox, self.tasks, self._working_on)
         self.waiting_tasks = WaitingTasks(
             self.roster, self.presence, self.ledger, self.timers, self.tasks, self.task_requests, notify=self._notify
@@ -564,9 +563,7 @@ class Components:
             settings.body_limit,
             deliver_locally=self.responder.arrive,
         )
-        self.workers = Workers(
-            self.roster, self.presence, self.inbox, self.timers, reply=self.reply, fail=self.worker_failures.report
-        )
+        self.workers = Workers(self.roster, self.presence, self.inbox, self.timers, self.tasks, reply=self.reply)
         self.long_polls = LongPolls(
             self.calls,
             self.outbox,

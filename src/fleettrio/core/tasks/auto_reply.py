@@ -102,9 +102,7 @@ class AutoReplier:
     def attachment(self, task: InboxRow, answer: bytes) -> bytes:
         """Return the file that `send` would attach to this answer, or nothing."""
         text, host = _with_progress(task, answer), task.from_host
-        return (
-            text if len(text) > MIN_BODY_BYTES and len(text) > self._limit_for(host) and self._can_attach(host) else b""
-        )
+        return text if len(text) > max(MIN_BODY_BYTES, self._limit_for(host)) and self._can_attach(host) else b""
 
     def on_failed(self, row: SentRow, now: Now) -> list[Action]:
         """Send the beginning of a reply that was too much for its recipient's host."""

@@ -16,7 +16,7 @@ from fleettrio.core.model.actions import Action, RecordEntity, RecordInbox
 from fleettrio.core.model.events import WithdrawalsRead
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key
-from fleettrio.ids import Gid, MsgId, Now
+from fleettrio.ids import Gid, MsgId
 
 __all__ = ("MAX_WITHDRAWN", "Withdrawals")
 
@@ -33,7 +33,7 @@ class Withdrawals:
         """The agents that have yet to be told, each with the tasks that were withdrawn in this batch."""
         self._carried: dict[Key, tuple[MsgId, ...]] = {}
         """The withdrawals in the frame of each message that is being delivered."""
-        self.handlers: Handlers = {WithdrawalsRead: self._on_read}
+        self.handlers: Handlers = {WithdrawalsRead: lambda event, _: self._forget(event.gid, event.ids)}
 
     def add(self, task: InboxRow) -> None:
         if (entity := self._roster.entities.get(task.gid)) and entity.is_model:
@@ -60,9 +60,6 @@ class Withdrawals:
         if not self.agents:
             self._carried.clear()
         return records
-
-    def _on_read(self, event: WithdrawalsRead, _: Now) -> list[Action]:
-        return self._forget(event.gid, event.ids)
 
     def _forget(self, gid: Gid, ids: Collection[MsgId]) -> list[Action]:
         entity = self._roster.entities.get(gid)

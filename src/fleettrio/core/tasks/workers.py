@@ -35,14 +35,14 @@ from fleettrio.ids import Gid, Now, Seconds, short_id
 from fleettrio.limits import MAX_ROOM
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("WorkerFailures", "Workers")
+__all__ = ("Workers",)
 
 _RECEIVED = DELIVERED_STATES | {InboxState.INJECTING, InboxState.UNCONFIRMED, InboxState.OFFERED}
 _CUT = " […] "
 
 
 class Workers:
-    """Handles `WorkReported`. Its result is a tuple of warnings."""
+    """Handles `WorkReported` and `FailureReported`. The result of each is a tuple of warnings."""
 
     def __init__(
         self,
@@ -50,9 +50,9 @@ class Workers:
         presence: HeartbeatSender,
         inbox: Inbox,
         timers: Timers,
+        tasks: OpenTasks,
         *,
         reply: Callable[[ReplyRequested, Now], list[Action]],
-        fail: Callable[[FailureReported, Now], list[Action]],
     ) -> None:
         self._roster = roster
         self._presence = presence
@@ -61,8 +61,8 @@ class Workers:
         self._largest_rooms: dict[str, int] = {}
         """By session."""
         self._reply = reply
-        self._fail = fail
-        self.handlers: Handlers = {WorkReported: self._on_reported}
+        self._tasks = tasks
+        self.handlers: Handlers = {WorkReported: self._on_reported, FailureReported: self._fail}
         self.timer_handlers: TimerHandlers = {SERVING_TIMER: self._on_sample_due}
 
     def start(self, now: Now) -> None:
@@ -136,17 +136,7 @@ class Workers:
             return True
         return False
 
-
-class WorkerFailures:
-    """Handles `FailureReported`. Its result is a tuple of warnings."""
-
-    def __init__(self, roster: Roster, inbox: Inbox, tasks: OpenTasks) -> None:
-        self._roster = roster
-        self._inbox = inbox
-        self._tasks = tasks
-        self.handlers: Handlers = {FailureReported: self.report}
-
-    def report(self, event: FailureReported, now: Now) -> list[Action]:
+    def _fail(self, event: FailureReported, now: Now) -> list[Action]:
         ledger = self._inbox.ledger
         row = ledger.get(event.original.key) or event.original
         if error := _refusal(event.call, row):
