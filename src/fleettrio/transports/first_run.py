@@ -20,7 +20,7 @@ __all__ = ("answer", "question_on")
 _STEPS = 7
 """The limit on presses and redraws. A program may discard the keys that come while the question opens."""
 _STEADY_S = 0.6
-"""How long a question must be unchanged before a press. Claude Code resets its selection soon after it opens one."""
+"""The debounce delay before a key press. Claude Code resets its selection soon after it opens a question."""
 _REDRAW_S = 1.5
 _POLL_S = 0.05
 

@@ -379,6 +379,8 @@ class TurnEnded(Event, frozen=True):
     """Whether hooks may have been missed, and the transcript cannot show whose turn it was."""
     begun_for: tuple[MsgId, ...] = ()
     """The waiting tasks whose notice, result or work began the turn, according to the transcript."""
+    is_for_new_task: bool = False
+    """Whether the transcript shows that the turn began with a task, and so continued no earlier one."""
     missed_start: bool = False
     """Whether the transcript shows that a message or notification began the turn, which no hook has reported."""
     is_unrecorded: bool = False

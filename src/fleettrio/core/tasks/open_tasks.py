@@ -60,6 +60,8 @@ class Task(msgspec.Struct, eq=False):
     late_carrier: MsgId | None = None
     """Its `Pending.carrier`, if the end of background work has started a turn first. It will start another one."""
     is_reminded: bool = False
+    new_doubts: list[str] = []
+    """The part of `Pending.doubtful` that comes from the running turn."""
 
     @property
     def is_in_turn(self) -> bool:

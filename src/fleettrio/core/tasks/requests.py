@@ -125,6 +125,7 @@ class Requests:
                 request = Request(to, counts, reply[0] if reply else None, row.gid, self._why_held(row))
                 if task.pending.requests.setdefault(name_of(row), request) is request and task in others:
                     task.pending.doubtful.append(name_of(row))
+                    task.new_doubts.append(name_of(row))
                 changed.append(task)
         return changed
 
@@ -184,16 +185,14 @@ class Requests:
         if not (tasks := [task for task in self._tasks.of(row.sender) if name in task.pending.requests]):
             return []
         row = self._outbox.latest(row)
-        moved: list[Task] = []
+        changed: list[Task] = []
         for task in tasks:
             request = task.pending.requests[name]
             held = request.held if request.result else self._why_held(row)
-            if (request.gid, request.held) != (row.gid, held):
+            if not (request.result or may_get_reply(row)):
+                del task.pending.requests[name]
+                changed.append(task)
+            elif (request.gid, request.held) != (row.gid, held):
                 request.gid, request.held = row.gid, held
-                moved.append(task)
-        if may_get_reply(row):
-            return moved
-        finished = [task for task in tasks if not task.pending.requests[name].result]
-        for task in finished:
-            del task.pending.requests[name]
-        return [*moved, *finished]
+                changed.append(task)
+        return changed

@@ -320,6 +320,7 @@ class TaskTracker:
             earlier = [task for task in self._tasks.of(event.gid) if task.hop or task.may_have_turn]
             for task in earlier if event.is_older else self.may_work_on(event.gid, tasks):
                 task.pending.doubtful.append(event.id)
+                task.new_doubts += [] if event.is_older else [event.id]
                 tasks.append(task)
         elif agent.work[event.id] == event.turn:
             tasks = self._tasks_of(event.gid, event.turn)
@@ -354,9 +355,7 @@ class TaskTracker:
                 task.pending.finished.remove(event.id)
                 actions += self._wake(task, event.turn or "", now)
             else:
-                if was_pending and not task.pending.has_work:  # a queued notice would tell the model to wait
-                    actions += self._tasks.withdraw_notice(task, now)
-                actions += self._waiting.review(task, now)
+                actions += self._waiting.on_less_work(task, now) if was_pending else self._waiting.review(task, now)
         return actions
 
     def _wake(self, task: Task, turn: str, now: Now) -> list[Action]:
@@ -367,8 +366,10 @@ class TaskTracker:
     # --- turns
 
     def _turn_seen(self, event: TurnSeen, now: Now) -> list[Action]:
+        is_same = event.turn == self._turns[event.gid].name
         actions = self._turns[event.gid].on_seen(event, now)
         for task in self._tasks.of(event.gid):
+            task.new_doubts = task.new_doubts if is_same else []
             if task.state is TaskState.RUNNING:
                 if task.turn == event.was:
                     task.turn = event.turn
@@ -448,6 +449,7 @@ class TaskTracker:
         if event.outage and (tasks or is_typed or turn == agent.name):  # or else it was reported twice
             actions += self._set_aside(event.gid, now)
         actions += agent.on_ended(event.turn)
+        actions += self._waiting.drop_new_doubts(event.gid, now) if event.is_for_new_task else []
         ids = iter(event.ids)
         for task in tasks:
             facts = Facts(

@@ -222,7 +222,7 @@ def test_queued_prompt_is_remembered_until_the_next_turn(is_ended):
         turn.end()
     restart(turn)
     gateway = turn.beta.gateway
-    hooks = TurnTracker(WORKER, "", gateway.current_turn(WORKER), gateway.has_queued_prompt(WORKER))
+    hooks = TurnTracker.from_store(WORKER, "", gateway)
     if not is_ended:
         turn.beta.run(*hooks.observe(HookEvent(kind=EventType.TURN_ENDED, name="", turn="t1"), 1.0).events)
         turn.end()

@@ -248,3 +248,21 @@ def test_a_program_that_was_seen_to_finish_ends_its_task_although_the_next_follo
         beta.run(ev.AgentSeen(gid, "working", True), ev.Injected(gid, task, "submitted", "tmux"))
     world.settle()
     assert [alpha.sent(task).answer for task in tasks] == ["ended", ""]
+
+
+def test_a_turn_that_began_with_a_now_task_releases_only_its_own_requests():
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    Model(world, beta, "helper")
+    task = alpha.send("worker@beta")
+    worker.take()
+    worker.start("a")
+    worker.end(b"Started.")
+    earlier = beta.send("helper", sender="worker")  # in a turn without hooks
+    alpha.send("worker@beta", when="now")
+    worker.take()
+    later = beta.send("helper", sender="worker")
+    requests = beta.gateway.tasks.get(worker.gid, task).pending.requests
+    assert [*requests] == [earlier, later]
+    worker.run(ev.TurnEnded(worker.gid, b"Asked.", "done", (), worker.turn, is_for_new_task=True))
+    assert [*requests] == [earlier]

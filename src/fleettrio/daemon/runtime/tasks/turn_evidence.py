@@ -83,7 +83,9 @@ async def end_checked_turn(
     ended = turn_ended(gid, output, how, executor, turn, end.problem, end.outage)
     ended = msgspec.structs.replace(ended, has_gap=has_gap, missed_start=missed_start, is_unrecorded=is_unrecorded)
     if has_start and not is_unrecorded:
-        ended = msgspec.structs.replace(ended, begun_for=tuple(_begun_for(gid, end.prompts[0], executor)))
+        begun_for = tuple(_begun_for(gid, end.prompts[0], executor))
+        is_for_new_task = not begun_for and _is_new_task(gid, turn, end.prompts[0], executor)
+        ended = msgspec.structs.replace(ended, begun_for=begun_for, is_for_new_task=is_for_new_task)
     await report_end(ended, executor, *then)
 
 
@@ -144,6 +146,12 @@ def _begun_for(gid: Gid, first: Prompt, executor: Executor) -> Iterator[MsgId]:
         is_carried = pending.carrier and short_id(pending.carrier) in short_ids_in(first.text or "")
         if is_carried or not own_work.isdisjoint(first.ended_work):
             yield task.row.msg_id
+
+
+def _is_new_task(gid: Gid, turn: str, first: Prompt, executor: Executor) -> bool:
+    running = executor.gateway.turns[gid].running
+    rows = running.rows()[:1] if running and running.name == turn else []
+    return any(row.wants_reply and short_id(row.msg_id) in short_ids_in(first.text or "") for row in rows)
 
 
 def _joined_unseen(gid: Gid, turn: str, first_prompt: str, executor: Executor) -> bool:

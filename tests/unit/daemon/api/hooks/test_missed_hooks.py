@@ -285,3 +285,16 @@ async def test_a_task_outlasts_an_outage_unless_the_operator_has_typed(turn, dur
     await turn.replay()
     assert turn.entity.has_outage
     assert bool(await turn.session.answer(turn.task)) == bool(during)
+
+
+@pytest.mark.parametrize("has_joined", [False, True])
+async def test_the_command_of_a_now_task_holds_another_only_if_it_may_have_joined_its_turn(turn, has_joined):
+    subagent = {"id": "job1", "type": "subagent"}
+    await turn.stop(await turn.begin(), REST, running=[subagent])
+    waiting = turn.executor.gateway.tasks.get(turn.session.gid, turn.task)
+    turn.name = "next"
+    own = await turn.begin("now")
+    await turn.fire("PostToolUse", tool_name="Bash", tool_response={"backgroundTaskId": "job2"})
+    assert "job2" in waiting.pending.work
+    await turn.stop(user(TOLD) if has_joined else own, REST, running=[subagent, {"id": "job2", "type": "shell"}])
+    assert ("job2" in waiting.pending.work) == has_joined
