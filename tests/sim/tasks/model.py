@@ -379,11 +379,12 @@ class Model(Agent):
         return message.send_state not in (*NOT_DELIVERED, "refused") and message.msg_id not in self.heard
 
     def _is_reopened(self, message):
-        """Return whether a retry has delivered a message whose send failed, and no reply has arrived."""
+        """Return whether a retry may have delivered a message whose send failed, and no reply has arrived."""
         history = self._world.history
         results = (one.row for one in history.arrivals.values() if one.row.re == message.msg_id)
         has_failed = message.send_state in (*NOT_DELIVERED, "refused")
-        is_retried = has_failed and message.retries and history.was_delivered(message)
+        states = (one.state for one in reversed(history.statuses) if one.msg_id == message.msg_id)
+        is_retried = has_failed and message.retries and next(states, "failed") not in NOT_DELIVERED
         return bool(is_retried) and not any(row.sender == message.to.gid for row in results)
 
     def _has_lost_patience(self, task):
