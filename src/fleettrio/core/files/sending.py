@@ -187,6 +187,8 @@ class FileSender:
         if sum(wanted.count for wanted in want.ranges) > WINDOW_CHUNKS:
             raise MalformedEnvelope(f"body: more than {WINDOW_CHUNKS} chunks are requested")
         key = want.msg_id, want.gid
+        if want.ranges and (reopened := self._outbox.arrived_late(key, host, now)):
+            return [*reopened, *self.on_want(message, now)]
         row = self._outbox.rows.get(key)
         if row is None or row.to_host != host or not row.files:
             return self._no_files(key, host, message.envelope.trace_id, FILE_MISSING, now) if want.ranges else []

@@ -52,6 +52,7 @@ from fleettrio.core.state.outcomes import (
     Receipt,
     concerns_one_copy,
     contradiction,
+    is_ledger_lost,
     is_open,
     is_refusal,
     no_reply_reason,
@@ -156,6 +157,8 @@ class Outbox:
         self._bridge_stages: dict[Key, BridgeStage | None] = {}
         self._earlier_reports: dict[Key, WallMs] = {}
         """The time in the refusal or report that preceded each retry, by which a duplicate of it is recognised."""
+        self._unpublished: dict[Key, SentRow] = {}
+        """The failures of publishes that could not be stored."""
         self._callbacks = callbacks
         self._roster = roster
         for row in rows:
@@ -258,6 +261,9 @@ class Outbox:
     def undo(self, row: SentRow, before: SentRow | None, now: Now) -> None:
         """Roll back to `before` after the store failed to write `row`."""
         key = row.key
+        has_failed = row.state is SentState.QUEUED or (row.state is SentState.FAILED and row.said_by is Source.OWN)
+        if has_failed and before and before.key == key and _is_being_sent(before) and self.get(key) == row:
+            self._unpublished[key] = row
         self.forget(key)
         if before is not None:
             if before.gid != row.gid:
@@ -354,7 +360,9 @@ class Outbox:
 
     def on_store_recovered(self, now: Now) -> list[Action]:
         """Mark the messages whose publish result was rolled back. Their session has ended, so no other will come."""
-        return self._mark_in_doubt(NO_CONFIRM, now)
+        failed = [one for key, row in self._unpublished.items() for one in self.fail(key, row.reason, row.detail, now)]
+        self._unpublished.clear()
+        return [*failed, *self._mark_in_doubt(NO_CONFIRM, now)]
 
     def _mark_in_doubt(self, reason: str, now: Now) -> list[Action]:
         actions: list[Action] = []
@@ -469,6 +477,14 @@ class Outbox:
     def set_owed(self, row: SentRow, owes: Owed, now: Now, *, may_wait: bool = False) -> list[Action]:
         """Record what still has to be sent to the recipient's host, or that nothing has."""
         return self._change(row, now, may_wait, owes=owes, at=row.at)
+
+    def arrived_late(self, key: Key, host: HostId, now: Now) -> list[Action]:
+        """Reopen a message that is `ledger-lost`, because its recipient's host has now asked for its files."""
+        row = self.get(key)
+        if row is None or row.to_host != host or row.said_by in _IGNORES_RECEIPTS or not is_ledger_lost(row):
+            return []
+        changes = {"reason": "", "detail": "", "answer": Answer.NONE, "said_by": Source.NONE, "has_other_copy": True}
+        return self._change(row, now, state=SentState.CONFIRMED, **changes)
 
     def mark_files_sent(self, row: SentRow, now: Now) -> list[Action]:
         """Record that the message's files no longer depend on this host."""

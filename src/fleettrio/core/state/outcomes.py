@@ -49,6 +49,7 @@ __all__ = (
     "Receipt",
     "concerns_one_copy",
     "contradiction",
+    "is_ledger_lost",
     "is_open",
     "is_refusal",
     "no_reply_reason",
@@ -185,7 +186,7 @@ def no_reply_reason(row: SentRow, receipt: Receipt) -> str:
     has_no_record = (
         receipt.state == "absent"
         or (receipt.state, receipt.reason) == (SentState.UNCONFIRMED, LEDGER_LOST)
-        or ((receipt.state, receipt.reason) == (SentState.FAILED, RECIPIENT_GONE) and not _is_ledger_lost(row))
+        or ((receipt.state, receipt.reason) == (SentState.FAILED, RECIPIENT_GONE) and not is_ledger_lost(row))
     )
     return LEDGER_LOST if has_no_record and receipt.at > row.at else ""  # an earlier receipt may be redelivered
 
@@ -209,7 +210,7 @@ def _task_changes(row: SentRow, receipt: Receipt) -> dict[str, Any]:
         "progress": receipt.progress or row.progress,
         "answer": Answer.ENDED if is_ended else row.answer,
     }
-    if is_ended and receipt.reason and not _is_ledger_lost(row):  # how it ended may have replaced the doubt
+    if is_ended and receipt.reason and not is_ledger_lost(row):  # how it ended may have replaced the doubt
         fields |= {"reason": receipt.reason, "detail": receipt.detail}
     changes = {name: value for name, value in fields.items() if value != getattr(row, name)}
     return changes and changes | {"at": row.at}
@@ -222,7 +223,7 @@ def _state_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str,
         return journal_alarm("unknown-word", row, receipt.state)
     if concerns_one_copy(receipt, said_by):
         return _copy_failed_changes(row, new, receipt, said_by)
-    if _is_ledger_lost(row):
+    if is_ledger_lost(row):
         return {} if new is row.state else _receipt_fields(row, new, receipt, said_by) | {"answer": Answer.NONE}
     has_failed = row.said_by is Source.REPORT or (row.state is SentState.FAILED and not row.recalling)
     if row.pool and has_failed and new is SentState.RECALLED:
@@ -232,13 +233,13 @@ def _state_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str,
     return _receipt_fields(row, new, receipt, said_by)
 
 
-def _is_ledger_lost(row: SentRow) -> bool:
+def is_ledger_lost(row: SentRow) -> bool:
     return row.reason == LEDGER_LOST and row.state is SentState.UNCONFIRMED
 
 
 def _copy_failed_changes(row: SentRow, new: SentState, receipt: Receipt, said_by: Source) -> dict[str, Any]:
     """Return the changes for a refusal or a dead-letter report."""
-    if row.said_by in (Source.PEER, said_by) or _is_ledger_lost(row) or is_refusal(row):
+    if row.said_by in (Source.PEER, said_by) or is_ledger_lost(row) or is_refusal(row):
         return {}
     is_permanent = said_by is Source.PEER and refusal_reason(receipt.reason) in _PERMANENT_REFUSALS
     if not row.has_other_copy or (is_permanent and is_open(row)):

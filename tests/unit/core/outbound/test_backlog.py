@@ -218,3 +218,17 @@ def test_store_failure_neither_sends_a_refused_message_nor_loses_a_stored_one() 
         alpha.run(ev.StoreRecovered())
     alpha.open()
     assert [publish.envelope.msg_id for publish in published(alpha)] == [stored]
+
+
+@pytest.mark.parametrize("queue", [False, True])
+def test_a_failed_publish_is_not_left_in_doubt_by_a_full_disk(queue) -> None:
+    _, alpha, _ = pair()
+    msg_id = alpha.send("worker@beta", queue=queue)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.store_broken = True
+    alpha.settle_publish(publish, "queue-unavailable")
+    assert isinstance(last_result(alpha), Fail)
+    alpha.store_broken = False
+    alpha.run(ev.StoreRecovered())
+    assert alpha.sent_state(msg_id) == "failed(queue-unavailable)"
