@@ -28,6 +28,7 @@ END_REASONS = {
     "error": ERROR,
     "session": SESSION_ENDED,
     "interrupt": INTERRUPTED,
+    "host-revoked": "host-revoked",
     STILL_RUNNING: STILL_RUNNING,
     NOT_FRESH: NOT_FRESH,
 }
@@ -43,6 +44,7 @@ END_DETAILS = {
     "unreported": "the turn was interrupted, or its end was not reported",
     "unverified": "hooks may have been missed, and the transcript does not show whom the final message is for",
     "overflow": "the agent has too many open tasks, and this was the oldest",
+    "host-revoked": "the sender's or the agent's host was revoked while the task was waiting",
     "unproven": "no turn reported receiving the message",
     STILL_RUNNING: "a background command is still running, and the agent did not reply to three reminders",
     NOT_FRESH: "the client showed a new conversation, but gave the task to its previous one",

@@ -33,8 +33,6 @@ __all__ = ("LAPSE_TIMER", "MAX_OPEN_TASKS", "WAKE_TIMER", "OpenTasks", "Task", "
 MAX_OPEN_TASKS = 1024
 """For each agent. A batch keeps 500 open."""
 LAPSE_TIMER, WAKE_TIMER = "turn-over", "wake"
-_CLOSED = (TaskState.ANSWERED, TaskState.ENDED)
-_BETWEEN_TURNS = (TaskState.WAITING, TaskState.OVERDUE)
 _HAS_RESULT = (InboxState.INJECTING, InboxState.INJECTED, InboxState.UNCONFIRMED)
 
 
@@ -70,7 +68,7 @@ class Task(msgspec.Struct, eq=False):
 
     @property
     def is_between_turns(self) -> bool:
-        return self.state in _BETWEEN_TURNS
+        return self.state in (TaskState.WAITING, TaskState.OVERDUE)
 
     @property
     def may_have_turn(self) -> bool:
@@ -159,7 +157,7 @@ class OpenTasks:
             return False
         task.state = state
         task.pending.is_between_turns = task.is_between_turns
-        if state in _CLOSED:
+        if not TRANSITIONS[state]:
             self.forget(task)
         elif trigger is not Trigger.BIND:
             self._cancel_timers(task)

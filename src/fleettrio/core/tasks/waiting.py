@@ -183,6 +183,8 @@ class WaitingTasks:
         task = self._tasks.get(gid, msg_id)
         assert task is not None
         row, pending = task.row, task.pending
+        if self._roster.is_cut_off(row.from_host):  # not even a reply could end it
+            return self._tasks.end(task, Trigger.ABORT, "host-revoked", now)
         subject = f"task {short_id(msg_id)} from {self._roster.address(row.sender, row.from_host)}"
         if pending.outage:
             text = f"an error ({pending.outage}) stopped your work on {subject}; continue it from where you were"

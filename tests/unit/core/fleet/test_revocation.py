@@ -9,10 +9,12 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import AutoReply
 from fleettrio.core.model.events import StoreRecovered
 from fleettrio.core.model.outcome import Outcome, outcome_of
+from fleettrio.core.tasks.waiting import REMIND_S
 from fleettrio.errors import FAILED
 from tests.support.core.builders import TRACE, World, agent, fleet_of, summarise
 from tests.support.core.leads import leads_fleet, route_between, two_leads
 from tests.support.core.messages import failed, send_task
+from tests.support.core.models import Model
 
 NAMES = ("alpha", "beta", "gamma")
 WITHOUT_BETA = fleet_of(NAMES, revoked=("beta",), rev=2)
@@ -209,3 +211,17 @@ def test_an_open_question_ends_with_the_revocation(world):
     alpha.settle_publish(*alpha.pop_publishes())
     alpha.trust(WITHOUT_BETA)
     assert alpha.sent_state(question) == "failed(host-revoked)"
+
+
+@pytest.mark.parametrize("revoked", ["beta", "gamma"])
+def test_a_waiting_task_ends_instead_of_waking_its_model_after_a_revocation(world, revoked):
+    _, beta, gamma = world.hosts
+    model = Model(world, gamma, "model")
+    task = beta.send("model@gamma")
+    model.take()
+    model.start("a")
+    model.end(b"Started.")
+    gamma.trust(fleet_of(NAMES, revoked=(revoked,), rev=2))
+    gamma.wait(REMIND_S)
+    assert (gamma.state(task, "model"), model.queued()) == ("injected(host-revoked)", [])
+    assert not gamma.gateway.roster.entities[model.gid].waits
