@@ -241,7 +241,7 @@ class OpenTasks:
 
     def withdraw_notice(self, task: Task, now: Now) -> list[Action]:
         """Take back the message that was to start a task's next turn, unless it has been written."""
-        notice, task.pending.notice = task.pending.notice, None
+        notice = task.pending.notice  # which stays set until its row ends, because a write may put it back
         return self._ledger.withdraw_notice((notice, task.row.gid), now) if notice else []
 
     def _record_answer(self, row: InboxRow, reply: AutoReply | None, now: Now) -> list[Action]:

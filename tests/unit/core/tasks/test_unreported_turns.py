@@ -266,3 +266,26 @@ def test_a_turn_that_began_with_a_now_task_releases_only_its_own_requests():
     assert [*requests] == [earlier, later]
     worker.run(ev.TurnEnded(worker.gid, b"Asked.", "done", (), worker.turn, is_for_new_task=True))
     assert [*requests] == [earlier]
+
+
+@pytest.mark.parametrize("has_hooks", [False, True])
+def test_a_notice_that_the_clients_own_turn_has_postponed_still_continues_its_task(has_hooks):
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker", has_hooks=has_hooks)
+    task = alpha.send("worker@beta")
+    worker.take()
+    worker.start("a")
+    worker.end(b"Started.")
+    worker.run(ev.WorkEnded(worker.gid, "a"))
+    worker.wait(RESUME_S)
+    notice = worker.queued()[0].msg_id
+    worker.run(ev.AgentReserved(worker.gid, notice), ev.AgentSeen(worker.gid, "working", True))
+    worker.turn = "woken" * has_hooks
+    worker.run(*[ev.TurnSeen(worker.gid, worker.turn)] * has_hooks, ev.WorkEnded(worker.gid, "a", worker.turn))
+    worker.run(ev.Injected(worker.gid, notice, "nothing-written", "tmux"))
+    worker.start("b")
+    worker.end(b"Started another.")
+    worker.wait(1)
+    assert worker.take().msg_id == notice
+    worker.start("c")
+    assert [*beta.gateway.tasks.get(worker.gid, task).pending.work] == ["b", "c"]
