@@ -183,7 +183,8 @@ def _check_not_lost(
         superseded=message.was_superseded,
         short_lifetime=message.expires_at <= history.healed_at + (TRANSFER_S if history.has_files else DELIVERY_S),
         explained_by_a_fault=statuses and _is_explained(message, statuses[-1], history),
-        rejected_copy=history.had_fault("rejected", message.msg_id)
+        rejected_copy=message.kind != "SEND"
+        and history.had_fault("rejected", message.msg_id)
         and [status.reason for status in statuses[-3:]] == ["other-copy", "no-receipt", ""],
         dropped=message.number in history.dropped,
         clone=_met_clone(message, history),

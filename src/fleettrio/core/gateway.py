@@ -111,7 +111,7 @@ class Gateway:
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
         actions += self.components.inbox.intake.mark_stored(restored.unmarked_replies, now)
         actions += [*self.components.follower.all_changed(now), *self.components.rights_notices.update(now)]
-        actions += self.erasures.start(now)
+        actions += [*self.erasures.start(now), *self.components.resender.start(now)]
         self._restored = RestoredState()
         return self.settle(actions, now)
 

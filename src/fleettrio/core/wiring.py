@@ -436,6 +436,9 @@ class Components:
             on_oversize=self._oversize_refused,
             stored_copies=settings.refused_copies,
         )
+        self.resender = Resender(
+            me, self.links, self.outbox, self.backlog, self.loader, self.timers, lambda: self.trust.fleet
+        )
         self.reconciler = Reconciler(
             me,
             self.links,
@@ -449,7 +452,7 @@ class Components:
             is_restored=settings.is_restored,
             is_withdrawal=self._is_withdrawal,
             report_refusals=self.refusals.report_again,
-            resend=Resender(me, self.links, self.outbox, self.backlog, lambda: self.trust.fleet).resend,
+            resend=self.resender.resend,
         )
         self.follower = Follower(
             me.host, self.roster, self.inbox, self.outbox, self.loader, self.timers, self.retries, self.reconciler
@@ -737,6 +740,7 @@ class Components:
                 self.trust.start,
                 self.coordination.start,
                 self.follower.all_changed,
+                self.resender.start,
                 self.pending_asks.on_store_recovered,
                 self.delegations.recovered,
                 self.spawns.recovered,
@@ -885,6 +889,8 @@ class Components:
             return self.pools.on_changed(row, now)
         if row.re and row.state is SentState.FAILED and row.kind == Kind.REPLY:
             return [*self.backlog.on_state_changed(row, now), *self.auto_replier.on_failed(row, now)]
+        if row.has_other_copy:
+            self.resender.on_state_changed(row, now)
         if row.owes:
             return self.backlog.on_state_changed(row, now)
         return self.spawn_client.on_receipt(row, now) if row.kind == Kind.SPAWN else []

@@ -312,6 +312,8 @@ class Host:
                     self.notified.append(action)
                 case do.LoadTrace(ask, trace_id):
                     follow.append(self._trace_read(ask, trace_id))
+                case do.Load(ask, body_of=row) if row:
+                    follow.append(ev.Loaded(ask, (), (), body=self.sent_texts.get(row.msg_id)))
                 case do.Load(ask, inbox, sent, traces):
                     rows = tuple(self.ledger.get(k) for k in inbox)
                     follow.append(

@@ -453,6 +453,7 @@ class Load(msgspec.Struct, frozen=True):
     sent: tuple[tuple[MsgId, Gid], ...]
     traces: tuple[TraceId, ...] = ()
     """Also read the replies to the `inbox` messages that belong to these traces."""
+    body_of: SentRow | None = None
 
 
 class LoadTrace(msgspec.Struct, frozen=True):

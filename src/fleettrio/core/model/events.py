@@ -565,6 +565,7 @@ class Loaded(Event, frozen=True):
     sent: tuple[SentRow | None, ...]
     replies: tuple[tuple[SentRow, bytes | None], ...] = ()
     """Oldest first, each with its body if that is still stored."""
+    body: bytes | None = None
 
 
 class TraceRead(Event, frozen=True):

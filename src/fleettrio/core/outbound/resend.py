@@ -7,6 +7,8 @@ Rules:
 3. A reply that was refused is resent only if another fleet file can cure that, and `MAX_ATTEMPTS` times for each pair
    of fleet files.
 4. A reply that the requester's host has stored is resent only if that host asked afterwards: it has lost its store.
+5. A SEND whose latest copy has failed cannot end while an earlier one may arrive, so nobody would learn that it needs a
+   retry. If the cause can pass, it is resent too, after as long again as it has waited.
 """
 
 from __future__ import annotations
@@ -19,15 +21,18 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.calls import AWAITING_CONFIRM
 from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.outcome import UNDELIVERED_STATES
 from fleettrio.core.model.rows import SentRow, SentState, Source
+from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.receipts.refused_copies import FLEET_FILE_REASONS
+from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import SLOW_LINK, Outbox
 from fleettrio.core.state.outcomes import NOT_KEPT, OTHER_COPY, REFUSED, is_refusal, refusal_reason
 from fleettrio.core.state.recent import Recent
-from fleettrio.ids import Now, WallMs
-from fleettrio.wire.envelope import decode_envelope
+from fleettrio.ids import Gid, MsgId, Now, WallMs
+from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.fleet import Fleet
 
 __all__ = ("IN_TRANSIT_MS", "MAX_ATTEMPTS", "Resender")
@@ -35,21 +40,57 @@ __all__ = ("IN_TRANSIT_MS", "MAX_ATTEMPTS", "Resender")
 IN_TRANSIT_MS = 5_000
 """A reply that the broker confirmed this recently has probably crossed the query."""
 MAX_ATTEMPTS = 3
+MIN_RETRY_MS = 10_000
+MAX_RETRY_MS = 600_000
 
 
 class Resender:
-    """Decides whether a reply is sent again."""
+    """Decides whether a message is sent again."""
 
     def __init__(
-        self, me: GatewayIdentity, links: Links, outbox: Outbox, backlog: Backlog, fleet: Callable[[], Fleet]
+        self,
+        me: GatewayIdentity,
+        links: Links,
+        outbox: Outbox,
+        backlog: Backlog,
+        loader: RowLoader,
+        timers: Timers,
+        fleet: Callable[[], Fleet],
     ) -> None:
         self._me = me
         self._links = links
         self._outbox = outbox
         self._backlog = backlog
+        self._loader = loader
+        self._timers = timers
         self._fleet = fleet
         self._attempts: Recent[tuple[tuple[int, int], int]] = Recent()
         """For each refused reply, both hosts' fleet file revisions and the number of resends under them."""
+        self.timer_handlers: TimerHandlers = {"resend": self._on_due}
+
+    def start(self, now: Now) -> list[Action]:
+        """Set the timers of rule 5, at start-up and after a store failure."""
+        for row in self._outbox.rows.values():
+            self.on_state_changed(row, now)
+        return []
+
+    def on_state_changed(self, row: SentRow, now: Now) -> None:
+        if _needs_retry(row):
+            delay_ms = min(max(row.at - row.ts, MIN_RETRY_MS), MAX_RETRY_MS)
+            self._timers.set(("resend", *row.key), at_wall(WallMs(row.at + delay_ms), now))
+
+    def _on_due(self, name: tuple[str, ...], _: Now) -> list[Action]:
+        def then(body: bytes, now: Now) -> list[Action]:
+            row = self._outbox.rows.get(key)
+            if row is None or not _needs_retry(row) or self._problem(row, now) or self._is_retired(row):
+                return []
+            return self._backlog.add_again(self._outbox.reopen(row, now), row, body, now)
+
+        key = MsgId(name[0]), Gid(name[1])
+        return self._loader.look_up_body(self._outbox.rows[key], then) if key in self._outbox.rows else []
+
+    def _is_retired(self, row: SentRow) -> bool:
+        return not isinstance(self._fleet().key(self._me.host, decode_envelope(row.header).key_gen), bytes)
 
     def resend(
         self, row: SentRow, body: bytes | None, asked_at: WallMs, trust_rev: int, now: Now
@@ -65,7 +106,7 @@ class Resender:
         if body is None:
             return NOT_KEPT
         fleet = self._fleet()
-        is_retired = not isinstance(fleet.key(self._me.host, decode_envelope(row.header).key_gen), bytes)
+        is_retired = self._is_retired(row)
         if is_retired and trust_rev < fleet.rev:
             return []
         if (refusal := _refusal_of(row)) and not self._may_try_again(row, (trust_rev, fleet.rev)):
@@ -99,6 +140,11 @@ class Resender:
         count = count + 1 if known == revisions else 1
         self._attempts.put(row.key, (revisions, count))
         return count <= MAX_ATTEMPTS
+
+
+def _needs_retry(row: SentRow) -> bool:
+    is_stuck = row.reason == OTHER_COPY and row.state is SentState.UNKNOWN
+    return is_stuck and row.kind == Kind.SEND and not (row.pool or row.recalling)  # a pool resends its own
 
 
 def _refusal_of(row: SentRow) -> str:

@@ -32,6 +32,10 @@ class _RepliesLookup(msgspec.Struct, frozen=True):
     then: RepliesCallback
 
 
+class _BodyLookup(msgspec.Struct, frozen=True):
+    then: Callable[[bytes, Now], list[Action]]
+
+
 class _Lookup(msgspec.Struct, frozen=True):
     """The keys of a pending lookup and the callback that awaits their rows."""
 
@@ -46,7 +50,7 @@ class RowLoader:
     def __init__(self, ledger: Ledger, outbox: Outbox) -> None:
         self._ledger = ledger
         self._outbox = outbox
-        self._pending: dict[int, _Lookup | _RepliesLookup] = {}
+        self._pending: dict[int, _Lookup | _RepliesLookup | _BodyLookup] = {}
         self._next_id = 1
         self.handlers: Handlers = {Loaded: self.loaded}
 
@@ -64,7 +68,11 @@ class RowLoader:
         """Call `then(inbox_rows, replies, now)` after a `Load`. The messages belong to `traces`."""
         return [Load(self._register(_RepliesLookup(tuple(inbox), then)), tuple(inbox), (), tuple(traces))]
 
-    def _register(self, lookup: _Lookup | _RepliesLookup) -> int:
+    def look_up_body(self, row: SentRow, then: Callable[[bytes, Now], list[Action]]) -> list[Action]:
+        """Call `then(body, now)` after a `Load`, if the store has kept the body of a sent message."""
+        return [Load(self._register(_BodyLookup(then)), (), (), body_of=row)]
+
+    def _register(self, lookup: _Lookup | _RepliesLookup | _BodyLookup) -> int:
         load_id = self._next_id
         self._next_id += 1
         self._pending[load_id] = lookup
@@ -75,6 +83,8 @@ class RowLoader:
         lookup = self._pending.pop(event.load_id, None)
         if lookup is None:
             return []
+        if isinstance(lookup, _BodyLookup):
+            return [] if event.body is None else lookup.then(event.body, now)
         from_store = {row.key: row for row in event.inbox if row is not None}
         inbox = [self._ledger.get(key) or from_store.get(key) for key in lookup.inbox]
         if isinstance(lookup, _RepliesLookup):

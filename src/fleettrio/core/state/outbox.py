@@ -45,6 +45,7 @@ from fleettrio.core.state.open_requests import MAY_BE_DELIVERED, OpenRequests, a
 from fleettrio.core.state.outcomes import (
     HOST_REMOVED,
     NO_REPLY_DETAILS,
+    OTHER_COPY,
     PROGRESS_STATES,
     REPLY_COMPATIBLE_STATES,
     REPLY_FAILED,
@@ -310,7 +311,7 @@ class Outbox:
         if not is_open(row):  # a finished row has no deadline timer, and needs one if it reopens
             self._arm(changed, now)
         actions: list[Action] = [RecordSent(changed, row, may_wait), *self._calls.on_sent_changed(key, changed)]
-        if changed.state is not row.state or row.pool:
+        if changed.state is not row.state or row.pool or changed.reason == OTHER_COPY != row.reason:
             actions += self._callbacks.outcome_recorded(changed, now)
         return actions
 

@@ -8,9 +8,10 @@ from fleettrio.core.fleet.link import CONFIRM_LIMIT_S
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.actions import Fail, may_wait, split_actions
 from fleettrio.core.model.requests import DetachRequested
-from fleettrio.core.outbound import backlog
+from fleettrio.core.outbound import backlog, resend
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, fleet_of, pair
+from tests.support.core.messages import failed
 from tests.support.core.turns import start_task
 
 LOST = ev.SessionClosed(1, "link lost")
@@ -232,3 +233,37 @@ def test_a_failed_publish_is_not_left_in_doubt_by_a_full_disk(queue) -> None:
     alpha.store_broken = False
     alpha.run(ev.StoreRecovered())
     assert alpha.sent_state(msg_id) == "failed(queue-unavailable)"
+
+
+@pytest.mark.parametrize(
+    ("reason", "then", "is_resent"),
+    [
+        ("refused: key-generation at beta", "", True),
+        ("refused: key-generation at beta", "restart", True),
+        ("refused: key-generation at beta", "cancel", False),
+        ("refused: key-generation at beta", "no text", False),
+        ("refused: malformed at beta", "", False),
+    ],
+)
+def test_a_refused_resend_is_repeated_if_the_cause_can_pass(reason, then, is_resent) -> None:
+    _, alpha, beta = pair()
+    msg_id = alpha.send("worker@beta", queue=True)
+    alpha.write_publish(*published(alpha))
+    alpha.run(LOST)
+    alpha.open()
+    (second,) = published(alpha)
+    alpha.write_publish(second)
+    alpha.settle_publish(second)
+    row = alpha.sent(msg_id)
+    alpha.receive(failed(beta, alpha, *row.key, row.leaf, reason))
+    assert alpha.sent_state(msg_id) == "unknown(other-copy)"
+    if then == "restart":
+        alpha.start()
+        alpha.open()
+    elif then == "cancel":
+        alpha.cancel(msg_id)
+    elif then == "no text":
+        alpha.sent_texts.clear()
+    assert not published(alpha)
+    alpha.wait(resend.MIN_RETRY_MS / 1_000 + 1)
+    assert [one.body for one in published(alpha)] == [second.body] * is_resent

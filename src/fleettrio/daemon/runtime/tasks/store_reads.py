@@ -54,11 +54,12 @@ async def _load(request: Load, executor: Executor) -> None:
         inbox = await executor.store.lookup_inbox(request.inbox) if request.inbox else []
         sent = await executor.store.lookup_sent(request.sent) if request.sent else []
         replies = await executor.store.replies(request.inbox, request.traces) if request.traces else []
+        body = await executor.store.sent_body(request.body_of) if request.body_of else None
     except StoreError as error:
         log.error("store read failed", reason=str(error))
         await executor.handle(LoadFailed(request.load_id, str(error)))
     else:
-        await executor.handle(Loaded(request.load_id, tuple(inbox), tuple(sent), tuple(replies)))
+        await executor.handle(Loaded(request.load_id, tuple(inbox), tuple(sent), tuple(replies), body))
 
 
 async def _load_trace(request: LoadTrace, executor: Executor) -> None:
