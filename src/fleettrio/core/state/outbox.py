@@ -442,7 +442,8 @@ class Outbox:
             if row.state in UNSENT_STATES:
                 actions += self.end_queued(row, SentState.FAILED, now, HOST_REVOKED)
             else:
-                actions += self._change(row, now, **source_lost_changes(row), **outcome)
+                answer = Answer.ENDED if row.wants_reply and self._roster.is_cut_off(host) else row.answer
+                actions += self._change(row, now, **source_lost_changes(row), **outcome, answer=answer)
         return actions
 
     def end_queued(self, row: SentRow, state: SentState, now: Now, reason: str = "", detail: str = "") -> list[Action]:

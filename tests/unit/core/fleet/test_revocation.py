@@ -225,3 +225,12 @@ def test_a_waiting_task_ends_instead_of_waking_its_model_after_a_revocation(worl
     gamma.wait(REMIND_S)
     assert (gamma.state(task, "model"), model.queued()) == ("injected(host-revoked)", [])
     assert not gamma.gateway.roster.entities[model.gid].waits
+
+
+def test_a_send_that_a_revocation_overtakes_says_that_no_reply_will_come(world):
+    alpha = world.hosts[0]
+    alpha.send("worker@beta")
+    alpha.write_publish(*alpha.pop_publishes())
+    alpha.trust(WITHOUT_BETA)
+    (row,) = alpha.results[max(alpha.results)].rows
+    assert (row.state, row.reason, row.answer) == ("unconfirmed", "host-removed", "ended")
