@@ -53,6 +53,8 @@ CASES = (
     *("task-answered-later", "outcome-told", "announcement-checked"),
 )
 """The faults, actions and results that the seeds must cover."""
+RECONNECT_S = 45.0
+"""Long enough for the broker to drop a dead connection, and for its host's backoff."""
 
 
 def run_tasks(seed, faults=None):
@@ -191,6 +193,11 @@ class Tasks(Feature):
             if not (history.has_lost_control or history.has_large_skew):
                 self._checker.check_announcement(model)
 
+        hosts = (host for host in self.world.hosts if host.name not in history.cut_off)
+        is_connected = all(host.process and host.process.executor.gateway.link.is_open for host in hosts)
+        if not is_connected and self.world.now < history.healed_at + RECONNECT_S:
+            self.world.after(3.0, self._watch_announcement)
+            return
         for model in self._models:
             await self.stage.sender.send_with(model.host.parties[0], model.party, 1_800, "late", to=(model.party.gid,))
             self.world.after(3.5, functools.partial(check, model))
