@@ -13,7 +13,9 @@ Rules:
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
+from functools import partial
 
 import msgspec
 
@@ -66,10 +68,13 @@ class Resender:
         self._fleet = fleet
         self._attempts: Recent[tuple[tuple[int, int], int]] = Recent()
         """For each refused reply, both hosts' fleet file revisions and the number of resends under them."""
+        self._due: deque[SentRow] = deque()
+        """Their bodies are read one at a time, because too many pending reads count as a store failure."""
         self.timer_handlers: TimerHandlers = {"resend": self._on_due}
 
     def start(self, now: Now) -> list[Action]:
         """Set the timers of rule 5, at start-up and after a store failure."""
+        self._due.clear()
         for row in self._outbox.rows.values():
             self.on_state_changed(row, now)
         return []
@@ -80,14 +85,21 @@ class Resender:
             self._timers.set(("resend", *row.key), at_wall(WallMs(row.at + delay_ms), now))
 
     def _on_due(self, name: tuple[str, ...], _: Now) -> list[Action]:
-        def then(body: bytes, now: Now) -> list[Action]:
-            row = self._outbox.rows.get(key)
-            if row is None or not _needs_retry(row) or self._problem(row, now) or self._is_retired(row):
-                return []
-            return self._backlog.add_again(self._outbox.reopen(row, now), row, body, now)
+        if (row := self._outbox.rows.get((MsgId(name[0]), Gid(name[1])))) is None:
+            return []
+        self._due.append(row)
+        return self._load_next() if len(self._due) == 1 else []
 
-        key = MsgId(name[0]), Gid(name[1])
-        return self._loader.look_up_body(self._outbox.rows[key], then) if key in self._outbox.rows else []
+    def _load_next(self) -> list[Action]:
+        return self._loader.look_up_body(self._due[0], partial(self._retry, self._due[0])) if self._due else []
+
+    def _retry(self, loaded: SentRow, body: bytes | None, now: Now) -> list[Action]:
+        if not self._due or self._due[0] is not loaded:  # the read began before a store failure
+            return []
+        row = self._outbox.rows.get(self._due.popleft().key)
+        if row is None or body is None or not _needs_retry(row) or self._problem(row, now) or self._is_retired(row):
+            return self._load_next()
+        return [*self._backlog.add_again(self._outbox.reopen(row, now), row, body, now), *self._load_next()]
 
     def _is_retired(self, row: SentRow) -> bool:
         return not isinstance(self._fleet().key(self._me.host, decode_envelope(row.header).key_gen), bytes)

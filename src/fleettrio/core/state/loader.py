@@ -24,6 +24,7 @@ __all__ = ("Replies", "RowLoader")
 LoadCallback = Callable[[Sequence[InboxRow | None], Sequence[SentRow | None], Now], list[Action]]
 Replies = dict[Key, dict[Key, tuple[SentRow, bytes | None]]]
 """For each received message, the replies to it by their keys. A body is None unless it is in the store."""
+BodyCallback = Callable[[bytes | None, Now], list[Action]]
 RepliesCallback = Callable[[Sequence[InboxRow | None], Replies, Now], list[Action]]
 
 
@@ -33,7 +34,7 @@ class _RepliesLookup(msgspec.Struct, frozen=True):
 
 
 class _BodyLookup(msgspec.Struct, frozen=True):
-    then: Callable[[bytes, Now], list[Action]]
+    then: BodyCallback
 
 
 class _Lookup(msgspec.Struct, frozen=True):
@@ -68,8 +69,8 @@ class RowLoader:
         """Call `then(inbox_rows, replies, now)` after a `Load`. The messages belong to `traces`."""
         return [Load(self._register(_RepliesLookup(tuple(inbox), then)), tuple(inbox), (), tuple(traces))]
 
-    def look_up_body(self, row: SentRow, then: Callable[[bytes, Now], list[Action]]) -> list[Action]:
-        """Call `then(body, now)` after a `Load`, if the store has kept the body of a sent message."""
+    def look_up_body(self, row: SentRow, then: BodyCallback) -> list[Action]:
+        """Call `then(body, now)` after a `Load`. The body of a sent message is None unless it was kept."""
         return [Load(self._register(_BodyLookup(then)), (), (), body_of=row)]
 
     def _register(self, lookup: _Lookup | _RepliesLookup | _BodyLookup) -> int:
@@ -84,7 +85,7 @@ class RowLoader:
         if lookup is None:
             return []
         if isinstance(lookup, _BodyLookup):
-            return [] if event.body is None else lookup.then(event.body, now)
+            return lookup.then(event.body, now)
         from_store = {row.key: row for row in event.inbox if row is not None}
         inbox = [self._ledger.get(key) or from_store.get(key) for key in lookup.inbox]
         if isinstance(lookup, _RepliesLookup):

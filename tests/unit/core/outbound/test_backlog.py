@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.core.fleet.link import CONFIRM_LIMIT_S
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.actions import Fail, may_wait, split_actions
+from fleettrio.core.model.actions import Fail, Load, may_wait, split_actions
 from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.outbound import backlog, resend
 from fleettrio.wire.envelope import Kind
@@ -267,3 +267,23 @@ def test_a_refused_resend_is_repeated_if_the_cause_can_pass(reason, then, is_res
     assert not published(alpha)
     alpha.wait(resend.MIN_RETRY_MS / 1_000 + 1)
     assert [one.body for one in published(alpha)] == [second.body] * is_resent
+
+
+def test_many_refused_resends_are_read_one_at_a_time() -> None:
+    _, alpha, beta = pair()
+    ids = [alpha.send("worker@beta", queue=True) for _ in range(5)]
+    for publish in published(alpha):
+        alpha.write_publish(publish)
+    alpha.run(LOST)
+    alpha.open()
+    for publish in published(alpha):
+        alpha.write_publish(publish)
+        alpha.settle_publish(publish)
+    for row in map(alpha.sent, ids):
+        alpha.receive(failed(beta, alpha, *row.key, row.leaf, "refused: key-generation at beta"))
+    del alpha.sent_texts[ids[0]]
+    alpha.clock.advance(resend.MIN_RETRY_MS / 1_000 + 1)
+    actions = alpha.gateway.expire(alpha.clock.now)
+    assert sum(isinstance(action, Load) for action in actions) == 1
+    alpha.perform(actions)
+    assert sorted(one.envelope.msg_id for one in published(alpha)) == sorted(ids[1:])
