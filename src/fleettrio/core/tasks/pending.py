@@ -64,7 +64,8 @@ class Pending(msgspec.Struct, omit_defaults=True):
     is_explained: bool = False
     """The model has been told that a background command keeps the task open."""
     missed: list[str] = msgspec.field(default_factory=list)
-    """The requests whose results may not have reached the model, until a notice says so."""
+    """The requests whose results may not have reached the model, until a notice that says so has."""
+    missed_in_notice: int = 0
     withheld: str = ""
     """Why its running turn cannot answer it, as a key of `END_DETAILS`. A restarted daemon does not know that turn."""
 

@@ -161,6 +161,7 @@ class Requests:
                 pending.carrier = row.msg_id if not name or pending.is_continued_by(name) else pending.carrier
             if not name:
                 pending.notice = pending.notice if row.state in _UNREAD else None
+                del pending.missed[: pending.missed_in_notice if row.state is InboxState.INJECTED else 0]
             elif row.state in _UNREAD:
                 pending.requests[name].result, pending.requests[name].held = row.msg_id, _held(row.held)
             elif self._is_outdated(row, pending.requests[name]):

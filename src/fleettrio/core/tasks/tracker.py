@@ -57,7 +57,6 @@ UNSEEN_S = 120.0
 """The timeout for an unconfirmed task at an idle agent that has shown neither work nor hooks."""
 NAG = "nag"
 SHARED_REPLY_HEADER = b"[shared reply: the agent received %d messages in this turn and ended it with the text below]\n"
-_DONE = "done"
 _UNBOUND = (TaskState.UNCONFIRMED, TaskState.DELIVERED)
 
 
@@ -440,7 +439,7 @@ class TaskTracker:
 
     def _turn_ended(self, event: TurnEnded, now: Now) -> list[Action]:
         agent = self._turns[event.gid]
-        actions = self._inbox.hook_delivery.on_turn_ended(event.gid, event.turn, now) if event.how == _DONE else []
+        actions = self._inbox.hook_delivery.on_turn_ended(event.gid, event.turn, now) if event.how == "done" else []
         turn = event.turn or agent.name
         tasks = self._tasks_of(event.gid, event.turn)
         is_typed = turn in agent.typed
@@ -479,7 +478,7 @@ class TaskTracker:
                 return self._waiting.suspend(task, progress, now)
             case Fail(reason, problem) if problem:
                 return self._tasks.fail(task, Trigger.FAIL, reason, problem, now)
-        return self._tasks.end(task, Trigger.FAIL, result.how if isinstance(result, Fail) else _DONE, now)
+        return self._tasks.end(task, Trigger.FAIL, result.how if isinstance(result, Fail) else "done", now)
 
     def interrupted(self, gid: Gid, turn: Turn, now: Now) -> list[Action]:
         """End the tasks of a turn that this host has interrupted. The harness may report that late, or not at all."""
@@ -515,7 +514,7 @@ class TaskTracker:
     def _lapse(self, gid: Gid, msg_id: MsgId, now: Now) -> list[Action]:
         task = self._tasks.get(gid, msg_id)
         assert task is not None
-        how = "unreported" if task.turn else "unproven" if self._turns[gid].has_hooks else _DONE
+        how = "unreported" if task.turn else "unproven" if self._turns[gid].has_hooks else "done"
         how = how if task.turn else task.pending.withheld or how
         if task.state is TaskState.UNCONFIRMED:
             return self._tasks.end(task, Trigger.GIVE_UP, "unproven", now)

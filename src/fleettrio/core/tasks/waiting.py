@@ -197,7 +197,7 @@ class WaitingTasks:
             pending.is_explained |= pending.has_only_commands
         if missed := ", ".join(map(short_id, pending.missed)):
             text += f"; the result of {missed} may not have reached you, so do not assume that it succeeded"
-            pending.missed = []
+        pending.missed_in_notice = len(pending.missed)
         queued = self._notify(gid, f"{WAKE_TIMER} {msg_id}", text, HopContext(max(1, row.depth), row.trace_id), now)
         pending.notice = notice.msg_id if (notice := queued_notice(queued)) else None
         return [*queued, *self._tasks.save(task, now)]

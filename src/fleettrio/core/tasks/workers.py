@@ -137,8 +137,7 @@ class Workers:
         return False
 
     def _fail(self, event: FailureReported, now: Now) -> list[Action]:
-        ledger = self._inbox.ledger
-        row = ledger.get(event.original.key) or event.original
+        row = self._inbox.ledger.get(event.original.key) or event.original
         if error := _refusal(event.call, row):
             return [error]
         has_ended = row.answer is Answer.ENDED and row.state is not InboxState.UNCONFIRMED
@@ -146,7 +145,7 @@ class Workers:
         actions = [] if has_lapsed else self._inbox.confirm_by_reply(row, now)
         if row.wants_reply:
             detail = None if has_ended else _fit(event.text)
-            actions += self._tasks.failed_by_worker(ledger.get(row.key) or row, detail, now)
+            actions += self._tasks.failed_by_worker(self._inbox.ledger.get(row.key) or row, detail, now)
         return [*actions, Resolve(event.call, self._warnings(row))]
 
     def _warnings(self, row: InboxRow) -> tuple[str, ...]:

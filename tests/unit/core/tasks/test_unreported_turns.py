@@ -179,7 +179,8 @@ def test_the_result_of_a_request_does_not_answer_a_task_that_no_turn_has_receive
     assert (alpha.sent(task).state, alpha.sent(task).answer) == ("unconfirmed", "ended")
 
 
-def test_no_turn_answers_before_the_model_is_told_of_a_result_that_it_may_have_missed():
+@pytest.mark.parametrize("is_notice_queued", [False, True])
+def test_no_turn_answers_before_the_model_is_told_of_a_result_that_it_may_have_missed(is_notice_queued):
     world, alpha, beta = pair()
     worker = Model(world, beta, "worker")
     helper = Model(world, beta, "helper")
@@ -192,6 +193,10 @@ def test_no_turn_answers_before_the_model_is_told_of_a_result_that_it_may_have_m
     helper.end(b"42")
     result = worker.queued()[0].msg_id
     worker.run(ev.AgentReserved(worker.gid, result), ev.Injected(worker.gid, result, "unconfirmed", "tmux"))
+    if is_notice_queued:
+        worker.run(ev.WorkEnded(worker.gid, "a"))
+        worker.wait(RESUME_S)
+        assert worker.queued()
     worker.turn = "woken"
     worker.run(ev.TurnSeen(worker.gid, "woken"), ev.WorkEnded(worker.gid, "a", "woken"))
     worker.end(b"Still waiting for the helper.")
