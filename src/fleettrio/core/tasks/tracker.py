@@ -119,7 +119,7 @@ class TaskTracker:
 
     def _restore(self, task: Task) -> None:
         row = task.row
-        agent = self._turns[task.row.gid]
+        agent = self._turns[row.gid]
         agent.work.update(dict.fromkeys(task.pending.work))
         agent.has_hooks |= _has_session_hooks(self._roster.entities[row.gid])
         if task.pending.is_between_turns or task.pending.carrier or task.progress:
@@ -166,7 +166,8 @@ class TaskTracker:
             forgotten = [t for t in tasks if t.pending.carrier and not self._ledger.get((t.pending.carrier, gid))]
             return [task for task in tasks if task.pending.is_set_aside or task in forgotten]
         is_explained = any(task.turn and not task.is_ending and (task.hop or task.row.when != "now") for task in owners)
-        is_foreign = agent.running and (agent.running.name in agent.typed or agent.running.woken_by)
+        is_foreign = (turn := agent.running) and (turn.name in agent.typed or turn.woken_by)
+        is_explained |= bool(turn and turn.name and any(one.wants_reply and _starts_turn(one) for one in turn.rows()))
         tasks = () if is_foreign or is_explained else self._tasks.of(gid)
         return [task for task in tasks if task not in owners and task.may_have_turn]
 

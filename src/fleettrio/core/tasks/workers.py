@@ -58,8 +58,7 @@ class Workers:
         self._presence = presence
         self._inbox = inbox
         self._timers = timers
-        self._largest_rooms: dict[str, int] = {}
-        """By session."""
+        self._largest_room_by_session: dict[str, int] = {}
         self._reply = reply
         self._tasks = tasks
         self.handlers: Handlers = {WorkReported: self._on_reported, FailureReported: self._fail}
@@ -71,7 +70,7 @@ class Workers:
 
     def call_ended(self, event: CallEnded, now: Now) -> list[Action]:
         if event.gone and (gid := self._inbox.pull_delivery.drop_worker(event.session)):
-            del self._largest_rooms[event.session]
+            del self._largest_room_by_session[event.session]
             self._announce(gid, now)
         return []
 
@@ -95,8 +94,8 @@ class Workers:
 
     def _set_room(self, event: WorkReported, now: Now) -> list[Action]:
         self._inbox.pull_delivery.put_worker(event.session, event.gid, event.room)
-        if event.room > self._largest_rooms.setdefault(event.session, event.room):
-            self._largest_rooms[event.session] = event.room
+        if event.room > self._largest_room_by_session.setdefault(event.session, event.room):
+            self._largest_room_by_session[event.session] = event.room
             return self._presence.announce(event.gid, now) if self._sample(event.gid, now) else []
         self._announce(event.gid, now)
         return []

@@ -294,3 +294,17 @@ def test_a_notice_that_the_clients_own_turn_has_postponed_still_continues_its_ta
     assert worker.take().msg_id == notice
     worker.start("c")
     assert [*beta.gateway.tasks.get(worker.gid, task).pending.work] == ["b", "c"]
+
+
+def test_a_turn_holds_no_other_task_after_the_reply_to_the_task_that_began_it():
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    waiting = alpha.send("worker@beta")
+    worker.take()
+    worker.start("a")
+    worker.end(b"Started.")
+    task = alpha.send("worker@beta")
+    worker.take()
+    beta.reply(task, "worker")
+    worker.start("server")
+    assert [*beta.gateway.tasks.get(worker.gid, waiting).pending.work] == ["a"]
