@@ -161,10 +161,10 @@ class TaskTracker:
     def may_work_on(self, gid: Gid, owners: list[Task]) -> list[Task]:
         """Return the other tasks that the running turn may continue, if evidence of its start was missed."""
         agent = self._turns[gid]
-        if not agent.has_hooks:  # a restart can repeat an outage, and forgets an unconfirmed carrier
+        if not agent.has_hooks:  # a restart can repeat an outage, and lose the evidence that a carrier arrived
             tasks = () if owners else self._tasks.of(gid)
-            forgotten = [t for t in tasks if t.pending.carrier and not self._ledger.get((t.pending.carrier, gid))]
-            return [task for task in tasks if task.pending.is_set_aside or task in forgotten]
+            written = [t for t in tasks if t.pending.carrier and (t.pending.carrier, gid) not in self._ledger.rows]
+            return [task for task in tasks if task.pending.is_set_aside or task in written]
         is_explained = any(task.turn and not task.is_ending and (task.hop or task.row.when != "now") for task in owners)
         is_foreign = (turn := agent.running) and (turn.name in agent.typed or turn.woken_by)
         is_explained |= bool(turn and turn.name and any(one.wants_reply and _starts_turn(one) for one in turn.rows()))

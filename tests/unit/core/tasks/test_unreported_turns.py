@@ -130,7 +130,8 @@ def test_a_typed_turn_whose_end_was_missed_does_not_own_a_later_request(is_over)
 
 
 @pytest.mark.parametrize("restarts", [1, 2])
-def test_work_holds_the_task_whose_notice_was_written_during_a_crash(restarts):
+@pytest.mark.parametrize("is_observed", [False, True])
+def test_work_holds_the_task_whose_notice_was_written_during_a_crash(restarts, is_observed):
     world, alpha, beta = pair()
     worker, task = Model(world, beta, "worker", has_hooks=False), alpha.send("worker@beta")
     worker.take()
@@ -143,7 +144,8 @@ def test_work_holds_the_task_whose_notice_was_written_during_a_crash(restarts):
     for _ in range(restarts):
         beta.start()
         beta.open()
-    worker.run(ev.HookDeliveryObserved(worker.gid, (notice,)))
+    if is_observed:
+        worker.run(ev.HookDeliveryObserved(worker.gid, (notice,)))
     worker.start("b")
     assert [*beta.gateway.tasks.get(worker.gid, task).pending.work] == ["b"]
 
