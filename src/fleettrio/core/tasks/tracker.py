@@ -455,7 +455,7 @@ class TaskTracker:
             facts = Facts(
                 is_auto=self._reply_mode(event.gid) == AUTO,
                 is_typed=is_typed,
-                may_read=self._may_read(task, tasks[0]),
+                may_read=self._may_read(task, tasks[0]) and self._may_read(task, task),  # either owner may be a guess
                 may_peek=self._may_peek(task.row.from_host),
                 has_work=task.pending.has_work or bool(task.pending.missed),
                 stalls=stalls,

@@ -247,3 +247,15 @@ def test_another_hosts_turn_stays_private_after_a_restart(name, wants_reply):
     own = turn.receive(turn.guest)
     turn.end()
     assert replies(turn.guest, own) == [b"private"]
+
+
+def test_a_guess_that_its_unreported_task_began_a_turn_does_not_give_a_host_that_turn():
+    turn = Turn("t0")
+    turn.beta.run(ev.TurnSeen(WORKER, "t0"))
+    turn.name = ""
+    turn.receive(turn.guest)  # no hook reports it
+    turn.name = "t1"
+    turn.receive(turn.desk)
+    joined = turn.receive(turn.guest)
+    turn.end()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["joined"])
