@@ -275,8 +275,8 @@ class Checker:
         )
         if may_get_reply(row) or at > history.settled_at - TASK_S or self._has_lost_store(model, message.sent_at):
             return
-        exit_at = next((each for each in model.host.exits_at if each >= statuses[0].at), None)
-        if not message.send_state and at in (statuses[0].at, exit_at):  # the call that had it was cut off
+        exit_at = next((each for each in model.host.exits_at if each >= statuses[0].at), math.inf)
+        if not message.send_state and (at == statuses[0].at or math.isclose(at, exit_at)):  # its call was cut off
             return
         self._counts["outcome-told"] += row.msg_id in model.heard and not row.answered_by
         is_own_doing = message.was_superseded or self.interrupted_at(row.msg_id, row.sender) < math.inf
