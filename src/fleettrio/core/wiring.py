@@ -879,6 +879,7 @@ class Components:
         return self.stops.on_write_finished(gid, now)
 
     def fleet_changed(self, now: Now) -> list[Action]:
+        self.reconciler.fleet_changed(now)
         return [*self.follower.all_changed(now), *self.rights_notices.update(now)]
 
     def hosts_revoked(self, now: Now) -> list[Action]:

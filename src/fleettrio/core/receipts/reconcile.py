@@ -140,6 +140,11 @@ class Reconciler:
         if self._roster.is_fleet_host(host) and host not in self._roster.bridged:
             self._timers.set_if_unset(("query-due", host), Seconds(now.mono + REFUSED_DELAY_S))
 
+    def fleet_changed(self, now: Now) -> None:
+        """Query the hosts that owe a receipt, since a relay drops one whose key was retired on its way."""
+        for host in dict.fromkeys(row.to_host for row in self._outbox.rows.values()):
+            self.receipt_refused(host, now)
+
     def _query_again(self, host: HostId, now: Now) -> list[Action]:
         outbox, rows = self._outbox, self._outbox.to_query(host)
         outbox.note_queried(host, [*filter(outbox.is_query_unanswered, rows)])

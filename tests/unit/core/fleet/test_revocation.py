@@ -9,6 +9,7 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import AutoReply
 from fleettrio.core.model.events import StoreRecovered
 from fleettrio.core.model.outcome import Outcome, outcome_of
+from fleettrio.core.receipts.reconcile import REFUSED_DELAY_S
 from fleettrio.core.tasks.waiting import REMIND_S
 from fleettrio.errors import FAILED
 from tests.support.core.builders import TRACE, World, agent, fleet_of, summarise
@@ -234,3 +235,20 @@ def test_a_send_that_a_revocation_overtakes_says_that_no_reply_will_come(world):
     alpha.trust(WITHOUT_BETA)
     (row,) = alpha.results[max(alpha.results)].rows
     assert (row.state, row.reason, row.answer) == ("unconfirmed", "host-removed", "ended")
+
+
+@pytest.mark.parametrize("has_changed", [False, True])
+def test_a_new_fleet_file_recovers_a_receipt_that_a_relay_has_dropped(world, has_changed):
+    alpha, beta, _ = world.hosts
+    msg_id = alpha.send("worker@beta", wants_reply=False)
+    world.settle()
+    beta.inject(msg_id, "worker")
+    beta.wait(1)
+    for receipt in beta.pop_publishes():
+        beta.write_publish(receipt)
+        beta.settle_publish(receipt)
+    if has_changed:
+        alpha.trust(fleet_of(NAMES, rev=2))
+    alpha.wait(REFUSED_DELAY_S)
+    world.settle()
+    assert alpha.sent_state(msg_id) == ("injected" if has_changed else "confirmed")
