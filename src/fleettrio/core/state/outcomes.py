@@ -196,7 +196,8 @@ def receipt_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str
     changes = _state_changes(row, receipt, said_by)
     is_about_task = receipt.no_reply or receipt.waits_for or receipt.progress or row.waits_for
     if (is_about_task or (receipt.reason == OFFERED and row.wants_reply)) and isinstance(changes, dict):
-        return _task_changes(row, receipt) | changes if said_by is Source.PEER and not row.answered_by else changes
+        is_settled = row.answered_by or changes.get("state", row.state) in UNDELIVERED_STATES
+        return _task_changes(row, receipt) | changes if said_by is Source.PEER and not is_settled else changes
     return changes
 
 

@@ -227,3 +227,17 @@ def test_the_wait_ends_soon_after_a_recall_has_met_a_restored_store() -> None:
     alpha.wait(FOLLOW_LOST_S)
     world.settle()
     assert alpha.sent(task).answer == "ended"
+
+
+def test_a_restored_store_does_not_change_why_a_task_has_failed() -> None:
+    world, alpha, beta = pair()
+    task = alpha.send("worker@beta")
+    (publish,) = alpha.pop_publishes()
+    world.route(alpha, publish)
+    row = alpha.sent(task)
+    alpha.receive(failed(beta, alpha, *row.key, row.leaf, "file-corrupt"))
+    world.clock.advance(1)
+    lose_store(beta)
+    beta.receive(alpha.signed(publish))
+    world.settle()
+    assert (alpha.sent_state(task), alpha.sent(task).answer) == ("failed(file-corrupt)", "")
