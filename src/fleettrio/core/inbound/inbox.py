@@ -316,4 +316,6 @@ class Inbox:
                     row, now, result.state, reason=result.reason, detail=result.detail, via=result.via
                 )
         self._unrecorded.clear()
+        for gid in list(self._roster.entities):  # a rollback may have filled or emptied an inbox
+            actions += self.ledger.check_full(gid, now)
         return [*actions, *self.intake.on_store_recovered(now), *self.pump_all(list(self._roster.entities), now)]

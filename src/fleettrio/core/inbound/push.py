@@ -289,6 +289,7 @@ class PushDelivery:
                         row, now, InboxState.UNCONFIRMED, reason=self._unconfirmed_reason(row), via=via, detail=detail
                     )
         if event.outcome == "nothing-written":
+            self._agent(gid).written = None  # a hook may deliver it instead
             self.not_ready(gid, detail, now)
             return actions
         return [*actions, *self._next(gid, now)]
