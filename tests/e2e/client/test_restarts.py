@@ -90,7 +90,7 @@ def test_answer_in_a_crash_is_sent_once_and_both_sides_agree(host, background, c
     answer = background(next(inbox).reply, "this one")
     restart_after_crash(host)
     if isinstance(answer.exception(BOUND_S), fleettrio.MessageFailed):  # the asker's wait had not begun
-        assert answer.exception().reason == ask.exception(BOUND_S).reason == "too-late"
+        assert (answer.exception().reason, ask.exception(BOUND_S).reason) == ("too-late", "no-body")
     else:  # the outcome is known only if the asker has read the answer before the call is repeated
         assert isinstance(answer.exception(), fleettrio.OutcomeUnknown | None)
         assert ask.result(BOUND_S).text == "this one"
