@@ -387,9 +387,7 @@ class Components:
 
     def _build_tasks(self, settings: Settings) -> None:
         me = settings.me
-        self.auto_replier = AutoReplier(
-            me, self.roster, self.links, self.outbox, self.inbox, self.backlog, self.depths, settings.body_limit
-        )
+        self.auto_replier = AutoReplier(me, self.roster, self._send_answer, self.depths, settings.body_limit)
         self.turns = Turns(self.roster, settings.epoch, self.inbox.push_delivery.current_injection)
         self.withdrawals = Withdrawals(self.roster)
         self.tasks = OpenTasks(self.ledger, self.receipts, self.timers, self.auto_replier.send, self.withdrawals.add)
@@ -762,6 +760,9 @@ class Components:
 
     def _delivery_unconfirmed(self, row: InboxRow, now: Now) -> None:
         self.task_tracker.on_unconfirmed(row, now)
+
+    def _send_answer(self, envelope: Envelope, host: HostId, body: bytes, now: Now) -> list[Action]:
+        return self.outbound.router.send_answer(envelope, host, body, now)
 
     def _working_on(self, gid: Gid) -> tuple[list[Task], list[Task]]:
         owners = self.task_tracker.working_on(gid)

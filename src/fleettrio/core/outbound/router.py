@@ -23,7 +23,7 @@ from fleettrio.core.model.rows import Key, SentRow, SentState, Source
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.ids import Now
+from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.envelope import Envelope, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -114,6 +114,17 @@ class Router:
             actions = self._outbox.end_queued(row, SentState.FAILED, now, sent.reason, sent.detail)
         return [*moved, *actions]
 
+    def send_answer(self, envelope: Envelope, host: HostId, body: bytes, now: Now) -> list[Action]:
+        """Send an automatic reply. No client would retry it, so it is stored at once, even for a full inbox."""
+        envelope = self._loop_guard.stamp(envelope, host, body, now)
+        row = sent_row(envelope, encode_envelope(envelope), body, Gid(envelope.to), host)
+        if host == self._me.host:
+            return self._queue_locally(row, envelope, row.header, body, now)[1]
+        if barrier := self._links.barrier(host, row.kind):
+            self._outbox.accept(row, now)
+            return [RecordSent(row, body=body), *self._outbox.fail(row.key, *barrier, now)]
+        return self._backlog.add(row, body, now)[1]
+
     def _route(
         self, row: SentRow, envelope: Envelope, body: bytes, keyed: RecordKey | None, now: Now, *, is_durable: bool
     ) -> tuple[SentRow, list[Action]]:
@@ -149,6 +160,11 @@ class Router:
             return _failed(row, body, "inbox-full", now)
         if self._roster.entities[row.gid].status == "stopping":
             return _failed(row, body, "recipient-gone", now)
+        return self._queue_locally(row, envelope, header, body, now)
+
+    def _queue_locally(
+        self, row: SentRow, envelope: Envelope, header: bytes, body: bytes, now: Now
+    ) -> tuple[SentRow, list[Action]]:
         confirmed = msgspec.structs.replace(row, state=SentState.CONFIRMED)
         self._outbox.accept(confirmed, now)
         arrived = self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), row.gid, now)

@@ -11,23 +11,20 @@ Rules:
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable
 
 import msgspec
 
 from fleettrio._util.answers import ANSWER_FILE, DEFAULT_BODY_BYTES, MIN_BODY_BYTES, cut_answer, fit_answer
-from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, AutoReply, RecordSent, StoreFile
+from fleettrio.core.model.actions import Action, AutoReply, StoreFile
 from fleettrio.core.model.depth import Depths
-from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
-from fleettrio.core.model.rows import Entity, InboxRow, SentRow, SentState
-from fleettrio.core.outbound.backlog import Backlog
-from fleettrio.core.state.outbox import Outbox
+from fleettrio.core.model.envelopes import GatewayIdentity, message
+from fleettrio.core.model.rows import Entity, InboxRow, SentRow
 from fleettrio.core.state.outcomes import is_refusal, refusal_reason
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId, short_id
-from fleettrio.wire.envelope import Envelope, Kind, decode_envelope, default_lifetime_ms, encode_envelope
+from fleettrio.wire.envelope import Envelope, Kind, decode_envelope, default_lifetime_ms
 from fleettrio.wire.files import (
     FILE_CORRUPT,
     FILE_MISSING,
@@ -38,7 +35,6 @@ from fleettrio.wire.files import (
     encode_files,
 )
 from fleettrio.wire.gids import new_msg_id
-from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("PROGRESS_HEADER", "AutoReplier")
 
@@ -54,28 +50,19 @@ def _with_progress(task: InboxRow, answer: bytes) -> bytes:
 
 
 class AutoReplier:
-    """Sends the final message of a turn as a REPLY marked `auto`.
-
-    No client would retry such a reply, so it is stored at once (`core.outbound.backlog`).
-    """
+    """Sends the final message of a turn as a REPLY marked `auto`."""
 
     def __init__(
         self,
         me: GatewayIdentity,
         roster: Roster,
-        links: Links,
-        outbox: Outbox,
-        inbox: Inbox,
-        backlog: Backlog,
+        dispatch: Callable[[Envelope, HostId, bytes, Now], list[Action]],
         depths: Depths,
         body_limit: int,
     ) -> None:
         self._me = me
         self._roster = roster
-        self._links = links
-        self._outbox = outbox
-        self._inbox = inbox
-        self._backlog = backlog
+        self._dispatch = dispatch
         self._depths = depths
         self._body_limit = body_limit
         self._beginnings: Recent[bytes] = Recent(_MAX_BEGINNINGS)
@@ -101,8 +88,9 @@ class AutoReplier:
 
     def attachment(self, task: InboxRow, answer: bytes) -> bytes:
         """Return the file that `send` would attach to this answer, or nothing."""
-        text, host = _with_progress(task, answer), task.from_host
-        return text if len(text) > max(MIN_BODY_BYTES, self._limit_for(host)) and self._can_attach(host) else b""
+        text = _with_progress(task, answer)
+        is_too_long = len(text) > MIN_BODY_BYTES and len(text) > self._limit_for(task.from_host)
+        return text if is_too_long and self._can_attach(task.from_host) else b""
 
     def on_failed(self, row: SentRow, now: Now) -> list[Action]:
         """Send the beginning of a reply that was too much for its recipient's host."""
@@ -147,17 +135,3 @@ class AutoReplier:
             depth=depth,
             auto=True,
         )
-
-    def _dispatch(self, envelope: Envelope, host: HostId, body: bytes, now: Now) -> list[Action]:
-        envelope = self._inbox.loop_guard.stamp(envelope, host, body, now)
-        header, to = encode_envelope(envelope), Gid(envelope.to)
-        row = sent_row(envelope, header, body, to, host)
-        if host == self._me.host:
-            row = msgspec.structs.replace(row, state=SentState.CONFIRMED)
-            self._outbox.accept(row, now)
-            arrived = self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), to, now)
-            return [RecordSent(row), *arrived]
-        if barrier := self._links.barrier(row.to_host, row.kind):
-            self._outbox.accept(row, now)
-            return [RecordSent(row, body=body), *self._outbox.fail(row.key, *barrier, now)]
-        return self._backlog.add(row, body, now)[1]
