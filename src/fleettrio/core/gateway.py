@@ -477,7 +477,6 @@ class Gateway:
             return [self.coordination.reject_cancel(event)]
         if event.row.kind == Kind.ASK:
             return self.components.pending_asks.cancel(event, now)
-        self.components.task_requests.on_cancel(event.call)
         released = [*self.scheduler.cancel(event.row, now), *self.pools.release(event.row.msg_id)]
         return [*released, *self.components.outbound.cancel(event, now)]
 

@@ -66,7 +66,7 @@ from fleettrio.core.model.actions import (
     RecordJob,
     RecordSpawn,
 )
-from fleettrio.core.model.calls import CallRegistry
+from fleettrio.core.model.calls import CallRegistry, SendCall
 from fleettrio.core.model.delegates import Delegations
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.events import AgentSeen
@@ -187,7 +187,7 @@ class Components:
         me = settings.me
         self.timers = Timers()
         self.retries = HostRetries(self.timers)
-        self.calls = CallRegistry()
+        self.calls = CallRegistry(self._send_began)
         self.clock_guard = ClockGuard(settings.highest_wall, settings.store_created_at)
         self.roster = Roster(
             me,
@@ -760,6 +760,10 @@ class Components:
 
     def _delivery_unconfirmed(self, row: InboxRow, now: Now) -> None:
         self.task_tracker.on_unconfirmed(row, now)
+
+    def _send_began(self, send: SendCall) -> None:
+        if self.tasks and send.rows:
+            self.task_requests.on_sending(send.call, next(iter(send.rows.values())))
 
     def _send_answer(self, envelope: Envelope, host: HostId, body: bytes, now: Now) -> list[Action]:
         return self.outbound.router.send_answer(envelope, host, body, now)

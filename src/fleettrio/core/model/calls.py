@@ -11,7 +11,7 @@ one message never scans the calls that wait for other messages.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
@@ -260,7 +260,8 @@ class _CallIndex(Generic[C]):
 class CallRegistry:
     """The pending calls of all local clients."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_send: Callable[[SendCall], None]) -> None:
+        self._on_send = on_send
         self._waits: _CallIndex[WaitCall] = _CallIndex()
         self._pulls: _CallIndex[PullCall] = _CallIndex()
         self._hook_calls: _CallIndex[HookDeliveryCall] = _CallIndex()
@@ -274,6 +275,7 @@ class CallRegistry:
         """Register a send. If its publish results are already known, it completes at the end of the event batch."""
         if send.call == NO_CALL:
             return
+        self._on_send(send)
         self._sends[send.call] = send
         self._watch(send)
         if send.is_complete:

@@ -60,6 +60,8 @@ class Task(msgspec.Struct, eq=False):
     is_reminded: bool = False
     new_doubts: list[str] = []
     """The part of `Pending.doubtful` that comes from the running turn."""
+    sending: dict[int, bool] = {}
+    """The calls that are sending its requests, each with whether it is doubtful."""
 
     @property
     def is_in_turn(self) -> bool:

@@ -66,7 +66,6 @@ class Requests:
         self._tasks = tasks
         self._working_on = working_on
         self._noted: list[SentRow] = []
-        self._cancel_call = NO_CALL
 
     def is_for_task(self, sender: Gid, msg_id: MsgId) -> bool:
         """Return whether a local agent sent a message for one of its open tasks."""
@@ -77,9 +76,13 @@ class Requests:
         if any(name_of(row) in task.pending.requests for task in self._tasks.of(row.sender)):
             self._noted.append(row)
 
-    def on_cancel(self, call: int) -> None:
-        """Note that a call returns a message because it cancels that, rather than because it has sent it."""
-        self._cancel_call = call
+    def on_sending(self, call: int, row: SentRow) -> None:
+        """Note which tasks a call is for. Another turn may be running by the time that it returns."""
+        sender = self._roster.entities.get(row.sender) if row.wants_reply else None
+        if sender and sender.is_model and row.kind in (Kind.SEND, Kind.BROADCAST):
+            owners, others = self._working_on(row.sender)
+            for task in (*owners, *others):
+                task.sending[call] = task in others
 
     def undo_sent(self, action: RecordSent) -> None:
         """Forget a request that could not be stored."""
@@ -96,34 +99,32 @@ class Requests:
                     changed += self._on_message(action.row)
             elif type(action) is RecordSent:
                 if action.row.state is SentState.DEFERRED and action.before is None:  # the prompt of a spawn
-                    changed += self._on_sent((action.row,), is_awaited=True)
+                    self.on_sending(NO_CALL, action.row)
+                    changed += self._on_sent(NO_CALL, (action.row,), is_awaited=True)
                 elif action.row.wants_reply:
                     outcomes.append(action.row)
-            elif type(action) is Resolve and type(action.result) is Accepted:
-                is_sending = action.call not in (NO_CALL, self._cancel_call)
-                changed += self._on_sent(action.result.rows) if is_sending else ()
+            elif type(action) is Resolve and type(action.result) is Accepted and action.result.rows:
+                changed += self._on_sent(action.call, action.result.rows)
         for row in outcomes:  # last, because the message with the result may follow the outcome
             changed += self._on_outcome(row)
         return changed
 
-    def _on_sent(self, rows: Iterable[SentRow], *, is_awaited: bool = False) -> list[Task]:
+    def _on_sent(self, call: int, rows: Sequence[SentRow], *, is_awaited: bool = False) -> list[Task]:
+        tasks = [(task, task.sending.pop(call)) for task in self._tasks.of(rows[0].sender) if call in task.sending]
         changed: list[Task] = []
-        for sent in rows:
-            sender = self._roster.entities.get(sent.sender) if sent.wants_reply else None
-            if sender is None or not sender.is_model or sent.kind not in (Kind.SEND, Kind.BROADCAST):
-                continue
-            row, reply = self._outbox.latest(sent), self._ledger.queue(sent.sender).replies.get(sent.key)
+        for sent in rows if tasks else ():
+            row = self._outbox.latest(sent)
+            reply = self._ledger.queue(sent.sender).replies.get(sent.key)
             if row.state is SentState.SCHEDULED or row.is_head or row.recalling or not (reply or may_get_reply(row)):
                 continue
-            owners, others = self._working_on(row.sender)
-            for task in (*owners, *others):
+            for task, is_doubtful in tasks:
                 envelope = decode_envelope(row.header)
                 if envelope.intent == "warning" and not self._counts(task, row, is_awaited=False):
                     continue
                 counts = self._counts(task, row, is_awaited=is_awaited or bool(envelope.call))
                 to = row.pool or self._roster.address(row.gid, row.to_host)
                 request = Request(to, counts, reply[0] if reply else None, row.gid, self._why_held(row))
-                if task.pending.requests.setdefault(name_of(row), request) is request and task in others:
+                if task.pending.requests.setdefault(name_of(row), request) is request and is_doubtful:
                     task.pending.doubtful.append(name_of(row))
                     task.new_doubts.append(name_of(row))
                 changed.append(task)

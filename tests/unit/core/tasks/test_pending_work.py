@@ -395,3 +395,15 @@ def test_the_sender_sees_that_a_request_is_held_as_a_loop(scene, host):
     scene.worker.send("helper", body=b"the same")
     scene.worker.end(b"Waiting.")
     assert "loop" in scene.sent.waits_for
+
+
+def test_a_request_does_not_belong_to_the_task_that_runs_when_its_send_returns(scene):
+    helper = Model(scene.world, scene.alpha, "helper")
+    scene.beta.send("helper@alpha", sender="worker")  # the broker has yet to confirm it
+    scene.beta.run(ev.TurnEnded(scene.worker.gid, None, "interrupt", (), scene.worker.turn))
+    scene.beta.run(ev.AgentSeen(scene.worker.gid, "idle", True))
+    later = scene.beta.send("worker@beta")
+    scene.beta.inject(later, "worker")
+    scene.world.settle()
+    assert len(helper.queued()) == 1
+    assert not scene.beta.gateway.tasks.get(scene.worker.gid, later).pending.requests
