@@ -345,7 +345,7 @@ class TaskTracker:
             agent.running.woken_by = event.id
         agent.work.pop(event.id, None)
         for task in self._tasks.of(event.gid):
-            if was_pending := task.pending.work.pop(event.id, None):
+            if task.pending.work.pop(event.id, None):
                 task.pending.reminders = 0
                 if task.is_between_turns:
                     task.pending.finished = [*task.pending.finished, event.id][-MAX_WORK:]
@@ -355,7 +355,7 @@ class TaskTracker:
                 task.pending.finished.remove(event.id)
                 actions += self._wake(task, event.turn or "", now)
             else:
-                actions += self._waiting.on_less_work(task, now) if was_pending else self._waiting.review(task, now)
+                actions += self._waiting.review(task, now)
         return actions
 
     def _wake(self, task: Task, turn: str, now: Now) -> list[Action]:

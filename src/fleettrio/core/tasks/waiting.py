@@ -131,7 +131,9 @@ class WaitingTasks:
             self._timers.cancel(timer)
         else:
             self._timers.set(timer, Seconds(now.mono + delay_s))
-        return self._tasks.save(task, now, turn="")
+        is_outdated = pending.notice and not pending.has_work and Pending.decode(self._tasks.row(task).pending).has_work
+        withdrawn = self._tasks.withdraw_notice(task, now) if is_outdated else []  # it would tell the model to wait
+        return [*withdrawn, *self._tasks.save(task, now, turn="")]
 
     def drop_new_doubts(self, gid: Gid, now: Now) -> list[Action]:
         """Stop waiting for the work and requests of a turn that has proved to be another task's."""
@@ -140,18 +142,14 @@ class WaitingTasks:
             for name in task.new_doubts:
                 task.pending.work.pop(name, None)
                 task.pending.requests.pop(name, None)
-        return [action for task in tasks for action in self.on_less_work(task, now)]
-
-    def on_less_work(self, task: Task, now: Now) -> list[Action]:
-        """Review a task. If nothing is pending any more, a queued notice would wrongly tell the model to wait."""
-        return [*(() if task.pending.has_work else self._tasks.withdraw_notice(task, now)), *self.review(task, now)]
+        return [action for task in tasks for action in self.review(task, now)]
 
     def settle(self, actions: Sequence[Action], now: Now) -> list[Action]:
         """Finish a batch: apply its messages to the tasks' requests, and announce the agents that wait."""
         changed = {task.row.key: task for task in self._requests.observe(actions)}
         saved = [action for task in changed.values() for action in self.review(task, now)]
         self.announce(now)
-        return saved
+        return [*saved, *self.settle(saved, now)] if saved else []  # a review can withdraw a notice
 
     def announce(self, now: Now) -> None:
         """Bring `Entity.waits` up to date."""

@@ -407,3 +407,18 @@ def test_a_request_does_not_belong_to_the_task_that_runs_when_its_send_returns(s
     scene.world.settle()
     assert len(helper.queued()) == 1
     assert not scene.beta.gateway.tasks.get(scene.worker.gid, later).pending.requests
+
+
+def test_a_reminder_to_wait_is_replaced_when_the_last_request_is_cancelled(scene):
+    Model(scene.world, scene.alpha, "helper")
+    request = scene.worker.send("helper@alpha")
+    scene.worker.end(b"Asked.")
+    scene.worker.wait(REMIND_S)
+    (reminder,) = scene.worker.queued()
+    scene.beta.cancel(request)
+    scene.worker.wait(1)
+    assert scene.beta.state(reminder.msg_id, "worker") == "recalled"
+    scene.worker.wait(RESUME_S)
+    scene.worker.take()
+    scene.worker.end(b"Done without it.")
+    assert scene.answer == b"Done without it."
