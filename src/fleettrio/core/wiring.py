@@ -888,7 +888,9 @@ class Components:
         return [*self.follower.all_changed(now), *self.rights_notices.update(now)]
 
     def hosts_revoked(self, now: Now) -> list[Action]:
-        return self.long_polls.hosts_revoked(now)
+        tasks = [task for task in self.tasks if self.roster.is_cut_off(task.row.from_host)]
+        reviewed = [action for task in tasks for action in self.waiting_tasks.review(task, now)]
+        return [*reviewed, *self.long_polls.hosts_revoked(now)]
 
     def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
         if row.pool:

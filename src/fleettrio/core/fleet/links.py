@@ -15,6 +15,7 @@ import msgspec
 from fleettrio.core.fleet.encryption import NOT_ENCRYPTED, Encryption
 from fleettrio.core.fleet.link import BrokerLink, ForSent, Purpose
 from fleettrio.core.model.actions import AtCoordinator, Fail, Publish, RecordKey
+from fleettrio.core.model.endings import HOST_REVOKED
 from fleettrio.core.model.events import BridgeStatus
 from fleettrio.core.model.kinds import NEEDS_COURIER, OUTLASTS_TRUST
 from fleettrio.core.model.rows import SentRow
@@ -26,7 +27,6 @@ from fleettrio.wire.sealing import SEALED_KINDS
 
 __all__ = ("HOST_REVOKED", "NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "Links", "send_failure")
 
-HOST_REVOKED = "host-revoked"
 NOT_LIVE = "bridge-not-live"
 NOT_LIVE_HINT = "start `fleettrio-bridge run` on both hosts, or read its output; plain messages are queued without it"
 

@@ -10,6 +10,7 @@ __all__ = (
     "END_REASONS",
     "ERROR",
     "FAILURES",
+    "HOST_REVOKED",
     "INTERRUPTED",
     "SESSION_ENDED",
     "SESSION_ENDED_DETAIL",
@@ -22,13 +23,14 @@ ERROR, SESSION_ENDED, INTERRUPTED, WORKER_FAILED = "error", "session-ended", "in
 FAILURES = frozenset({ERROR, SESSION_ENDED, WORKER_FAILED, *outage.REASONS})
 """The reasons for which the agent failed a task. Unless it said so itself, the task is withdrawn from its model."""
 SESSION_ENDED_DETAIL = "the agent's session ended"
+HOST_REVOKED = "host-revoked"
 STILL_RUNNING = "still-running"
 """The reason on a task that only a background command has kept open, through three reminders."""
 END_REASONS = {
     "error": ERROR,
     "session": SESSION_ENDED,
     "interrupt": INTERRUPTED,
-    "host-revoked": "host-revoked",
+    HOST_REVOKED: HOST_REVOKED,
     STILL_RUNNING: STILL_RUNNING,
     NOT_FRESH: NOT_FRESH,
 }
@@ -44,7 +46,7 @@ END_DETAILS = {
     "unreported": "the turn was interrupted, or its end was not reported",
     "unverified": "hooks may have been missed, and the transcript does not show whom the final message is for",
     "overflow": "the agent has too many open tasks, and this was the oldest",
-    "host-revoked": "the sender's or the agent's host was revoked while the task was waiting",
+    HOST_REVOKED: "the sender's or the agent's host was revoked while the task was waiting",
     "unproven": "no turn reported receiving the message",
     STILL_RUNNING: "a background command is still running, and the agent did not reply to three reminders",
     NOT_FRESH: "the client showed a new conversation, but gave the task to its previous one",

@@ -23,7 +23,7 @@ from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.depth import HopContext
-from fleettrio.core.model.endings import STILL_RUNNING
+from fleettrio.core.model.endings import HOST_REVOKED, STILL_RUNNING
 from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.notices import queued_notice
@@ -113,7 +113,10 @@ class WaitingTasks:
             return self._tasks.save(task, now)
         pending = task.pending
         timer = (WAKE_TIMER, task.row.gid, task.row.msg_id)
-        if pending.outage:
+        delay_s: float | None
+        if self._roster.is_cut_off(task.row.from_host):
+            delay_s = 0.0
+        elif pending.outage:
             entity = self._roster.entities.get(task.row.gid)
             backoff_s = min(RESUME_S * (2 ** min(pending.prompts, _MAX_DOUBLINGS) - 1), REMIND_S)
             delay_s = None if pending.notice or entity is None or entity.unavailable else backoff_s
@@ -182,7 +185,7 @@ class WaitingTasks:
         assert task is not None
         row, pending = task.row, task.pending
         if self._roster.is_cut_off(row.from_host):  # not even a reply could end it
-            return self._tasks.end(task, Trigger.ABORT, "host-revoked", now)
+            return self._tasks.end(task, Trigger.ABORT, HOST_REVOKED, now)
         subject = f"task {short_id(msg_id)} from {self._roster.address(row.sender, row.from_host)}"
         if pending.outage:
             text = f"an error ({pending.outage}) stopped your work on {subject}; continue it from where you were"

@@ -10,7 +10,6 @@ from fleettrio.core.model.actions import AutoReply
 from fleettrio.core.model.events import StoreRecovered
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.receipts.reconcile import REFUSED_DELAY_S
-from fleettrio.core.tasks.waiting import REMIND_S
 from fleettrio.errors import FAILED
 from tests.support.core.builders import TRACE, World, agent, fleet_of, summarise
 from tests.support.core.leads import leads_fleet, route_between, two_leads
@@ -223,7 +222,7 @@ def test_a_waiting_task_ends_instead_of_waking_its_model_after_a_revocation(worl
     model.start("a")
     model.end(b"Started.")
     gamma.trust(fleet_of(NAMES, revoked=(revoked,), rev=2))
-    gamma.wait(REMIND_S)
+    gamma.wait(1)
     assert (gamma.state(task, "model"), model.queued()) == ("injected(host-revoked)", [])
     assert not gamma.gateway.roster.entities[model.gid].waits
 
