@@ -206,7 +206,7 @@ class TaskTracker:
             actions += self._deliver(self._open(row), row, turn, now)
         elif tasks:
             actions += self._continue(self._waiting.continued_by(row), row, turn, now)
-        return [*actions, *agent.store_host(turn), *self._tasks.trim(row.gid, now)]
+        return [*actions, *agent.store_host(row, turn), *self._tasks.trim(row.gid, now)]
 
     def _overtakes(self, row: InboxRow, task: Task) -> bool:
         """Return whether a message has started a later turn than that of a task, which no hook has named."""
@@ -293,16 +293,20 @@ class TaskTracker:
         A hook may have failed to report that host's message: the last one written, or any earlier open task. One
         whose turn was typed in is not: that turn has a stored owner for as long as it runs.
         """
-        if host := self._turns[row.gid].inherited_host(row, turn):
+        agent = self._turns[row.gid]
+        if host := agent.inherited_host(row, turn):
             return host
-        if joined := self._turns[row.gid].joined_by(row):
+        if joined := agent.joined_by(row):
             return joined.from_host
-        tasks = self._tasks.of(row.gid) if row.when == "now" else ()
-        earlier = itertools.takewhile(lambda task: task.row.key != row.key, tasks)
+        if row.when != "now":
+            return None
+        earlier = itertools.takewhile(lambda task: task.row.key != row.key, self._tasks.of(row.gid))
         running = (t for t in earlier if t.is_in_turn and t.turn in ("", turn) and not t.is_ending)
-        hosts = (t.row.from_host for t in running if t.turn or t.pending.withheld != "typed")
-        first = self._ledger.get((missed, row.gid)) if tasks and (missed := self._turns[row.gid].unreported) else None
-        return next((host for host in hosts if host != row.from_host), first.from_host if first else None)
+        hosts: list[HostId | None] = [t.row.from_host for t in running if t.turn or t.pending.withheld != "typed"]
+        if agent.unreported:
+            missed = self._ledger.get((agent.unreported, row.gid))
+            hosts += [missed.from_host if missed else None, agent.running.host if agent.running else None]
+        return next((host for host in hosts if host and host != row.from_host), None)
 
     def _may_read(self, task: Task, first: Task) -> bool:
         """Return whether a task may be answered with the final message of the turn whose first task is `first`."""

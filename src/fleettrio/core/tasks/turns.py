@@ -41,6 +41,8 @@ class Turn(msgspec.Struct):
     messages: dict[MsgId, InboxRow] = msgspec.field(default_factory=dict)
     continues: InboxRow | None = None
     """The first message of the work that this turn may continue."""
+    host: HostId | None = None
+    """The host of the first message that it reported, even if `messages` omits that under rule 4."""
     woken_by: str = ""
     """The known background work whose end has started it, if no open task had that work."""
 
@@ -162,20 +164,24 @@ class AgentTurn(msgspec.Struct):
         if row.state is InboxState.WAITING:
             if turn and row.msg_id in (*turn.messages, self.unreported):
                 self.running = self.unreported = None
-        elif turn and name and name == turn.name and self.unreported in (None, row.msg_id):
+        elif turn and name and name == turn.name:
+            turn.host = turn.host or row.from_host
+            if self.unreported not in (None, row.msg_id):
+                return
             self.unreported = None
             if (written := self.being_injected(self.gid)) and written.key == row.key:
                 self._written = written  # the turn may end before the transport has a result
             if len(turn.messages) < MAX_MESSAGES:
                 turn.messages.setdefault(row.msg_id, row)
 
-    def store_host(self, name: str) -> list[Action]:
+    def store_host(self, row: InboxRow, name: str) -> list[Action]:
         """Store the host of a model's turn. A script's turn is one process, which no other message joins."""
-        rows = self.running.rows() if self.running and self.running.name == name else None
-        if not rows or (self.has_hooks and not name) or self.inherited_host(rows[0], name):
+        if (turn := self.running) is None or turn.name != name or (self.has_hooks and not name):
             return []
+        rows = turn.rows()
+        host = self.inherited_host(rows[0] if rows else row, name) or (rows[0].from_host if rows else turn.host)
         entity = self.roster.entities.get(self.gid)
-        return self._update_owner(name, host=rows[0].from_host) if entity and entity.is_model else []
+        return self._update_owner(name, host=host) if host and entity and entity.is_model else []
 
     def on_resumed(self, task: InboxRow, name: str) -> None:
         """Record that the turn `name` continues a task. The task counts as its first message."""

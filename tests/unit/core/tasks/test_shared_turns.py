@@ -259,3 +259,20 @@ def test_a_guess_that_its_unreported_task_began_a_turn_does_not_give_a_host_that
     joined = turn.receive(turn.guest)
     turn.end()
     assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["joined"])
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_turn_that_another_hosts_note_may_have_begun_stays_private(restarts):
+    turn = Turn("t0")
+    turn.beta.run(ask.AttachRequested(turn.beta.call(), agent("worker", "beta", harness="claude")))
+    turn.beta.run(ev.TurnSeen(WORKER, "t0"))
+    turn.end()
+    turn.name = ""
+    turn.receive(turn.guest, "idle")  # no hook reports it
+    turn.name = "t1"
+    turn.receive(turn.desk, wants_reply=False)
+    if restarts:
+        restart(turn)
+    joined = turn.receive(turn.guest)
+    turn.end()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["joined"])
