@@ -152,7 +152,7 @@ class SshRoutes:
         if not self._broker.is_open:
             is_link_down = self._broker.close_cause == "ssh-down"
             return LinkOutage(self._broker.detail, self._broker.close_fix) if is_link_down else None
-        if host not in self.members or peer is None or peer.has_left:
+        if host not in self.members or peer is None or peer.has_left or peer.we_refuse:
             return None
         if self._is_owner:
             return _opened_by(host, "seems to be down")

@@ -194,3 +194,10 @@ def test_only_the_opener_reports_a_lasting_outage(opener, state, count):
     host.wait(HOUR_S)
     other.wait(HOUR_S)
     assert (len(host.notified), len(other.notified)) == (count, 0)
+
+
+def test_link_is_not_blamed_for_a_host_whose_heartbeats_are_refused():
+    world, *_, gamma = linked("alpha", "gamma")
+    world.clock.advance(HOUR_S)
+    gamma.gateway.roster.note_refusal("beta", by_us="key-generation")
+    assert gamma.gateway.ssh.outage("beta", world.clock.now.wall) is None
