@@ -33,6 +33,8 @@ __all__ = ("LAPSE_TIMER", "MAX_OPEN_TASKS", "WAKE_TIMER", "OpenTasks", "Task", "
 MAX_OPEN_TASKS = 1024
 """For each agent. A batch keeps 500 open."""
 LAPSE_TIMER, WAKE_TIMER = "turn-over", "wake"
+_CLOSED = (TaskState.ANSWERED, TaskState.ENDED)
+_BETWEEN_TURNS = (TaskState.WAITING, TaskState.OVERDUE)
 _HAS_RESULT = (InboxState.INJECTING, InboxState.INJECTED, InboxState.UNCONFIRMED)
 
 
@@ -70,7 +72,7 @@ class Task(msgspec.Struct, eq=False):
 
     @property
     def is_between_turns(self) -> bool:
-        return self.state in (TaskState.WAITING, TaskState.OVERDUE)
+        return self.state in _BETWEEN_TURNS
 
     @property
     def may_have_turn(self) -> bool:
@@ -159,7 +161,7 @@ class OpenTasks:
             return False
         task.state = state
         task.pending.is_between_turns = task.is_between_turns
-        if not TRANSITIONS[state]:
+        if state in _CLOSED:
             self.forget(task)
         elif trigger is not Trigger.BIND:
             self._cancel_timers(task)
