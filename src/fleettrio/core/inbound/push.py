@@ -328,6 +328,7 @@ class PushDelivery:
             self._companions.pop(row.key, None)
         if agent.in_flight == row.key:
             agent.in_flight = None
+            agent.written = None
             self._timers.set(("gate", row.gid), Seconds(now.mono + RETRY_MAX_S))
 
     def reattached(self, gid: Gid, now: Now) -> list[Action]:
