@@ -113,11 +113,18 @@ class SteeredAgent(Agent):
     async def _complete(self, turn):
         if self.running is turn:
             self.end(EventType.TURN_ENDED)
+            await self._report_exit(turn)
 
     def end(self, how):
         turn, self.running, self.state = self.running, None, AgentState.IDLE
         if how is EventType.TURN_ENDED or self._rng.random() < 0.5:  # some harnesses run no hook for an interrupt
             self._hook(turn, how)
+
+    async def _report_exit(self, turn):
+        """Report a command's exit to the daemon that started it, which sees a successful one only as `idle`."""
+        process = self.host.process
+        if self.style == COMMAND and process in turn.writers:
+            await process.enter(self.transport(process).report_state)
 
     def record_end_known(self, process, turns):
         for turn in turns:
