@@ -190,11 +190,9 @@ class TaskTracker:
         tasks = self._tasks.of(row.gid)
         actions: list[Action] = []
         for other in tasks:
-            is_overtaken = self._overtakes(row, other)
-            is_over = other.is_ending or (is_overtaken and self._is_watched_on_screen(other))
-            if is_over and not agent.has_hooks and other.row.key != row.key:
+            if not agent.has_hooks and other.row.key != row.key and self._is_over(other, row):
                 actions += self._lapse(row.gid, other.row.msg_id, now)
-            elif is_overtaken and (agent.has_hooks or other.state is TaskState.UNCONFIRMED):
+            elif self._overtakes(row, other) and (agent.has_hooks or other.state is TaskState.UNCONFIRMED):
                 other.is_overtaken = True
                 self._set_deadline(other, GRACE_S, now)
         task = self._tasks.get(row.gid, row.msg_id)
@@ -213,11 +211,15 @@ class TaskTracker:
         is_later = task.state in _UNBOUND and row.at > task.row.at and row.key != task.row.key and _starts_turn(row)
         return is_later and not any(each is task for each in self._waiting.continued_by(row))
 
-    def _is_watched_on_screen(self, task: Task) -> bool:
-        """Return whether only polls show the end of a task's turn. They miss it if a message follows at once."""
-        entity = self._roster.entities[task.row.gid]
+    def _is_over(self, task: Task, row: InboxRow) -> bool:
+        """Return whether the delivery of `row` ends a task without hooks. Polls miss a short pause between turns."""
+        if task.is_ending or not (task.is_in_turn and task.worked):
+            return task.is_ending
+        entity = self._roster.entities[row.gid]
+        if entity.transport == "process":  # it runs one command at a time
+            return task.pending.went_idle and row.at > task.row.at
         is_on_screen = not entity.session and entity.transport not in COMMAND_TRANSPORTS
-        return is_on_screen and task.is_in_turn and task.worked and (entity.is_model or task.pending.went_idle)
+        return is_on_screen and self._overtakes(row, task) and (entity.is_model or task.pending.went_idle)
 
     def on_sending(self, gid: Gid) -> None:
         """Track the task that is being written to a model, because what the model sends now is for that task."""

@@ -8,6 +8,7 @@ from fleettrio.core.tasks.tracker import GRACE_S
 from fleettrio.core.tasks.waiting import RESUME_S
 from tests.support.core.builders import pair
 from tests.support.core.models import Model
+from tests.unit.core.tasks.scene import Scene
 
 
 def write(worker):
@@ -310,3 +311,14 @@ def test_a_turn_holds_no_other_task_after_the_reply_to_the_task_that_began_it():
     beta.reply(task, "worker")
     worker.start("server")
     assert [*beta.gateway.tasks.get(worker.gid, waiting).pending.work] == ["a"]
+
+
+@pytest.mark.parametrize("when", ["idle", "now"])
+def test_a_task_ends_if_the_next_command_is_seen_working_before_its_delivery(when):
+    scene = Scene(has_hooks=False, harness="", transport="process")
+    scene.worker.run(ev.AgentSeen(scene.worker.gid, "idle", True))
+    later = scene.alpha.send("worker@beta", when=when)
+    scene.worker.wait(0.1)
+    scene.worker.take()
+    scene.worker.wait(1)
+    assert (scene.sent.answer, scene.alpha.sent(later).answer) == ("ended", "")
