@@ -204,7 +204,7 @@ class TaskTracker:
             actions += self._deliver(self._open(row), row, turn, now)
         elif tasks:
             actions += self._continue(self._waiting.continued_by(row), row, turn, now)
-        return [*actions, *agent.store_host(row, turn), *self._tasks.trim(row.gid, now)]
+        return [*actions, *agent.store_host(turn), *self._tasks.trim(row.gid, now)]
 
     def _overtakes(self, row: InboxRow, task: Task) -> bool:
         """Return whether a message has started a later turn than that of a task, which no hook has named."""
@@ -304,11 +304,9 @@ class TaskTracker:
             return None
         earlier = itertools.takewhile(lambda task: task.row.key != row.key, self._tasks.of(row.gid))
         running = (t for t in earlier if t.is_in_turn and t.turn in ("", turn) and not t.is_ending)
-        hosts: list[HostId | None] = [t.row.from_host for t in running if t.turn or t.pending.withheld != "typed"]
-        if agent.unreported:
-            missed = self._ledger.get((agent.unreported, row.gid))
-            hosts += [missed.from_host if missed else None, agent.running.host if agent.running else None]
-        return next((host for host in hosts if host and host != row.from_host), None)
+        hosts = (t.row.from_host for t in running if t.turn or t.pending.withheld != "typed")
+        presumed = agent.presumed_host if agent.unreported else None
+        return next((host for host in hosts if host != row.from_host), presumed)
 
     def _may_read(self, task: Task, first: Task) -> bool:
         """Return whether a task may be answered with the final message of the turn whose first task is `first`."""

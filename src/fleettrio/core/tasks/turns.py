@@ -29,6 +29,7 @@ __all__ = ("MAX_WORK", "AgentTurn", "Turn", "Turns")
 MAX_MESSAGES = 256
 MAX_TYPED_TURNS = 8
 MAX_WORK = 256
+_NO_HOST = HostId("?")
 _BUSY = ("working", "blocked")
 
 
@@ -41,8 +42,6 @@ class Turn(msgspec.Struct):
     messages: dict[MsgId, InboxRow] = msgspec.field(default_factory=dict)
     continues: InboxRow | None = None
     """The first message of the work that this turn may continue."""
-    host: HostId | None = None
-    """The host of the first message that it reported, even if `messages` omits that under rule 4."""
     woken_by: str = ""
     """The known background work whose end has started it, if no open task had that work."""
 
@@ -84,6 +83,8 @@ class AgentTurn(msgspec.Struct):
     _written: InboxRow | None = None
     unreported: MsgId | None = None
     """The message that started the running turn, until a hook reports it."""
+    presumed_host: HostId | None = None
+    """Its host, or `_NO_HOST` if another host's message may have started that turn instead."""
 
     def restore(self, entity: Entity) -> None:
         owner = self.owner
@@ -142,6 +143,7 @@ class AgentTurn(msgspec.Struct):
             return
         if row.when != "now":
             self.unreported = row.msg_id
+            self.presumed_host = row.from_host
         if not self.has_hooks:
             begun = self._begin(now.wall)
             begun.messages[row.msg_id] = row
@@ -165,8 +167,8 @@ class AgentTurn(msgspec.Struct):
             if turn and row.msg_id in (*turn.messages, self.unreported):
                 self.running = self.unreported = None
         elif turn and name and name == turn.name:
-            turn.host = turn.host or row.from_host
             if self.unreported not in (None, row.msg_id):
+                self.presumed_host = row.from_host if row.from_host == self.presumed_host else _NO_HOST
                 return
             self.unreported = None
             if (written := self.being_injected(self.gid)) and written.key == row.key:
@@ -174,12 +176,12 @@ class AgentTurn(msgspec.Struct):
             if len(turn.messages) < MAX_MESSAGES:
                 turn.messages.setdefault(row.msg_id, row)
 
-    def store_host(self, row: InboxRow, name: str) -> list[Action]:
+    def store_host(self, name: str) -> list[Action]:
         """Store the host of a model's turn. A script's turn is one process, which no other message joins."""
-        if (turn := self.running) is None or turn.name != name or (self.has_hooks and not name):
+        rows = self.running.rows() if self.running and self.running.name == name else None
+        if rows is None or (self.has_hooks and not name) or (rows and self.inherited_host(rows[0], name)):
             return []
-        rows = turn.rows()
-        host = self.inherited_host(rows[0] if rows else row, name) or (rows[0].from_host if rows else turn.host)
+        host = rows[0].from_host if rows else self.unreported and self.presumed_host
         entity = self.roster.entities.get(self.gid)
         return self._update_owner(name, host=host) if host and entity and entity.is_model else []
 

@@ -262,7 +262,8 @@ def test_a_guess_that_its_unreported_task_began_a_turn_does_not_give_a_host_that
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_turn_that_another_hosts_note_may_have_begun_stays_private(restarts):
+@pytest.mark.parametrize("sender", ["guest", "desk"])
+def test_a_turn_that_either_of_two_hosts_may_have_begun_answers_neither(restarts, sender):
     turn = Turn("t0")
     turn.beta.run(ask.AttachRequested(turn.beta.call(), agent("worker", "beta", harness="claude")))
     turn.beta.run(ev.TurnSeen(WORKER, "t0"))
@@ -273,6 +274,7 @@ def test_a_turn_that_another_hosts_note_may_have_begun_stays_private(restarts):
     turn.receive(turn.desk, wants_reply=False)
     if restarts:
         restart(turn)
-    joined = turn.receive(turn.guest)
+    host = getattr(turn, sender)
+    joined = turn.receive(host)
     turn.end()
-    assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["joined"])
+    assert (replies(host, joined), host.sent(joined).detail) == ([], END_DETAILS["joined"])
