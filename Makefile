@@ -10,15 +10,16 @@ CORES := $(shell getconf _NPROCESSORS_ONLN)
 QUICK_WORKERS := $(shell expr $(CORES) + 2)
 WORKERS := $(shell expr $(CORES) + 3)
 RESUME :=
-ROTATE :=
-PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -p tests.support.plugins.journal --journal $@ \
-	$(if $(RESUME),--resume) --maxprocesses 8 --dist loadfile --no-loadscope-reorder -m 'not timing'
+PYTEST := $(BIN)/python -m pytest -p tests.support.plugins.suites -p tests.support.plugins.journal
+PARALLEL = $(PYTEST) --journal $@ $(if $(RESUME),--resume) --maxprocesses 8 --dist loadfile --no-loadscope-reorder
+RELEASE_FOLDERS = $(if $(ONLY),$(wildcard tests/$(ONLY) tests/release/$(ONLY)),$(filter-out tests/real/,$(wildcard tests/*/)))
+TIMED = $$(grep -rl --include='test_*.py' --exclude-dir=real 'mark\.timing' tests | sort)
 
 # The tests start hundreds of Python processes, which must not each compile the package again.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help dev test-tools mirror demo test test-slow test-all test-reversed test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
+.PHONY: help dev test-tools mirror demo test test-slow test-release test-fallback test-reversed test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 17
@@ -39,21 +40,29 @@ mirror: dev ## download the wheels and conda-forge packages that the tests insta
 demo: dev ## show two hosts and scripted agents at work; ARGS='--scenario all' shows more
 	@$(BIN)/fleettrio demo $(ARGS)
 
-QUICK := tests/api tests/unit/core
-test: test-tools ## run tests/api and tests/unit/core
-	$(PYTEST) -n $(QUICK_WORKERS) $(QUICK)
+QUICK := tests/unit/core tests/unit/runs tests/api/messages tests/api/mcp tests/e2e/runs/test_one_host.py
+test: test-tools ## run the quick tests: the core, messages, MCP tools and one whole run
+	$(PARALLEL) -n $(QUICK_WORKERS) -m 'not release and not timing' $(QUICK)
 
-test-slow: test-tools mirror ## run the other folders, with real processes, RabbitMQ, tmux and ssh; ROTATE=1 selects CI's part of tests/e2e
-	$(PYTEST) -n $(WORKERS) $(addprefix --ignore=,$(QUICK) tests/architecture) $(if $(ROTATE),-p tests.support.plugins.rotation) tests
+test-slow: test-tools mirror ## run CI's other tests, with real processes, RabbitMQ, tmux and ssh; RESUME=1 continues a run
+	$(PARALLEL) -n $(WORKERS) -m 'not release and not timing' $(addprefix --ignore=,$(QUICK) tests/architecture tests/release) tests
 
 COMMIT :=
-ifeq ($(COMMIT),)
-test-all: test-tools mirror ## run the quick and the slow tests; COMMIT=HEAD tests a copy of a commit, RESUME=1 continues a run
-	$(PYTEST) -n $(WORKERS) tests
-else
-test-all:
+ONLY :=
+ifneq ($(COMMIT),)
+test-release:
 	@bash scripts/test-commit.sh '$(COMMIT)' $@
+else
+test-release: test-tools mirror ## run the tests that CI omits; ONLY=e2e/ssh selects a folder, COMMIT=HEAD tests a copy, RESUME=1 continues
+	$(PARALLEL) -n $(WORKERS) -m 'release and not timing' $(or $(RELEASE_FOLDERS),$(error there is no folder tests/$(ONLY)))
+ifeq ($(ONLY),)
+	$(MAKE) test-pure peers
+	$(PYTEST) --journal $@-timing -m 'release and timing' $(TIMED)
 endif
+endif
+
+test-fallback: dev ## test the hot path and the wire format with the extension disabled
+	FLEETTRIO_NO_EXTENSIONS=1 FLEETTRIO_EXPECT=pure $(PYTEST) --journal $@ -q tests/unit/accel tests/unit/wire
 
 test-reversed: test-tools ## run the modules whose tests share a fleet, in reverse order; ARGS=path selects some
 	$(BIN)/python -m pytest -p tests.support.plugins.reverse -n $(WORKERS) --maxprocesses 4 --dist loadfile -m 'not timing' $(ARGS)
@@ -78,7 +87,7 @@ docs: dev ## regenerate the reference pages and the benchmark tables
 	$(BIN)/python scripts/render_docs.py
 
 faults: dev ## kill daemons at each fail point, twenty rounds
-	FLEETTRIO_FAULT_ROUNDS=20 $(BIN)/python -m pytest -o faulthandler_timeout=0 tests/faults
+	FLEETTRIO_FAULT_ROUNDS=20 $(BIN)/python -m pytest -o faulthandler_timeout=0 tests/faults tests/release/faults
 
 panes: dev ## run the tmux pane failure tests, twenty rounds
 	FLEETTRIO_PANE_ROUNDS=20 $(BIN)/python -m pytest -n 2 -o faulthandler_timeout=0 tests/integration/transports/test_pane_rounds.py
@@ -112,8 +121,8 @@ fuzz: dev ## fuzz the compiled decoders under AddressSanitizer, FUZZ_SECONDS eac
 gate: test-tools ## check counts against benchmarks/gates.toml; UPDATE=1 rewrites it; PLANT=call, default-task, fast, heartbeat, hop, list, round-trip, seal, start-up, store or task must fail
 	$(BIN)/python -m fleettrio.bench.gate $(if $(PLANT),--plant $(PLANT)) $(if $(UPDATE),--update)
 
-timing: test-tools ## run the tests that measure time, one by one; needs an idle machine
-	$(BIN)/python -m pytest -q -m timing $$(grep -rl --include='test_*.py' --exclude-dir=real 'mark\.timing' tests | sort)
+timing: test-tools ## run CI's tests that measure time, one by one; needs an idle machine
+	$(PYTEST) --journal $@ -q -m 'timing and not release' $(TIMED)
 
 peers: dev ## install the AMQP clients and the task queue that the benchmarks compare with
 	$(BIN)/python -m pip install --quiet 'celery>=5.7,<6' 'matplotlib>=3.9' 'pika>=1.3,<2' 'py-spy>=0.4' 'uvloop>=0.21'

@@ -128,12 +128,6 @@ def check_bridge_page() -> Iterator[str]:
         yield f"docs/reference/bridge.md: the refusal reasons must be, in order: {tuple(HINTS)}"
 
 
-def check_guarantees() -> Iterator[str]:
-    """Require that CI runs the tests which the guarantees cite. It selects them in every folder but `tests/real`."""
-    for test in re.findall(r"`(tests/real/[\w/]+\.py[^`]*)`", read("docs/guarantees.md")):
-        yield f"docs/guarantees.md: CI does not run {test}; cite a test that needs no real client"
-
-
 def check_lock_file() -> Iterator[str]:
     lock, project = read("requirements.lock"), tomllib.loads(read("pyproject.toml"))["project"]
     pinned = re.findall(r"^([a-z0-9-]+)==.*\s+--hash=sha256:", lock, re.MULTILINE)
@@ -161,7 +155,7 @@ def check_performance() -> Iterator[str]:
 
 def main() -> None:
     problems = [*check_help(), *check_generated_pages(), *check_wire_page(), *check_bridge_page(), *check_lock_file()]
-    problems += [*check_tree(), *check_guarantees(), *check_performance()]
+    problems += [*check_tree(), *check_performance()]
     # CHANGES.md is exempt, because it may name things that no longer exist.
     pages = {page for pattern in ("*.md", "docs/**/*.md", "benchmarks/**/*.md") for page in ROOT.glob(pattern)}
     for page in sorted(pages - {ROOT / "CHANGES.md"}):

@@ -51,6 +51,13 @@ if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
 
 
+def pytest_itemcollected(item: pytest.Function) -> None:
+    """Mark every case of `make test-release`, so that `-m` alone selects a set."""
+    is_variant = item.get_closest_marker("release_variants") and any(item.callspec.indices.values())
+    if is_variant or item.nodeid.startswith("tests/release/"):
+        item.add_marker("release")
+
+
 def pytest_runtest_setup(item: pytest.Function) -> None:
     if "broker" in item.fixturenames:
         _BROKER_MODULES.add(item.path)
@@ -66,7 +73,8 @@ def _freeze_older_objects() -> None:
 @pytest.fixture(scope="module", autouse=True)
 def _outside_the_checkout(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Keep daemons from running git in this repository, and from taking it for their agents' project."""
-    has_daemons = request.path.relative_to(Path(__file__).parent).parts[0] in ("api", "compat", "e2e", "faults")
+    level = next(part for part in request.path.relative_to(Path(__file__).parent).parts if part != "release")
+    has_daemons = level in ("api", "compat", "e2e", "faults")
     with contextlib.chdir(tmp_path_factory.mktemp("cwd") if has_daemons else "."):
         yield
 

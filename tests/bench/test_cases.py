@@ -30,6 +30,7 @@ def test_case_runs_with_pure_implementation(name: str) -> None:
     assert case.items >= 1
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", list(PIPELINES))
 def test_cost_in_fresh_process_excludes_imports(name: str) -> None:
     code = f"""

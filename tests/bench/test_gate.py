@@ -125,6 +125,7 @@ def test_invalid_options_are_a_usage_error(arguments):
     assert ended.value.code == 2
 
 
+@pytest.mark.release
 def test_message_counts_repeat_and_show_planted_rows(folder):
     first, second = (count_messages(folder, WORKLOADS, {}, under_valgrind=False) for _ in range(2))
     for name in WORKLOADS:
@@ -145,6 +146,7 @@ def test_message_counts_repeat_and_show_planted_rows(folder):
 KEY_PER_MESSAGE = "from fleettrio.wire import sealing; sealing.KEY_LIFETIME_S = 0"
 
 
+@pytest.mark.release
 def test_stored_heartbeats_extra_sealing_and_unbatched_tasks_exceed_their_bounds(folder):
     plants = [PLANTS[name] for name in ("call", "heartbeat", "seal", "task")]
     code = "".join(plant.code(None, {}) for plant in plants) + KEY_PER_MESSAGE
@@ -153,6 +155,7 @@ def test_stored_heartbeats_extra_sealing_and_unbatched_tasks_exceed_their_bounds
     assert exceeded >= {"hop: keys", *(f"{plant.table}: {plant.name}" for plant in plants)}
 
 
+@pytest.mark.release
 def test_a_planted_regression_of_list_exceeds_its_bound(folder):
     if shutil.which("valgrind") is None:  # only Debian's set-up installs it
         with pytest.raises(CountingFailed, match="valgrind"):
@@ -177,6 +180,7 @@ def test_missing_valgrind_is_an_error(folder, monkeypatch):
         count_commands(folder, ["hook"], {})
 
 
+@pytest.mark.release
 def test_planted_regression_doubles_only_compiled_encoding(folder):
     if shutil.which("valgrind") is None:  # only Debian's set-up installs it
         with pytest.raises(CountingFailed, match="valgrind"):

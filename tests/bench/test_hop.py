@@ -53,6 +53,7 @@ def test_remainder_is_sent_in_one_request(count, sizes):
     assert [len(one.get("messages", [one])) for one in params] == sizes
 
 
+@pytest.mark.release
 def test_two_hosts_deliver_single_and_grouped_sends(context: Context) -> None:
     with HostPair(context, "pure", agents=2) as pair:
         for pattern in (SendPattern(2, 8), SendPattern(1, 2, 16)):
@@ -68,6 +69,7 @@ def peers_here(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fleettrio.bench.peers.checkout", lambda: pathlib.Path(__file__).resolve().parents[2])
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("peers_here")
 @pytest.mark.parametrize("name", ["raw socket", "aio-pika"])
 def test_peer_delivers_every_message_and_answers_every_call(context: Context, name: str) -> None:
@@ -113,6 +115,7 @@ def test_process_is_killed_when_block_raises() -> None:
         os.kill(found[0].pid, 0)
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("peers_here")
 def test_baseline_stores_and_receipts_every_message(context: Context) -> None:
     peers = Peers(context)

@@ -14,6 +14,7 @@ def test_goal_is_a_share_of_the_releases_cpu(monkeypatch, tmp_path, ours, status
     assert (cpu.measured, cpu.peer, cpu.status) == (ours, 10.0, status)
 
 
+@pytest.mark.release
 def test_outside_a_checkout_the_cpu_is_measured_without_a_ratio(monkeypatch, context):
     for name, value in {"checkout": lambda: None, "HOSTS": 8, "_PROGRAMS": 1, "_MEASURE_S": 1.0}.items():
         monkeypatch.setattr(many_hosts, name, value)

@@ -176,7 +176,7 @@ def routes():
 
 
 def metrics():
-    """Read the reference, which tests/e2e/admin/test_metrics.py compares with the scrapes of real daemons."""
+    """Read the reference, which tests/release/e2e/admin/test_metrics.py compares with the scrapes of real daemons."""
     page = TREE / "docs/reference/metrics.md"
     text = page.read_text() if page.exists() else ""
     for name, labels in re.findall(r"^\| `(fleettrio_\w+)` \|([^|]*)\|", text, re.MULTILINE):

@@ -1,6 +1,6 @@
 """Run the whole demo and check its result, its isolation from the caller's settings, and its clean-up.
 
-The default scenario runs in `tests/e2e/fleet/test_without_rabbitmq.py`, as a new user would run it.
+The default scenario runs in `tests/release/e2e/fleet/test_without_rabbitmq.py`, as a new user would run it.
 """
 
 from __future__ import annotations
@@ -98,6 +98,7 @@ def test_every_story_passes_and_nothing_is_left_behind(run_here, temp_dir):
     assert list(temp_dir.iterdir()) == [], "the demo must remove its directory and not create the caller's home"
 
 
+@pytest.mark.release
 @pytest.mark.timing
 @pytest.mark.parametrize("scenario", ["bridge", "regions"])
 def test_scenario_passes_and_nothing_is_left_behind(env, temp_dir, scenario):
@@ -108,6 +109,7 @@ def test_scenario_passes_and_nothing_is_left_behind(env, temp_dir, scenario):
     assert list(temp_dir.iterdir()) == []
 
 
+@pytest.mark.release
 def test_join_scenario_passes_and_nothing_is_left_behind(run_here, temp_dir):
     code, output = run_here("--scenario", "join")
     assert (code, output.splitlines()[-1]) == (0, "demo: 4 of 4 stories passed"), output
@@ -115,6 +117,7 @@ def test_join_scenario_passes_and_nothing_is_left_behind(run_here, temp_dir):
     assert list(temp_dir.iterdir()) == []
 
 
+@pytest.mark.release
 def test_join_scenario_leaves_nothing_behind_if_interrupted_while_the_broker_starts(env, temp_dir):
     with demo(env, "--scenario", "join") as running:
         wait_until("the broker is starting", lambda: any("beam" in each for each in demo_processes(temp_dir)))
@@ -134,12 +137,14 @@ def without_beta(monkeypatch, run_here):
     return functools.partial(run_here, "--without-beta")
 
 
+@pytest.mark.release
 def test_bridge_scenario_fails_when_beta_is_offline(without_beta, temp_dir):
     code, output = without_beta("--scenario", "bridge")
     assert (code, output.count("✗")) == (1, 2), output
     assert_all_exited(temp_dir)
 
 
+@pytest.mark.release
 def test_regions_scenario_fails_if_traffic_stays_on_the_direct_link(monkeypatch, capsys, broker):
     monkeypatch.setattr(regions, "BrokerNode", lambda _: nullcontext(broker))
     monkeypatch.setattr(regions, "_SHORT_RTT_S", 0.4)
@@ -149,6 +154,7 @@ def test_regions_scenario_fails_if_traffic_stays_on_the_direct_link(monkeypatch,
     assert capsys.readouterr().out.splitlines()[-1] == "demo: 1 of 2 stories passed"
 
 
+@pytest.mark.release
 def test_stories_fail_when_beta_is_offline(without_beta, temp_dir):
     code, output = without_beta("--scenario", "fleet", "--keep")
     summary = re.fullmatch(r"demo: (\d+) of (\d+) stories passed", output.splitlines()[-1])
@@ -167,6 +173,7 @@ def test_stories_fail_when_beta_is_offline(without_beta, temp_dir):
     assert len({(kept / host / "state/keys/host.json").read_text() for host in ("alpha", "beta")}) == 2
 
 
+@pytest.mark.release
 def test_interrupt_stops_all_processes_and_removes_the_directory(env: dict[str, str], temp_dir: Path) -> None:
     with demo(env) as running:
         assert running.stdout

@@ -13,7 +13,7 @@ Each block runs in a new terminal. An HTML comment before it says how to treat i
 - `<!-- sees: NAME -->` and `<!-- calls: NAME -->` mark a frame and a tool call, which the page's own test checks.
 
 The installation block has no comment, and runs on `laptop`. A launcher for the working tree takes the place of what
-`pip` would install; `tests/e2e/ssh/test_installation.py` has real installations.
+`pip` would install; `tests/release/e2e/ssh/test_installation.py` has real installations.
 """
 
 from __future__ import annotations

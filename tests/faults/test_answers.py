@@ -68,6 +68,7 @@ def crash_on(fleet, agent, point, more=""):
     return task
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("kind", "point", "more", "ends_while_down"),
     [
@@ -99,6 +100,7 @@ def test_task_that_the_agent_received_just_before_a_crash_is_answered(fleet, sta
     agent.assert_works()
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("kind", "point", "more"),
     [
@@ -121,6 +123,7 @@ def test_task_that_was_not_written_ends_unconfirmed_and_leaves_the_agent_idle(fl
     assert name not in agent.log("runs")
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("kind", "point"),
     [
@@ -165,6 +168,7 @@ def test_task_that_arrives_before_the_end_of_a_turn_is_noticed_survives_a_crash_
     agent.assert_answered(*second)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("more", ["", LONG], ids=["short", "long"])
 def test_task_that_was_pasted_before_a_crash_is_submitted_and_answered(fleet, start, more):
     agent = start("hook", harness="codex")
@@ -200,6 +204,7 @@ def spooled(host):
     return sorted((host.paths.state_dir / reply_spool.FOLDER).glob("[0-9]*"))
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("point", ["", "T3-reply-sent"])
 def test_reply_is_saved_while_the_daemon_is_down_and_sent_once(start, point):
     agent = start("command", reply=IMPATIENT_REPLY)
@@ -244,6 +249,7 @@ def test_saved_reply_counts_only_for_the_agent_that_signed_it(fleet, start, tmp_
     victim.assert_answered(name, msg_id)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(("name", "script"), [("exits", "exit 17"), ("reads-and-exits", "cat >/dev/null; exit 17")])
 def test_sender_learns_the_exit_code_of_a_command(fleet, name, script):
     attach(fleet["beta"], name, command=["sh", "-c", script])
@@ -314,6 +320,7 @@ def small_disk(host, folder):
         subprocess.run(["umount", "-l", spool, state], check=True)
 
 
+@pytest.mark.release_variants
 @pytest.mark.needs_root
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_answers_on_a_full_disk_arrive_once_there_is_room(room, tmp_path, is_killed):

@@ -82,6 +82,7 @@ def test_a_killed_relay_loses_repeats_and_reorders_nothing(fleet, region):
     assert traffic.violations() == {}
 
 
+@pytest.mark.release
 def test_a_backlog_returns_to_the_broker_while_the_far_broker_is_dead(fleet):
     with SteadyTraffic(fleet["alpha"], fleet["beta"], "patient") as traffic:
         traffic.wait_flowing()
@@ -95,6 +96,7 @@ def test_a_backlog_returns_to_the_broker_while_the_far_broker_is_dead(fleet):
     assert traffic.violations() == {}
 
 
+@pytest.mark.release
 def test_connections_change_under_traffic_without_reordering(fleet):
     relay = fleet.relay("eu")
     there, back = (
@@ -115,6 +117,7 @@ def test_connections_change_under_traffic_without_reordering(fleet):
     assert (there.violations(), back.violations()) == ({}, {})
 
 
+@pytest.mark.release
 def test_a_forced_loop_is_reported_and_dead_lettered(fleet):
     def kept():
         return message_count(vhost(fleet, "eu"), "fleet.dlq.reported")
@@ -126,6 +129,7 @@ def test_a_forced_loop_is_reported_and_dead_lettered(fleet):
     wait_until("the dead letter is kept", lambda: kept() == before + 1)
 
 
+@pytest.mark.release
 def test_a_missing_and_a_full_inbox_are_reported(fleet):
     gid = unbound_agent(fleet, "stuck")
     assert failure_of(fleet, "stuck@beta") == (3, "failed", "unroutable")
@@ -133,6 +137,7 @@ def test_a_missing_and_a_full_inbox_are_reported(fleet):
     assert failure_of(fleet, "stuck@beta") == (3, "failed", "inbox-full")
 
 
+@pytest.mark.release
 def test_a_deleted_outbound_queue_is_declared_and_bound_again(fleet):
     traffic = SteadyTraffic(fleet["alpha"], fleet["beta"], "rebound")
     delete_queue(vhost(fleet, "eu"), "relay.us.data")
@@ -141,6 +146,7 @@ def test_a_deleted_outbound_queue_is_declared_and_bound_again(fleet):
     assert traffic.violations() == {}
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("coarse_floods")
 @pytest.mark.parametrize(
     ("slow_link", "count"), [("", 144), ("eu", 24), ("us", 24)], ids=["fast", "slow-up", "slow-down"]
@@ -157,6 +163,7 @@ def test_a_flood_crosses_a_link_while_pings_are_answered(fleet, slow_link, count
     assert fleet.relay("eu").log.count("route changed") == changes
 
 
+@pytest.mark.release
 def test_a_host_that_moves_stays_reachable_and_its_old_queues_are_reported(own_fleet):
     fleet = own_fleet
 

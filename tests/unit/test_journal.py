@@ -1,4 +1,4 @@
-"""The plugin that orders and resumes `make test-all`."""
+"""The plugin that orders and resumes long test runs."""
 
 import os
 import subprocess

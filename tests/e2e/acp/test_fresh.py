@@ -21,6 +21,7 @@ def test_the_setting_outlasts_a_crash_after_clearing_and_a_new_start(make, host)
     assert agent.started("--take", "--no-fresh").task("history")() == (0, "history,history")
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("options", [(), ("--stream", "--command", "sh -c 'cat; claude -p --continue'")])
 def test_an_agent_without_new_conversations_refuses_the_setting_and_the_option(host, options):
     assert host.cli("attach", "--name", "plain", "--fresh", *options).code == USAGE

@@ -31,6 +31,7 @@ def test_a_program_that_does_not_speak_acp_is_reported_and_keeps_its_messages(ma
     assert result() == (0, "hello")
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("features", [(), ("auth-status",)])
 def test_without_a_login_the_reason_is_listed_and_the_agent_starts_once_there_is_one(make, host, features):
     agent = make(*features)
@@ -60,6 +61,7 @@ def test_a_program_that_disappears_is_reported_until_it_is_back(make, tmp_path):
     assert result() == (0, "hello")
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("features", [(), ("auth-status", "mode-option")])
 def test_auth_and_mode_are_selected_and_an_unknown_mode_is_refused(make, features):
     agent = make(*features)
@@ -70,6 +72,7 @@ def test_auth_and_mode_are_selected_and_an_unknown_mode_is_refused(make, feature
     assert agent.ask("mode") == (0, "plan")
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("feature", ["resume", "load"])
 def test_after_a_reboot_the_conversation_continues_and_nothing_runs_twice(make, host, feature):
     agent = make(feature).started()
@@ -82,6 +85,7 @@ def test_after_a_reboot_the_conversation_continues_and_nothing_runs_twice(make, 
     assert queued() == (0, "wait,history")
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("features", [(), ("resume",)])
 def test_a_lost_conversation_is_replaced_and_the_operator_and_each_sender_told(make, host, features):
     agent = make(*features).started()

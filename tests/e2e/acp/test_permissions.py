@@ -91,6 +91,7 @@ def test_an_interrupt_cancels_the_request_and_late_decisions_touch_no_other(make
     assert agent.ask("history") == (0, "run one,run two,history")
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("is_running", [False, True])
 def test_an_approval_after_a_reboot_does_not_reach_the_model(make, host, is_running):
     agent = make("resume").started()

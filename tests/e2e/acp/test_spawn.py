@@ -77,6 +77,7 @@ def test_it_has_its_tools_in_the_example_sandbox_and_outlives_idle_threads(fleet
     assert agent.processes() == []
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("profile", "control", "cause"), [("coder", "logged-out", "not logged in"), ("hasty", "hold", "within 0.5 s")]
 )

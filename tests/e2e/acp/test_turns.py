@@ -23,6 +23,7 @@ def test_a_task_sent_during_start_up_is_held_and_then_answered(make, host):
     assert [part in agent.peek().output for part in ("work done", "let me look", "Read the file")] == [True] * 3
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("features", [(), ("built-on-claude",)])
 def test_the_agent_replies_with_a_tool_and_needs_no_permission(make, features):
     agent = make(*features).started()
@@ -38,6 +39,7 @@ def check_failure(agent, task, cause, history):
     assert (agent.view().problem, len(agent.processes())) == ("", 2)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("task", "cause"), [("crash", "code 7"), ("write malformed", "malformed"), ("write huge", "32 MiB")]
 )
@@ -77,6 +79,7 @@ def test_a_batch_has_the_exact_bytes_of_an_answer(agent, host):
     assert (reply["text"], base64.b64decode(reply["body"])) == ("a patch", b"a patch\r\n")
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("options", [["quote report"], ["quote report", "--json"], []], ids=["text", "json", "batch"])
 @pytest.mark.parametrize(("size", "is_cut"), [(300_000, False), (1_100_000, True)])
 def test_a_long_answer_is_whole_or_else_marked_and_warned_of(agent, host, options, size, is_cut):
@@ -103,6 +106,7 @@ def test_output_that_is_not_a_message_is_only_shown(agent):
     assert "Update available!" in agent.peek().output
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("task", ["wait", "hang"])
 def test_an_interrupt_ends_the_turn_and_keeps_the_conversation(make, host, task):
     agent = make("load").started()

@@ -70,6 +70,7 @@ OPENINGS = (
 )
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("has_token", [False, True])
 def test_panes_on_the_private_server(station, has_token):
     """A person is attached throughout. An operator token in the launcher's environment reaches every pane."""
@@ -200,6 +201,7 @@ RELAYS = {
 }
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("relay", RELAYS)
 def test_forwarded_socket_needs_a_token(desk, ssh, token, home, relay):
     far = str(home / "far")
@@ -219,6 +221,7 @@ def test_forwarded_socket_needs_a_token(desk, ssh, token, home, relay):
         desk.close(pane)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("how", ["bundled", "raw"])
 def test_persons_script_is_the_operator_at_a_terminal_and_over_ssh(desk, ssh, how):
     pane = desk.terminal()

@@ -38,6 +38,7 @@ def test_no_page_pipes_a_program_into_reply():
     assert tomllib.loads((ROOT / "examples/profiles/command.toml").read_text())["profile"][0]["command"] == documented()
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("name", "program", "state", "text"),
     [
@@ -92,6 +93,7 @@ def test_detached_command_finishes_its_task_alone(host, tmp_path):
     assert (wait_state(host, task, "answered").recipient, (tmp_path / "runs").read_text()) == (busy, "\n")
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("record", ["kept", "damaged"])
 def test_command_that_dies_with_its_machine_gets_another_attempt(host, tmp_path, record):
     script = "cat >/dev/null; [ -e pid ] || { echo $PPID >new; mv new pid; sleep 600; }; echo done"
@@ -111,6 +113,7 @@ def test_command_that_dies_with_its_machine_gets_another_attempt(host, tmp_path,
     assert wait_state(host, task, "answered").recipient != first
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(("name", "redirect"), [("sharing", ""), ("redirected", ">/dev/null")])
 def test_program_that_leaves_a_server_running_is_answered(host, tmp_path, name, redirect):
     server = "until [ -e go ]; do sleep 0.1; done; seq 99999 && seq 99999 >&2 && touch survived"

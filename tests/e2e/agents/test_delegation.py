@@ -56,6 +56,7 @@ def test_a_note_to_the_operator_does_not_hold_the_task(fleet, start):
     assert [event["code"] for event in worker.events("command")] == [0]
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("option", ["--wait", ""], ids=["in-a-call", "between-turns"])
 def test_a_worker_that_writes_to_its_waiting_lead_still_answers(fleet, start, option):
     worker = start("beta", "job) fleettrio send role:lead note >&2; echo 'result: 42';; *) echo 'result: 42';;")

@@ -18,6 +18,7 @@ def host():
         yield fleet["solo"]
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("name", "options", "expected"),
     [

@@ -46,6 +46,7 @@ pattern = "up"
         assert b"first-only" not in file.read_bytes()
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("flags", [(), ("--keep-env",)])
 def test_up_passes_on_its_variables_only_on_request(station, flags):
     station.host.configure(more='[notify]\ncommand = ["sh", "-c", "env >notify.env"]')
@@ -65,6 +66,7 @@ def failing_reasons(host):
     return {check["reason"] for check in host.cli("doctor", "--json").json()["checks"] if not check["ok"]}
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("start", [("up",), ("restart",), ("opencode", "-d")])
 def test_a_program_that_is_only_on_the_terminals_path_is_spawned(station, start):
     configure_tool(station)
@@ -101,6 +103,7 @@ def test_up_and_doctor_name_a_setting_that_no_shell_expands(station):
     assert [check["ok"] for check in checks if check["reason"] == "unexpanded"] == [True]
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("as_service", [False, True])
 def test_an_unreadable_login_shell_is_reported_by_up_doctor_and_the_log(station, as_service):
     host, profile = station.host, station.home / ".profile"
@@ -131,6 +134,7 @@ def test_up_in_a_start_up_file_does_not_start_itself_again(station):
     assert runs.read_text() == "\n"
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("flags", [(), ("--stream",)])
 def test_a_command_gets_the_environment_and_directory_of_its_latest_attach(station, flags):
     host, log = station.host, station.folder / "log"

@@ -65,6 +65,7 @@ def endpoint(host):
     return json.loads(host.ok("send", "a", f"env {URL}", "--wait", "--json").text)["answers"][0]["text"].strip()
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("kind", ["acp", "process", "stream"])
 def test_agent_keeps_its_endpoint_or_stays_away_and_everyone_learns_why(host, kind, tmp_path):
     start(host, kind, tmp_path)

@@ -119,6 +119,7 @@ def host(base):
     host.end_panes()
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("name", ["pane", "batch"])
 def test_sandboxed_agent_commits_and_replies_but_reaches_nothing_else(host, base, name):
     repository = base / "user" / "repo"

@@ -202,6 +202,7 @@ def test_stop_removes_clean_worktree_and_keeps_dirty_one(alpha: Host, work: Path
     assert (tree / "work.txt").read_text() == "unsaved"
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("arguments", "reason", "expected"),
     [
@@ -284,6 +285,7 @@ def _publish(message: ForgedMessage, raw: RawClient) -> bool:
     return dataclasses.replace(message, exchange=CONTROL).send(raw) == "ack"
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("point", "outcome"),
     [

@@ -233,6 +233,7 @@ def test_agent_cannot_start_another_agent_and_is_pointed_to_spawn(station: Works
     assert list(station.agents()) == ["a"]
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("code", [0, 7])
 def test_detached_client_that_fails_while_starting_leaves_its_last_screen(station, code):
     listed = station.folder / "listed"

@@ -154,6 +154,7 @@ def test_broken_transport_affects_only_its_agent_and_reports_the_error(alpha: Ho
     assert "unharmed" in alpha.ok("send", "other", "and you?", "--wait", "--timeout", "90s").text
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [

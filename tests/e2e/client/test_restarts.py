@@ -24,6 +24,11 @@ from tests.support.e2e.clients import collect
 from tests.support.e2e.responders import new_agent, responding
 
 
+@pytest.fixture(params=["blocking", *(pytest.param(name, marks=pytest.mark.release) for name in ("asyncio", "trio"))])
+def form(request):
+    return request.param
+
+
 def arm(host, failpoint):
     host.stop()
     host.up({FAILPOINT_VARIABLE: failpoint})

@@ -27,6 +27,7 @@ def expect_counts(row, **counts):
         expect(row.locator(f"[data-stage={stage}]")).to_have_attribute("data-count", str(count))
 
 
+@pytest.mark.release
 def test_charts_show_what_happened_before_the_page_was_opened(fleet, open_page, url):
     earlier = sum(sample.received for sample in call(fleet["alpha"], "activity").traffic)
     token = attach(fleet["beta"], "reader", seen_from=fleet["alpha"])
@@ -41,6 +42,7 @@ def test_charts_show_what_happened_before_the_page_was_opened(fleet, open_page, 
     expect(page.locator(".legend.received")).to_contain_text(str(earlier + 3))
 
 
+@pytest.mark.release
 def test_batch_to_a_pool_shows_its_progress_and_links_its_members(fleet, page):
     alpha, beta = fleet["alpha"], fleet["beta"]
     token = attach(beta, "builder", role="build", seen_from=alpha)
@@ -72,6 +74,7 @@ def test_pool_with_a_hostile_address_is_text(fleet, page):
     assert page.locator("main img").count() == 0
 
 
+@pytest.mark.release
 def test_interrupted_task_that_waited_for_a_local_pool_is_listed_as_ended(fleet, page):
     alpha = fleet["alpha"]
     attach(alpha, "sleeper", role="sleep", command=["sh", "-c", "cat >/dev/null; exec sleep 600"])
@@ -82,6 +85,7 @@ def test_interrupted_task_that_waited_for_a_local_pool_is_listed_as_ended(fleet,
         expect(page.locator(f"#conversations [data-key='{task.trace_id}'] .badge")).to_have_text("ended")
 
 
+@pytest.mark.release
 def test_a_waiting_task_shows_its_pending_work_and_progress(fleet, page, tmp_path):
     host, home = fleet["alpha"], page.url.partition("#")[0]
     with contextlib.closing(Delegator(host, tmp_path, MARKUP)) as worker:

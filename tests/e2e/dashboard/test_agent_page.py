@@ -130,6 +130,7 @@ def assert_inert(page):
     assert page.evaluate("window.owned") is None
 
 
+@pytest.mark.release
 def test_page_is_linked_survives_a_reload_and_sends_messages(fleet, page, printer):
     first = send(fleet["alpha"], printer.address, "first task")
     send(fleet["beta"], printer.address, "from another host")
@@ -149,6 +150,7 @@ def test_page_is_linked_survives_a_reload_and_sends_messages(fleet, page, printe
     expect(card(page, "history").locator("[data-message]").first).to_contain_text("third task")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("host", ["alpha", "beta"])
 def test_interrupt_ends_the_displayed_turn_and_pause_holds_the_next(fleet, page, tmp_path, host):
     printer = Printer(fleet, tmp_path, host)
@@ -164,6 +166,7 @@ def test_interrupt_ends_the_displayed_turn_and_pause_holds_the_next(fleet, page,
     expect(card(page, "task").locator("pre")).to_have_text("second task")
 
 
+@pytest.mark.release
 def test_late_interrupt_leaves_the_next_turn_alone(fleet, page, printer):
     def current_task():
         return (task := call(fleet["alpha"], "peek", agent=printer.address).task) and task.msg_id
@@ -180,6 +183,7 @@ def test_late_interrupt_leaves_the_next_turn_alone(fleet, page, printer):
     assert current_task() == second.msg_id
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("action", "decision"), [("approve", "allowed"), ("deny", "denied")])
 def test_blocked_row_leads_to_the_request_which_is_decided(page, start_asker, action, decision):
     agent = start_asker(host="alpha")
@@ -195,6 +199,7 @@ def test_blocked_row_leads_to_the_request_which_is_decided(page, start_asker, ac
     wait_until("the agent has both decisions", lambda: decisions(agent) == [decision] * 2)
 
 
+@pytest.mark.release
 def test_late_approval_leaves_the_next_request_alone(page, start_asker):
     agent = start_asker()
     visit(page, f"{agent.name}@beta")
@@ -207,6 +212,7 @@ def test_late_approval_leaves_the_next_request_alone(page, start_asker):
     assert decisions(agent) == []
 
 
+@pytest.mark.release
 def test_request_that_replaces_another_does_not_take_its_click(page, start_asker):
     agent, posted = start_asker(), []
     page.on("request", lambda request: posted.append(request.post_data_json) if request.method == "POST" else None)
@@ -226,11 +232,13 @@ def test_request_that_replaces_another_does_not_take_its_click(page, start_asker
     assert posted == [{"target": f"{agent.name}@beta", "shown": second}]
 
 
+@pytest.mark.release
 def test_task_at_a_dialog_is_shown_as_blocked(page, start_asker):
     visit(page, f"{start_asker(host='alpha').name}@alpha")
     expect(card(page, "history").locator(".badge[data-value=blocked]")).to_be_visible()
 
 
+@pytest.mark.release
 def test_action_without_an_id_is_refused(page, start_asker):
     agent = start_asker(host="alpha")
     before = peek(agent)  # which makes this the request that the daemon decides by default
@@ -240,6 +248,7 @@ def test_action_without_an_id_is_refused(page, start_asker):
         assert (peek(agent).turn, peek(agent).dialog) == (before.turn, before.dialog)
 
 
+@pytest.mark.release
 def test_dialog_without_a_request_points_to_the_terminal(fleet, room, page):
     agent, name = room.place("--mode", "dialog"), new_name()
     wait_until("it is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))
@@ -250,6 +259,7 @@ def test_dialog_without_a_request_points_to_the_terminal(fleet, room, page):
     expect(button(page, "approve")).to_have_count(0)
 
 
+@pytest.mark.release
 def test_stop_asks_first_and_counts_the_messages_that_are_lost(fleet, page):
     name = new_name()
     attach(fleet["beta"], name, seen_from=fleet["alpha"])
@@ -268,6 +278,7 @@ def test_stop_asks_first_and_counts_the_messages_that_are_lost(fleet, page):
     expect(card(page, "history").locator(".badge[data-value=failed]")).to_be_visible()
 
 
+@pytest.mark.release
 def test_stop_spares_an_agent_that_has_taken_over_the_name(fleet, page):
     name = new_name()
     attach(fleet["alpha"], name)
@@ -282,6 +293,7 @@ def test_stop_spares_an_agent_that_has_taken_over_the_name(fleet, page):
     assert [message.body for message in take(fleet["alpha"], token)] == [b"still there"]
 
 
+@pytest.mark.release
 def test_missing_grants_are_explained_and_the_page_follows_a_new_one(fleet, open_page, start_asker):
     agent = start_asker(host="alpha")
     address = f"{agent.name}@alpha"
@@ -312,6 +324,7 @@ def test_missing_grants_are_explained_and_the_page_follows_a_new_one(fleet, open
         wait_until("the agent has the decision", lambda: decisions(agent) == ["allowed"])
 
 
+@pytest.mark.release
 def test_data_of_a_silent_host_is_marked_as_stale(fleet, page, printer):
     send(fleet["alpha"], printer.address, "first task")
     visit(page, printer.address)
@@ -327,6 +340,7 @@ def test_data_of_a_silent_host_is_marked_as_stale(fleet, page, printer):
     expect(page.locator(".stale")).to_have_count(0)
 
 
+@pytest.mark.release
 def test_output_keeps_the_readers_scroll_position_and_selection(fleet, page, printer):
     printer.print("\n".join(f"line {number}" for number in range(300)))
     send(fleet["alpha"], printer.address, "first task")
@@ -352,6 +366,7 @@ def test_output_keeps_the_readers_scroll_position_and_selection(fleet, page, pri
         assert output.evaluate("box => box.scrollTop") == 0
 
 
+@pytest.mark.release
 def test_output_has_no_blank_runs_and_its_rules_do_not_wrap(fleet, page, printer):
     send(fleet["alpha"], printer.address)
     printer.print("\n" * 40 + "─" * 300 + "\n" + " \n" * 40 + "end")
@@ -361,6 +376,7 @@ def test_output_has_no_blank_runs_and_its_rules_do_not_wrap(fleet, page, printer
     assert page.locator("#output .rule").bounding_box()["height"] < 25
 
 
+@pytest.mark.release
 def test_agent_is_peeked_at_only_while_its_page_is_visible(page, printer):
     hide = """hidden => {
         Object.defineProperty(document, "hidden", {value: hidden, configurable: true});
@@ -408,6 +424,7 @@ def test_hostile_output_tasks_dialogs_and_names_are_text(fleet, page, tmp_path, 
     assert_inert(page)
 
 
+@pytest.mark.release
 def test_page_fits_a_phone(open_page, url, start_asker):
     agent = start_asker("--more", json.dumps({"tool_input": {"command": "x" * 500}}))
     page = open_page(url, viewport={"width": 360, "height": 740})

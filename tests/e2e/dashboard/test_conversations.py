@@ -88,6 +88,7 @@ def upload(host, data, name):
     return {"handle": handle, "name": name}
 
 
+@pytest.mark.release
 def test_markdown_and_diff_are_formatted_and_the_source_is_exact(fleet, page):
     worker, token = new_agent(fleet)
     task = send(fleet["alpha"], worker, "# Plan\n\n3. one\n4. two\n\n| a | b |\n|--:|---|\n| `1` | **2** |")
@@ -143,6 +144,7 @@ def test_hostile_markdown_is_inert_and_makes_no_request(fleet, page, url, other_
     assert [each for each in urls if each not in own_files and not each.startswith(f"{origin}api/")] == []
 
 
+@pytest.mark.release
 def test_pathological_markdown_is_shown_as_text(fleet, page):
     body = "[a](" * 50_000
     item = opened(page, send(fleet["alpha"], new_agent(fleet)[0], body))
@@ -152,6 +154,7 @@ def test_pathological_markdown_is_shown_as_text(fleet, page):
     expect(item.locator(".folded")).to_be_visible()
 
 
+@pytest.mark.release
 def test_long_conversation_keeps_position_selection_and_draft(fleet, page):
     alpha, beta = fleet["alpha"], fleet["beta"]
     worker, token = new_agent(fleet)
@@ -189,6 +192,7 @@ def test_long_conversation_keeps_position_selection_and_draft(fleet, page):
     take(alpha, None, 2)
 
 
+@pytest.mark.release
 def test_script_is_folded_and_filters_apply_to_search_and_survive_a_reload(fleet, page):
     alpha, word = fleet["alpha"], f"w{secrets.token_hex(4)}"
     (reviewer, token), (worker, _), (script, script_token) = (
@@ -231,6 +235,7 @@ def test_script_is_folded_and_filters_apply_to_search_and_survive_a_reload(fleet
     expect(page.locator(".conversations > li")).to_have_attribute("data-key", read.trace_id)
 
 
+@pytest.mark.release
 def test_unknown_agent_in_the_filter_is_reported_without_an_outage(page):
     page.fill("#search [name=with]", "nobody")
     page.keyboard.press("Enter")
@@ -238,6 +243,7 @@ def test_unknown_agent_in_the_filter_is_reported_without_an_outage(page):
     expect(page.locator("body")).to_have_attribute("data-state", "live")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", ["queued", "pool", "scheduled"])
 def test_undelivered_message_is_cancelled(fleet, page, kind):
     role = f"r{secrets.token_hex(3)}"
@@ -251,6 +257,7 @@ def test_undelivered_message_is_cancelled(fleet, page, kind):
     assert take(fleet["beta"], token, 0) == []
 
 
+@pytest.mark.release
 def test_cancel_that_comes_too_late_is_not_shown_as_done(fleet, page):
     def deliver_first(route):
         take(fleet["beta"], token)
@@ -262,6 +269,7 @@ def test_cancel_that_comes_too_late_is_not_shown_as_done(fleet, page):
     expect(page.locator("#toast [data-outcome=failed] [data-state=drained]")).to_be_visible()
 
 
+@pytest.mark.release
 def test_cancel_that_the_host_has_not_confirmed_is_not_shown_as_done(fleet, page):
     message = send(fleet["alpha"], new_agent(fleet)[0])
     item = opened(page, message)
@@ -274,6 +282,7 @@ def test_cancel_that_the_host_has_not_confirmed_is_not_shown_as_done(fleet, page
     expect(item.locator(".badge[data-value=recalled]")).to_be_visible()
 
 
+@pytest.mark.release
 def test_running_task_is_interrupted(fleet, page):
     worker, _ = new_agent(fleet, command=[sys.executable, "-c", "import sys, time; sys.stdin.read(); time.sleep(600)"])
     message = send(fleet["alpha"], worker)
@@ -286,6 +295,7 @@ def test_running_task_is_interrupted(fleet, page):
     expect(item.locator("[data-action=cancel-interrupt]")).to_have_count(0)
 
 
+@pytest.mark.release
 def test_attachments_are_only_downloaded(fleet, page, url):
     urls, large = requests_of(page), random.Random(1).randbytes(3 * PIECE_BYTES + 1)
     contents = {"page.html": PAGE, "image.svg": PAGE, '../"><img src=x>\r\nSet-Cookie: a': large, "empty": b""}
@@ -308,6 +318,7 @@ def test_attachments_are_only_downloaded(fleet, page, url):
     assert [each for each in urls if "probe" in each or url.partition("=")[2] in each] == []
 
 
+@pytest.mark.release
 def test_deleted_attachment_says_so(fleet, page):
     data = secrets.token_bytes(1234)
     worker, token = new_agent(fleet)
@@ -327,6 +338,7 @@ def test_deleted_attachment_says_so(fleet, page):
     expect(listed.locator(".badge")).to_have_attribute("data-value", "not-kept")
 
 
+@pytest.mark.release
 def test_attachment_can_be_downloaded_once_it_has_arrived(fleet, page):
     held = HeldChunks(fleet, fleet["alpha"])
     with concurrent.futures.ThreadPoolExecutor() as pool:  # Playwright occupies this thread with an asyncio loop

@@ -97,6 +97,7 @@ def pauses(host):
         return [(pause.scope, pause.target) for pause in client.call("overview", ShowOverview()).pauses]
 
 
+@pytest.mark.release
 def test_conversation_across_hosts_appears_live(fleet, page):
     worker = Agent(fleet, "beta")
     row = row_of(page, worker)
@@ -125,6 +126,7 @@ def test_conversation_across_hosts_appears_live(fleet, page):
     expect(page.locator("[data-message]")).to_have_count(3)
 
 
+@pytest.mark.release
 def test_mark_read_acknowledges_only_that_message(fleet, page):
     worker = Agent(fleet, "beta")
     earlier, later = worker.send("human@alpha", b"one"), worker.send("human@alpha", b"two")
@@ -136,6 +138,7 @@ def test_mark_read_acknowledges_only_that_message(fleet, page):
     expect(unread(page, earlier)).to_have_count(0)
 
 
+@pytest.mark.release
 def test_refused_send_keeps_the_draft(fleet, page):
     worker = Agent(fleet, "beta")
     press(page.locator("header"), "compose")
@@ -148,6 +151,7 @@ def test_refused_send_keeps_the_draft(fleet, page):
     assert [message.body for message in worker.take()] == [b"precious"]
 
 
+@pytest.mark.release
 def test_send_whose_response_was_lost_is_not_duplicated(fleet, page):
     def lose_response(route):
         route.fetch()
@@ -163,6 +167,7 @@ def test_send_whose_response_was_lost_is_not_duplicated(fleet, page):
     assert [message.body for message in worker.take()] == [b"once"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("host", ["alpha", "beta"])
 def test_agent_is_paused_and_resumed(fleet, page, host):
     worker = Agent(fleet, host)
@@ -177,6 +182,7 @@ def test_agent_is_paused_and_resumed(fleet, page, host):
     expect(badge(row, "paused")).to_have_count(0)
 
 
+@pytest.mark.release
 def test_host_conversation_and_fleet_are_paused_and_resumed(fleet, page):
     message = Agent(fleet, "alpha").send(Agent(fleet, "beta").address, b"hello")
     fleet["alpha"].ok("attach", "--name", "beta")  # an agent with the host's name must not be paused instead
@@ -192,6 +198,7 @@ def test_host_conversation_and_fleet_are_paused_and_resumed(fleet, page):
         wait_until("both have resumed", lambda: not pauses(fleet["alpha"]) and not pauses(fleet["beta"]))
 
 
+@pytest.mark.release
 def test_pause_that_a_host_refuses_is_not_shown_as_done(fleet, open_page):
     with running_dashboard(fleet["beta"]) as url:  # beta lacks the grant
         page = open_page(url)
@@ -201,6 +208,7 @@ def test_pause_that_a_host_refuses_is_not_shown_as_done(fleet, open_page):
         wait_until("beta has resumed", lambda: not pauses(fleet["beta"]))
 
 
+@pytest.mark.release
 def test_loop_needs_attention_and_can_be_resumed(fleet, page):
     sender, recipient = Agent(fleet, "beta"), Agent(fleet, "alpha")
     for _ in range(2):
@@ -215,6 +223,7 @@ def test_loop_needs_attention_and_can_be_resumed(fleet, page):
     expect(item).to_have_count(0)
 
 
+@pytest.mark.release
 def test_blocked_agent_and_its_host_come_first(fleet, room, page):
     agent = room.place("--mode", "dialog")
     wait_until("it is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))
@@ -226,6 +235,7 @@ def test_blocked_agent_and_its_host_come_first(fleet, room, page):
     expect(badge(page.locator("#hosts"), "blocked")).to_have_count(0)
 
 
+@pytest.mark.release
 def test_dead_letter_is_shown_and_retried(fleet, page):
     worker = Agent(fleet, "beta")
     queue = f"agent.{worker.gid}.inbox.v2.beta"
@@ -280,6 +290,7 @@ def test_hostile_bodies_and_names_are_rendered_as_text(fleet, page):
     fleet["alpha"].ok("inbox", "--take")
 
 
+@pytest.mark.release
 def test_search_finds_outgoing_text_and_opens_it_in_full(fleet, page):
     word = f"w{secrets.token_hex(4)}"
     text = f"{'filler ' * 40}{word} {MARKUP[0]} the end"
@@ -295,6 +306,7 @@ def test_search_finds_outgoing_text_and_opens_it_in_full(fleet, page):
     expect(page.locator(f"#conversations [data-key='{message.trace_id}']")).to_be_visible()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_every_view_fits_a_phone(fleet, open_page, url, scheme):
     worker = Agent(fleet, "beta", role="r" * 64)
@@ -312,6 +324,7 @@ def test_every_view_fits_a_phone(fleet, open_page, url, scheme):
     fleet["alpha"].ok("inbox", "--take")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("how", ["stop", "kill"])
 def test_stopped_daemon_is_shown_and_the_page_recovers(fleet, page, how):
     worker = Agent(fleet, "beta")
@@ -330,6 +343,7 @@ def test_stopped_daemon_is_shown_and_the_page_recovers(fleet, page, how):
     assert [message.body for message in worker.take()] == [b"after the restart"]
 
 
+@pytest.mark.release
 def test_frozen_daemon_is_shown(fleet, page):
     fleet["alpha"].freeze()
     try:
@@ -339,6 +353,7 @@ def test_frozen_daemon_is_shown(fleet, page):
     expect_state(page, "live")
 
 
+@pytest.mark.release
 def test_page_needs_the_link_of_the_running_dashboard(fleet, open_page):
     with running_dashboard(fleet["alpha"]) as url:
         stranger = open_page(url.partition("#")[0])

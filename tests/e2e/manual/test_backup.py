@@ -1,4 +1,4 @@
-"""Follow the backup guide's schedules and its move as printed. `tests/e2e/test_operations.py` follows the rest."""
+"""Follow the backup guide's schedules and its move as printed. `tests/release/e2e/test_operations.py` has the rest."""
 
 import re
 import shlex

@@ -12,7 +12,19 @@ from collections import Counter, defaultdict
 import pytest
 
 DURATIONS = "fleettrio/durations"
-LONGEST_FIRST = ("demo", "e2e/ssh", "faults", "compat", "e2e", "bench", "sim", "integration", "api/waiting", "api")
+LONGEST_FIRST = (
+    "demo",
+    "e2e/runs",
+    "e2e/ssh",
+    "faults",
+    "compat",
+    "e2e",
+    "bench",
+    "sim",
+    "integration",
+    "api/waiting",
+    "api",
+)
 """The order of the modules that have not run here, by their folder below `tests`. Other folders come last."""
 
 
@@ -108,7 +120,7 @@ class Planner:
             key=lambda item: (
                 item.path in remaining_s,
                 -remaining_s[item.path],
-                [not item.nodeid.startswith(f"tests/{folder}/") for folder in LONGEST_FIRST],
+                [not item.nodeid.replace("/release/", "/").startswith(f"tests/{folder}/") for folder in LONGEST_FIRST],
                 item.path,
                 item.nodeid not in self._finished,
             )

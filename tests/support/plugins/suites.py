@@ -90,5 +90,7 @@ def pytest_configure(config: pytest.Config) -> None:
         return  # an xdist worker; the controller receives every report
     selected = [Path(config.invocation_params.dir, argument).resolve() for argument in config.args]
     ignored = [Path(config.invocation_params.dir, path).resolve() for path in config.getoption("ignore") or ()]
+    if config.getoption("markexpr").startswith("release"):  # the other folders need not have such cases
+        selected = [path for path in selected if path.is_relative_to(TESTS / "release")]
     ignored.append(TESTS / "real")  # only `make real` runs it
     config.pluginmanager.register(Suites(selected, ignored), "fleettrio-suites")

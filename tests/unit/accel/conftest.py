@@ -1,6 +1,6 @@
 """Exclude the compiled-only tests from collection, instead of skipping them, when the extension is not in use.
 
-`make test` and `make test-pure` set FLEETTRIO_EXPECT to the required implementation, and a test asserts it.
+`make test-fallback` and `make test-pure` set FLEETTRIO_EXPECT to the required implementation, and a test asserts it.
 """
 
 from __future__ import annotations

@@ -136,6 +136,7 @@ def test_time_limit_stops_the_parser_within_a_block(text, monkeypatch):
     assert parse(text) == [Element("pre", [text])]
 
 
+@pytest.mark.release
 @pytest.mark.timing
 @pytest.mark.parametrize("name", [*PATHOLOGICAL, *SLOW_TO_MATCH])
 def test_no_text_takes_quadratic_time(name):

@@ -141,6 +141,7 @@ def test_hook_exits_silently_when_the_daemon_does_not_respond(home, size):
         assert run(home, "claude", given=b"{}".ljust(size), FLEETTRIO_HOOK_ALIVE_S="")[:3] == (0, b"", b"")
 
 
+@pytest.mark.release
 @pytest.mark.timing
 @pytest.mark.parametrize("size", [2, 900_000])
 def test_hook_times_out_quickly_on_an_unresponsive_daemon(home, size):

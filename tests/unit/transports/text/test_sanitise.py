@@ -154,6 +154,7 @@ def test_one_line_joins_lines_and_marks_truncation() -> None:
     assert one_line("x" * 10_000_000, 20) == "x" * 19 + "…"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "piece", ["<", "<a", "< ", "&amp;", "<system", "[ ", "[/ ", "\u200c", "</ ", "\r", "<\u3164", "&#0", "\x1b"]
 )
@@ -171,6 +172,7 @@ def test_running_time_is_linear(piece: str) -> None:
     assert cost(400_000) < 30 * max(cost(50_000), 0.002)
 
 
+@pytest.mark.release
 @pytest.mark.timing
 def test_one_bracket_before_a_long_run_of_blanks_is_cheap() -> None:
     begun = time.process_time()

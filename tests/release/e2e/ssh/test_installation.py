@@ -22,7 +22,7 @@ from tests.support.processes import signal_each
 from tests.support.ssh.agents import answer, attach_worker, daemon_pid, sees
 from tests.support.ssh.network import COMPILER, STATE, add_machine, allow_login, network
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[4]
 DATA = ".local/share/fleettrio"
 PYTHONS = sorted(
     {os.path.realpath(path) for each in ("/usr", "/usr/local") for path in glob.glob(f"{each}/bin/python3*")}

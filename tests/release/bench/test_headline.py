@@ -12,7 +12,7 @@ import pytest
 from fleettrio.bench.results import Row, read_results
 from fleettrio.testing.hosts import clean_environment
 
-ROOT = pathlib.Path(__file__).parents[2]
+ROOT = pathlib.Path(__file__).parents[3]
 SMALL = """\
 from unittest import mock
 sizes = {"_LOCAL_MESSAGES": 128, "_TASKS": 20, "_ROUND_S": 0, "_WINDOW": 32, "_GROUP": 16}

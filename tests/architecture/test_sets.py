@@ -1,0 +1,48 @@
+"""The cases that CI must run, and how many it has time for."""
+
+import re
+import subprocess
+import sys
+from collections import Counter
+
+import pytest
+
+from tests.architecture.sources import ROOT
+
+BUDGETS = {}
+"""The most cases that CI may run from each folder. To make room, merge, delete or move older cases."""
+PROGRAM = """
+import pytest, sys
+
+class Printer:
+    def pytest_collection_finish(self, session):
+        for item in session.items:
+            print("release" if item.get_closest_marker("release") else "ci", item.nodeid.partition("[")[0])
+
+sys.exit(pytest.main(["--collect-only", "-qqq"], [Printer()]))
+"""
+
+
+@pytest.fixture(scope="module")
+def sets():
+    """The function of each case, for `ci` and for `release`."""
+    done = subprocess.run([sys.executable, "-c", PROGRAM], cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout[-5_000:] + done.stderr
+    return {name: re.findall(rf"(?m)^{name} (tests/.*)", done.stdout) for name in ("ci", "release")}
+
+
+def test_each_folder_is_within_its_budget(sets):
+    cases = Counter(test.split("/")[1] for test in sets["ci"])
+    assert cases.keys() == BUDGETS.keys()
+    assert {folder: count for folder, count in cases.items() if count > BUDGETS[folder]} == {}
+
+
+def test_ci_runs_every_case_of_a_cited_test(sets):
+    cited = set(re.findall(r"`(tests/[^`]+::\w+)", (ROOT / "docs/guarantees.md").read_text(encoding="utf-8")))
+    assert cited
+    assert cited - set(sets["ci"]) == set()
+    assert cited & set(sets["release"]) == set()
+
+
+def test_ci_runs_every_test_of_runs(sets):
+    assert [test for test in sets["release"] if re.search(r"/runs/|/test_(stored_)?runs?\.py", test)] == []

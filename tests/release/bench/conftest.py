@@ -1,0 +1,1 @@
+from tests.bench.conftest import context  # noqa: F401 - fixtures
