@@ -69,17 +69,18 @@ def test_no_import_needs_the_directory(host):
     assert run_python(host, "-c", f"import {', '.join(names)}").returncode == 0
 
 
-@pytest.mark.parametrize("line", WORKS)
-def test_command_does_not_need_the_directory(host, line, tmp_path):
-    done = run(host, line)
-    assert done.returncode == 0 or done.returncode == run(host, line, tmp_path).returncode
-    assert "deleted" not in done.stderr
+def test_command_does_not_need_the_directory(host, tmp_path):
+    for line in WORKS:
+        done = run(host, line)
+        assert done.returncode == 0 or done.returncode == run(host, line, tmp_path).returncode, line
+        assert "deleted" not in done.stderr, line
 
 
-@pytest.mark.parametrize("line", REFUSED)
-def test_command_names_the_deleted_directory(host, line):
-    done = run(host, line)
-    assert (done.returncode in (2, 3), done.stderr.count("error: "), "deleted" in done.stderr) == (True, 1, True)
+def test_command_names_the_deleted_directory(host):
+    for line in REFUSED:
+        done = run(host, line)
+        assert done.returncode in (2, 3), line
+        assert (done.stderr.count("error: "), "deleted" in done.stderr) == (1, True), line
 
 
 @pytest.mark.real_exec

@@ -53,58 +53,57 @@ def is_paused(host):
     return bool(host.status().fleet.hosts[0].paused)
 
 
-@pytest.mark.parametrize(
-    ("changes", "expected"),
-    [
-        ({"Authorization": None}, (401, "bad-token")),
-        ({"Authorization": "Bearer "}, (401, "bad-token")),
-        ({"Authorization": "Bearer é"}, (401, "bad-token")),
-        ({"Origin": None}, (403, "bad-origin")),
-        ({"Origin": "null"}, (403, "bad-origin")),
-        ({"Origin": "http://127.0.0.1:1"}, (403, "bad-origin")),
-        ({"Host": "rebound.example", "Origin": "http://rebound.example"}, (403, "bad-host")),
-        ({"Host": "localhost.example", "Origin": "http://localhost.example"}, (403, "bad-host")),
-    ],
-)
-def test_foreign_request_is_refused(fleet, url, changes, expected):
-    assert refusal(url, **changes) == refusal(url, path="/api/upload", **changes) == expected
-    if changes != {"Origin": None}:  # browsers omit it from a same-origin GET
-        assert refusal(url, "GET", "/api/events", None, **changes) == expected
-    assert not is_paused(fleet["alpha"])
+FOREIGN_HEADERS = [
+    ({"Authorization": None}, (401, "bad-token")),
+    ({"Authorization": "Bearer "}, (401, "bad-token")),
+    ({"Authorization": "Bearer é"}, (401, "bad-token")),
+    ({"Origin": None}, (403, "bad-origin")),
+    ({"Origin": "null"}, (403, "bad-origin")),
+    ({"Origin": "http://127.0.0.1:1"}, (403, "bad-origin")),
+    ({"Host": "rebound.example", "Origin": "http://rebound.example"}, (403, "bad-host")),
+    ({"Host": "localhost.example", "Origin": "http://localhost.example"}, (403, "bad-host")),
+]
+
+
+def test_foreign_request_is_refused(fleet, url):
+    for changes, expected in FOREIGN_HEADERS:
+        assert refusal(url, **changes) == refusal(url, path="/api/upload", **changes) == expected, changes
+        if changes != {"Origin": None}:  # browsers omit it from a same-origin GET
+            assert refusal(url, "GET", "/api/events", None, **changes) == expected, changes
+        assert not is_paused(fleet["alpha"])
 
 
 def test_operator_token_is_not_the_dashboards(fleet, url):
     assert refusal(url, Authorization=f"Bearer {fleet['alpha'].operator_token}") == (401, "bad-token")
 
 
-@pytest.mark.parametrize("path", ["//api/events", "/%61pi/events", "/x/../api/events", "/../app.py", "/%2e%2e/app.py"])
-def test_other_spellings_of_a_path_reveal_nothing(url, path):
-    with request(url, "GET", path, Authorization=None) as response:
-        assert response.status in (401, 404)
+def test_other_spellings_of_a_path_reveal_nothing(url):
+    for path in ("//api/events", "/%61pi/events", "/x/../api/events", "/../app.py", "/%2e%2e/app.py"):
+        with request(url, "GET", path, Authorization=None) as response:
+            assert response.status in (401, 404), path
 
 
-@pytest.mark.parametrize(
-    ("method", "path", "body", "expected"),
-    [
-        ("GET", "/api/pause-all", None, (404, "no-such-method")),
-        ("POST", "/api/down", b"{}", (404, "no-such-method")),
-        ("POST", "/api/send", b"\xff{", (400, "bad-request")),
-        ("POST", "/api/send", b'{"target": "\xff"}', (400, "bad-request")),
-        ("POST", "/api/send", b'{"target": "human", "text": "\\ud800"}', (400, "bad-request")),
-        ("POST", "/api/send", b'{"target": "human", "cwd": "/"}', (400, "bad-request")),
-        ("POST", "/api/send", b'{"target": "%b"}' % (b"x" * 300), (409, "bad-request")),
-        ("POST", "/api/send", b'{"target": "human", "text": "%b"}' % (b"x" * 300_000), (409, "oversize")),
-        ("POST", "/api/send", b" " * (REQUEST_LIMIT + 1), (413, "too-large")),
-        ("POST", "/api/spawn", b'{"target": ""}', (409, "usage")),
-        ("POST", "/api/upload?total=many", b"x", (409, "usage")),
-        ("POST", "/api/upload", iter([b"no length"]), (409, "usage")),
-        ("POST", "/api/pause", b'{"target": ""}', (409, "usage")),
-        ("POST", "/api/mark-read", b'{"target": "nothing"}', (409, "not-queued")),
-    ],
-    ids=lambda value: str(value)[:24].partition(" object")[0],
-)
-def test_invalid_request_is_refused(url, method, path, body, expected):
-    assert refusal(url, method, path, body) == expected
+INVALID_REQUESTS = [
+    ("GET", "/api/pause-all", None, (404, "no-such-method")),
+    ("POST", "/api/down", b"{}", (404, "no-such-method")),
+    ("POST", "/api/send", b"\xff{", (400, "bad-request")),
+    ("POST", "/api/send", b'{"target": "\xff"}', (400, "bad-request")),
+    ("POST", "/api/send", b'{"target": "human", "text": "\\ud800"}', (400, "bad-request")),
+    ("POST", "/api/send", b'{"target": "human", "cwd": "/"}', (400, "bad-request")),
+    ("POST", "/api/send", b'{"target": "%b"}' % (b"x" * 300), (409, "bad-request")),
+    ("POST", "/api/send", b'{"target": "human", "text": "%b"}' % (b"x" * 300_000), (409, "oversize")),
+    ("POST", "/api/send", b" " * (REQUEST_LIMIT + 1), (413, "too-large")),
+    ("POST", "/api/spawn", b'{"target": ""}', (409, "usage")),
+    ("POST", "/api/upload?total=many", b"x", (409, "usage")),
+    ("POST", "/api/upload", iter([b"no length"]), (409, "usage")),
+    ("POST", "/api/pause", b'{"target": ""}', (409, "usage")),
+    ("POST", "/api/mark-read", b'{"target": "nothing"}', (409, "not-queued")),
+]
+
+
+def test_invalid_request_is_refused(url):
+    for method, path, body, expected in INVALID_REQUESTS:
+        assert refusal(url, method, path, body) == expected, (path, str(body)[:80])
 
 
 def test_page_loads_nothing_inline_or_from_elsewhere(url):

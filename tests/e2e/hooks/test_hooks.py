@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 from collections.abc import Iterator
 
@@ -414,26 +415,25 @@ def test_hooks_print_nothing_in_unattached_session(host: Host, room: TmuxRoom) -
     assert {(event["code"], event["out"], event["err"]) for event in agent.events("hook")} == {(0, "", "")}
 
 
-@pytest.mark.parametrize(
-    "payload",
-    [
-        b"",
-        b"{",
-        b"[1]",
-        b"null",
-        b"\xff\xfe{}",
-        b"[" * 100_000,
-        b'{"hook_event_name": 7, "session_id": [], "prompt": {}}',
-        b'{"hook_event_name": "UserPromptSubmit", "prompt": "\\ud800 lone", "session_id": "\\udfff"}',
-        b'{"hook_event_name": "Stop", "last_assistant_message": "\\ud83d"}',
-        b'{"hook_event_name": "Newer", "prompt": "' + b"x" * 200_000 + b'"}',
-    ],
-)
-@pytest.mark.parametrize("harness", ["claude", "codex", "opencode", "../../etc"])
-def test_invalid_hook_input_gets_an_empty_response(host: Host, lead: str, harness: str, payload: bytes) -> None:
-    with host.client(lead) as client:
-        for method in ("hook", "hook.wait"):
-            if method == "hook" or not payload.startswith(b"{"):
-                answer = client.call(method, Hook(harness, payload))
-                assert (answer.stdout, answer.stderr, answer.code) == (b"", b"", 0)
+INVALID_INPUTS = [
+    b"",
+    b"{",
+    b"[1]",
+    b"null",
+    b"\xff\xfe{}",
+    b"[" * 100_000,
+    b'{"hook_event_name": 7, "session_id": [], "prompt": {}}',
+    b'{"hook_event_name": "UserPromptSubmit", "prompt": "\\ud800 lone", "session_id": "\\udfff"}',
+    b'{"hook_event_name": "Stop", "last_assistant_message": "\\ud83d"}',
+    b'{"hook_event_name": "Newer", "prompt": "' + b"x" * 200_000 + b'"}',
+]
+
+
+def test_invalid_hook_input_gets_an_empty_response(host, lead):
+    for harness, payload in itertools.product(["claude", "codex", "opencode", "../../etc"], INVALID_INPUTS):
+        with host.client(lead) as client:
+            for method in ("hook", "hook.wait"):
+                if method == "hook" or not payload.startswith(b"{"):
+                    answer = client.call(method, Hook(harness, payload))
+                    assert (answer.stdout, answer.stderr, answer.code) == (b"", b"", 0), (harness, payload[:80])
     assert "Traceback" not in host.log
