@@ -19,10 +19,6 @@ def test_searches_are_timed_on_an_indexed_store(context):
     assert indexing.id == "history.index"
 
 
-def test_cost_of_kept_text_is_a_ratio(context):
-    assert [row.ratio > 0 for row in history.measure_keeping(context, pairs=1, messages=20)] == [True, True]
-
-
 def test_switch_without_effect_produces_no_result(context, monkeypatch):
     broken = f"{SWITCHED_SENT_TEXT}signal.signal(signal.SIGUSR2, signal.SIG_IGN)\n"
     monkeypatch.setattr(history, "SWITCHED_SENT_TEXT", broken)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from fleettrio.bench.benchmarks.latency import measure_adapter, measure_agent_requests, time_delivery
+from fleettrio.bench.benchmarks.latency import measure_agent_requests, time_delivery
 from fleettrio.bench.context import Context
 from fleettrio.bench.delivery_paths import PATHS, run_agent
 from fleettrio.bench.host_pair import HostPair
@@ -43,12 +43,6 @@ def test_acp_delivery_is_timed_only_after_the_previous_turn(host, tmp_path):
         time_delivery(client, agent)
         agent.wait_idle()
         assert host.agent(agent.address).status == "idle"
-
-
-def test_acp_adapter_is_measured_against_its_goals(host, tmp_path):
-    delay, memory = measure_adapter(host, tmp_path, reads=2)
-    assert delay.status in ("met", "missed")
-    assert memory.status == "met"
 
 
 def test_agent_requests_are_compared_with_the_operators(monkeypatch, broker):

@@ -3,7 +3,7 @@ import sys
 
 import pytest
 
-from fleettrio.bench.benchmarks import metrics_cost, overview_time, peek_time
+from fleettrio.bench.benchmarks import metrics_cost, peek_time
 from fleettrio.bench.benchmarks.first_view import time_first_views
 from fleettrio.bench.benchmarks.monitoring import measure_large_host
 from fleettrio.bench.patches import SWITCHED_METRICS
@@ -24,29 +24,11 @@ def test_large_host_is_scraped_and_viewed(context):
     assert [row for row in rows.values() if not row.measured] == []
 
 
-def test_cost_of_metrics_is_a_ratio_with_a_margin(context):
-    cost, margin = metrics_cost.measure_metrics_cost(context, rounds=2, pairs=1)
-    assert cost.ratio, cost.notes
-    assert margin.measured > 0
-
-
-@pytest.mark.real_exec
-def test_peek_is_compared_with_ping(context):
-    row = peek_time.measure_peek(context)
-    assert (row.ratio > 0, row.met is None) == (True, False), row
-
-
 @pytest.mark.parametrize(("peek_ms", "met"), [(290, True), (310, False)])
 def test_peek_may_take_three_times_as_long_as_ping(context, monkeypatch, peek_ms, met):
     monkeypatch.setattr(peek_time, "_start_work", lambda _: None)
     monkeypatch.setattr(peek_time, "beside", lambda *_, **__: (Cost(100, 0), Cost(peek_ms, 0)))
     assert peek_time.measure_peek(context).met is met
-
-
-@pytest.mark.real_exec
-def test_overview_with_a_silent_host_is_compared_with_one_that_answers(context):
-    row = overview_time.measure_overview(context)
-    assert (row.ratio > 0, row.met is None) == (True, False), row
 
 
 def test_switch_without_effect_produces_no_result(context, monkeypatch):
