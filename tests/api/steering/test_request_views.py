@@ -7,16 +7,16 @@ import pytest
 import fleettrio
 from fleettrio.errors import FAILED
 from fleettrio.integrations.harnesses.dialogs import MAX_BYTES
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import call, inbox
 from tests.support.e2e.long_requests import CUT, LAST, MARKUP, WHOLE, acp_agent, ask, shows
 from tests.support.e2e.steering import refusal
+from tests.support.in_process import InProcessFleet
 
 
 @pytest.fixture(scope="module")
-def fleet(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
+def fleet():
+    with InProcessFleet("alpha", "beta") as fleet:
         fleet["alpha"].ok("host", "grant", "alpha", "peek", "approve")
         fleet["alpha"].ok("host", "grant", "beta", "approve")
         fleet.carry(fleet["beta"])
@@ -143,7 +143,7 @@ def test_largest_request_reaches_another_host_although_the_sanitiser_enlarges_it
 
 
 def test_approver_is_told_of_a_request_that_exceeds_the_body_limit(tmp_path):
-    with Fleet(None, "small", env={"FLEETTRIO_LIMITS_BODY_BYTES": "4096"}) as fleet:
+    with InProcessFleet("small", standalone=True, env={"FLEETTRIO_LIMITS_BODY_BYTES": "4096"}) as fleet:
         host = fleet["small"]
         with acp_agent(host, tmp_path, host) as agent:
             result, request, notice = ask(agent, host, WHOLE)

@@ -34,11 +34,11 @@ from fleettrio.schema.links import LinkView
 from fleettrio.schema.messages import Attempt
 from fleettrio.schema.steering import DialogView, Peeked, TaskView
 from fleettrio.schema.teams import Place, Places
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 from tests.support.cli import canned
 from tests.support.e2e.calls import attach
+from tests.support.in_process import InProcessFleet
 
 QUICK = (sys.executable, "-P", "-c", "from fleettrio.__main__ import main; main()")
 """This form is never forked from a server, which would hide a missing import."""
@@ -155,7 +155,7 @@ def with_defaults(method, params):
 
 @pytest.fixture(scope="module")
 def host():
-    with Fleet(None, "alpha") as fleet:
+    with InProcessFleet("alpha", standalone=True) as fleet:
         fleet["alpha"].attach_filter("counter", "wc", "-l")
         yield fleet["alpha"]
 

@@ -7,16 +7,16 @@ import pytest
 import trio
 
 from fleettrio import CallFailed
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND
 from tests.support.e2e.calls import attach, call, send, take
 from tests.support.e2e.mcp_clients import sdk_client, tool_data, tool_error
 from tests.support.e2e.stuck import STUCK, attach_builder, wait_stuck
+from tests.support.in_process import InProcessFleet
 
 
 @pytest.fixture(scope="module")
 def host():
-    with Fleet(None, "alpha") as fleet:
+    with InProcessFleet("alpha", standalone=True) as fleet:
         yield fleet["alpha"]
 
 

@@ -18,19 +18,19 @@ import pytest
 
 from fleettrio._util.locations import SocketAddress
 from fleettrio.schema.hooks import Hook
-from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, clean_environment
 from fleettrio.testing.waiting import wait_until
 from tests.integration.launch.conftest import git
 from tests.support.e2e.calls import attach, call, inbox, send, take
 from tests.support.e2e.mcp_clients import RawMcpClient, raw_mcp_client, sdk_client, tool_data
+from tests.support.in_process import InProcessFleet
 
 NUMBERS = itertools.count()
 
 
 @pytest.fixture(scope="module")
 def host():
-    with Fleet(None, "solo") as fleet:
+    with InProcessFleet("solo", standalone=True) as fleet:
         yield fleet["solo"]
 
 
