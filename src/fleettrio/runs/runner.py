@@ -11,6 +11,7 @@ import threading
 import time
 
 from fleettrio._util.answers import shorten
+from fleettrio._util.shell_commands import end_commands
 from fleettrio.client.errors import ClientError
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
@@ -18,7 +19,6 @@ from fleettrio.runs.agents import AgentError
 from fleettrio.runs.attempts import Slot
 from fleettrio.runs.availability import Availability, Obstacle
 from fleettrio.runs.combining import combine
-from fleettrio.runs.commands import end_commands
 from fleettrio.runs.records import UNFINISHED
 from fleettrio.runs.repository import Repository
 from fleettrio.runs.store import RunStore, is_disk_full

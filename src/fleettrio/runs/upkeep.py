@@ -6,8 +6,8 @@ import contextlib
 from pathlib import Path
 
 from fleettrio._util.process_trees import end_tree
+from fleettrio._util.shell_commands import end_commands
 from fleettrio.runs import edits, states, views
-from fleettrio.runs.commands import end_commands
 from fleettrio.runs.objects import write_durably
 from fleettrio.runs.records import Run, RunError
 from fleettrio.runs.store import RunStore, run_folders

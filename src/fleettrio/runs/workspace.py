@@ -8,12 +8,18 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
+from fleettrio._util.shell_commands import Wrapper, end_commands, run_command
 from fleettrio.config.paths import Paths
-from fleettrio.runs.commands import end_commands, run_command, wrapper_for
+from fleettrio.config.sandbox import checkout_mounts, sandboxed
+from fleettrio.config.settings import load_config
+from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.runs.repository import Repository
 from fleettrio.runs.store import RunStore, is_disk_full
 
-__all__ = ("Verdict", "Workspace", "require_space")
+__all__ = ("Verdict", "Workspace", "require_space", "wrapper_for")
 
 
 class Verdict(NamedTuple):
@@ -27,6 +33,20 @@ def require_space(folder: Path) -> None:
     """Raise `OSError` if the disk is full, in which case a failure says nothing about a task."""
     if is_disk_full(folder):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(folder))
+
+
+def wrapper_for(paths: Paths, profile: str, checkout: Path, cwd: Path) -> Wrapper:
+    """Return the sandbox and the variables of a profile, as it is configured now."""
+    config = load_config(paths=paths)
+    for found in config.profiles:
+        if found.name == profile:
+            shell = msgspec.structs.replace(found, command=Wrapper().argv)
+            top = checkout.resolve()
+            argv = sandboxed(shell, top / cwd.relative_to(checkout), top, checkout_mounts(top), paths, os.environ)
+            return Wrapper(argv, found.env)
+    if profile in HARNESSES and config.clients.builtin_profiles:
+        return Wrapper()
+    raise ConfigError([f"there is no longer a profile {profile}"], hint=f"restore it in {paths.config_file}")
 
 
 class Workspace:

@@ -7,11 +7,12 @@ import sys
 import pytest
 
 from fleettrio._util.processes import status_of
+from fleettrio._util.shell_commands import Result, Wrapper, end_commands, run_command
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.daemon.launch.sandbox import agent_command
 from fleettrio.errors import ConfigError
-from fleettrio.runs.commands import Result, Wrapper, end_commands, run_command, wrapper_for
+from fleettrio.runs.workspace import wrapper_for
 from fleettrio.testing.waiting import wait_until
 from tests.support.run_repository import RunRepository, make_source
 
@@ -69,7 +70,7 @@ def test_servers_end_after_a_cancellation(tmp_path):
 
 
 def test_the_next_runner_ends_what_a_killed_one_left(tmp_path):
-    program = "import sys; from fleettrio.runs.commands import *; run_command(*sys.argv[1:], Wrapper(), 600, bool)"
+    program = f"import sys; from {run_command.__module__} import *; run_command(*sys.argv[1:], Wrapper(), 600, bool)"
     subprocess.run([sys.executable, "-c", program, f"{SERVERS}; kill -9 $PPID; sleep 600", tmp_path])
     end_commands(tmp_path / "another")
     assert len(survivors(tmp_path)) == 2

@@ -8,6 +8,7 @@ import msgspec
 import trio
 
 from fleettrio._util.process_trees import end_tree, tree_mark
+from fleettrio._util.shell_commands import Result, Wrapper, run_command
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
 from fleettrio.daemon.launch.errors import LaunchError
@@ -15,7 +16,6 @@ from fleettrio.daemon.launch.sandbox import agent_command
 from fleettrio.daemon.launch.worktree import Worktree
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
-from fleettrio.runs.commands import Result, Wrapper, run_command
 
 __all__ = ("end_set_up", "set_up")
 

@@ -15,13 +15,9 @@ import msgspec
 
 from fleettrio._util.environment import agent_path, inheritable, without_secrets
 from fleettrio._util.process_trees import end_tree, tree_mark
-from fleettrio.config.paths import Paths
-from fleettrio.config.sandbox import checkout_mounts, sandboxed
-from fleettrio.config.settings import load_config
-from fleettrio.errors import ConfigError, FleetTrioError
-from fleettrio.integrations.harnesses import HARNESSES
+from fleettrio.errors import FleetTrioError
 
-__all__ = ("Result", "Wrapper", "end_commands", "run_command", "wrapper_for")
+__all__ = ("Result", "Wrapper", "end_commands", "run_command")
 
 _SHELL = ("/bin/sh", "-c")
 _MAX_OUTPUT = 16 * 1024
@@ -44,20 +40,6 @@ class Result(msgspec.Struct):
     """None if it timed out, was cancelled or could not start."""
     output: str
     """The end of its output and errors."""
-
-
-def wrapper_for(paths: Paths, profile: str, checkout: Path, cwd: Path) -> Wrapper:
-    """Return the sandbox and the variables of a profile, as it is configured now."""
-    config = load_config(paths=paths)
-    for found in config.profiles:
-        if found.name == profile:
-            shell = msgspec.structs.replace(found, command=_SHELL)
-            top = checkout.resolve()
-            argv = sandboxed(shell, top / cwd.relative_to(checkout), top, checkout_mounts(top), paths, os.environ)
-            return Wrapper(argv, found.env)
-    if profile in HARNESSES and config.clients.builtin_profiles:
-        return Wrapper()
-    raise ConfigError([f"there is no longer a profile {profile}"], hint=f"restore it in {paths.config_file}")
 
 
 def run_command(line: str, cwd: Path, wrapper: Wrapper, limit_s: float, is_cancelled: Callable[[], bool]) -> Result:
