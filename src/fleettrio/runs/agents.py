@@ -14,6 +14,7 @@ import msgspec
 
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import FleetTrioError
+from fleettrio.integrations.harnesses.mode_dialogs import is_optional, lacks_automatic_mode
 from fleettrio.schema.asks import Answer
 from fleettrio.schema.messages import Ack, InboxMessage, MessageView, Pull, Pulled, Wait, Waited
 from fleettrio.schema.runs import RunOptions
@@ -29,10 +30,6 @@ DIALOG_S = 20.0
 _PEEK_S = 1.0
 _REPLY_S = 30.0
 _LIFETIME_S = 14 * 86_400
-_NO_AUTO_MODE = "Auto mode can't check actions in this session"
-"""Claude Code's dialog behind a gateway that lacks the check. No hook can decide the requests that follow it."""
-_OPTIONAL = "\nenter to confirm · esc to decline"
-"""Ends Claude Code's offer to change its settings, which may come at any start."""
 _NOBODY = "0" * 32
 _SESSION_ENDED = "session-ended"
 _UNKNOWN_AGENT = ("no-such-agent", "no-such-recipient", "recipient-gone", "not-a-person", "not-yours")
@@ -89,7 +86,7 @@ class Agent:
     def question(self) -> str:
         """Return the first-run dialog or login at which the agent stands, or "" if it can take a task."""
         peeked = self._peek(lines=40)
-        if peeked and peeked.dialog and peeked.dialog.text.endswith(_OPTIONAL):
+        if peeked and peeked.dialog and is_optional(peeked.dialog.text):
             self._refuse(peeked.dialog)
             peeked = self._peek(lines=40)
         if peeked is None or not _is_running(peeked):
@@ -173,7 +170,7 @@ class Agent:
             progress.detail = outage.text
         elif peeked.paused and not peeked.turn:
             progress.outage = "paused"
-        elif self._permit.automatic and peeked.dialog and not peeked.dialog.text and self._shows(_NO_AUTO_MODE):
+        elif self._permit.automatic and peeked.dialog and not peeked.dialog.text and self._lacks_automatic_mode():
             self._permit.automatic = False
             progress.failure = "mode-change"
             progress.detail = "its client's automatic mode does not work with this provider"
@@ -181,15 +178,15 @@ class Agent:
         with contextlib.suppress(AgentError):  # the dialog has closed meanwhile, or the next call tries again
             progress.denied += self._refuse(None if outage else peeked.dialog)
 
-    def _shows(self, text: str) -> bool:
+    def _lacks_automatic_mode(self) -> bool:
         peeked = self._peek(lines=100)
-        return peeked is not None and text in peeked.output
+        return peeked is not None and lacks_automatic_mode(peeked.output)
 
     def _refuse(self, dialog: DialogView | None) -> list[str]:
         """Deny a request, or interrupt the turn if its dialog stays. Return what was refused."""
         if dialog and dialog.request:
             self._call("deny", Decide(self._address, dialog.request))
-            return [] if dialog.text.endswith(_OPTIONAL) else [dialog.text]
+            return [] if is_optional(dialog.text) else [dialog.text]
         if dialog != self._undecidable:
             self._undecidable = dialog
             self._undecidable_at = time.monotonic()
