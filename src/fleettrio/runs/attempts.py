@@ -32,13 +32,6 @@ _BRIEF_S = 120.0
 _MAX_DETAIL = 2_000
 _STARTING = threading.Lock()
 """Simultaneous starts can invalidate a shared login."""
-_UNSENDABLE = {
-    "no-such-recipient": "session-ended",
-    "recipient-gone": "session-ended",
-    "oversize": "oversize",
-    "key-conflict": "key-conflict",
-}
-"""The outcome of each refusal that sending again cannot cure."""
 
 
 class Slot:
@@ -111,7 +104,7 @@ class Slot:
         with self._store.editing(n) as task:
             if output is not None:
                 task.output = output
-            states.conclude(task, "cancelled" if task.is_cancelled else outcome, shorten(detail, _MAX_DETAIL))
+            states.conclude(task, outcome, shorten(detail, _MAX_DETAIL))
 
     def _prepare(self, task: Task) -> None:
         self.agent.end()
@@ -154,9 +147,9 @@ class Slot:
         try:
             msg_id = self.agent.send(prompt, f"{self._run.id}-{task.n}-{task.turns}")
         except AgentError as error:
-            if error.reason not in _UNSENDABLE:
+            if error.reason not in states.UNSENDABLE:
                 raise
-            progress = Progress(failure=_UNSENDABLE[error.reason], detail=str(error))
+            progress = Progress(failure=states.UNSENDABLE[error.reason], detail=str(error))
         else:
             if msg_id not in task.messages:
                 with self._store.editing(task.n) as stored:
@@ -164,8 +157,7 @@ class Slot:
             progress = self._await_outcome(task, msg_id, availability)
         self._reset_at = progress.until / 1_000
         if progress.answer is None:
-            is_rebooted = task.attempt.boot != boot_id() and progress.failure != "worker-failed"
-            return self._conclude(task.n, "reboot" if is_rebooted else progress.failure, progress.detail)
+            return self._conclude(task.n, states.unanswered(task.attempt, progress.failure, boot_id()), progress.detail)
         with self._store.editing(task.n) as stored:
             stored.answer = shorten(progress.answer, MAX_TEXT)
             return states.enter(stored, "snapshot")
@@ -215,19 +207,11 @@ class Slot:
     def _snapshot(self, task: Task) -> None:
         snapshot = self.worktree.checkout.snapshot(task.title)
         has_changes = bool(self._changed(task.merge or self._run.base, snapshot.commit))
+        has_check = bool(self._run.options.check)
         with self._store.editing(task.n) as stored:
             for label, commit in snapshot.side.items():  # a repair may delete it
                 _keep(stored, label, commit)
-            if task.attempt.problems and not (has_changes or snapshot.unclean):
-                states.end(stored, task.attempt.problems[-1], "it undid its work when it was asked to repair it")
-                return
-            stored.attempt.commit = snapshot.commit
-            if snapshot.unclean:
-                states.conclude(stored, "unclean", snapshot.unclean)
-            elif has_changes and self._run.options.check:
-                states.enter(stored, "check")
-            else:
-                states.conclude(stored, "unchecked" if has_changes else "no-change")
+            states.answered(stored, snapshot.commit, snapshot.unclean, has_changes=has_changes, has_check=has_check)
 
     def _changed(self, origin: str, commit: str) -> set[str]:
         return set(self._repository.compare(origin, commit, "", "").files)
@@ -244,18 +228,14 @@ class Slot:
             last = self.worktree.checkout.snapshot(task.title)
             work = {"answered": attempt.commit, "unfinished": last.commit, **last.side}
             work |= self.worktree.checkout.save_ignored(task.n, last.commit)
-        if self._lacked_space and attempt.outcome not in ("passed", "cancelled"):
-            attempt.outcome = "disk-full"
-        elif attempt.outcome == "no-change" and work["unfinished"] != attempt.commit:
-            attempt.outcome = "unclean"
-            attempt.detail = "it changed files after its answer"
+        states.revise(attempt, work.get("unfinished", ""), lacked_space=self._lacked_space)
         origin = task.merge or self._run.base
         has_result = states.has_result(attempt)
         commit = attempt.commit if has_result else origin
         comparison = self._repository.compare(origin, commit, self._run.options.check, self._run.folder)
         with self._store.editing_run() as run, self._store.editing(task.n) as stored:
             stored.history[-1] = attempt
-            if has_result or attempt.outcome == "no-change":
+            if states.replaces_result(attempt):
                 if not has_result or task.commit != task.start:
                     _keep(stored, "replaced", task.commit)
                 stored.commit = commit if has_result else ""

@@ -13,12 +13,34 @@ from typing import NamedTuple
 from fleettrio.runs.prompts import CONTINUE, repair_prompt
 from fleettrio.runs.records import Attempt, Step, Task
 
-__all__ = ("OUTAGES", "begin", "close", "conclude", "end", "enter", "has_result", "requeue", "tell")
+__all__ = (
+    "OUTAGES",
+    "UNSENDABLE",
+    "answered",
+    "begin",
+    "close",
+    "conclude",
+    "end",
+    "enter",
+    "has_result",
+    "replaces_result",
+    "requeue",
+    "revise",
+    "tell",
+    "unanswered",
+)
 
 MAX_REPAIRS = 2
 MAX_CONTINUATIONS = 3
 OUTAGES = ("usage-limit", "overloaded", "login", "credit", "agent-start")
 """The outcomes that concern a profile, and not the task."""
+UNSENDABLE = {
+    "no-such-recipient": "session-ended",
+    "recipient-gone": "session-ended",
+    "oversize": "oversize",
+    "key-conflict": "key-conflict",
+}
+"""The outcome of each refusal that sending again cannot cure."""
 _STEPS: dict[Step, tuple[str, str]] = {
     "prepare": ("working", "setup"),
     "work": ("working", "answer"),
@@ -33,27 +55,43 @@ class _Rule(NamedTuple):
     state: str
     has_result: bool = False
     """Whether the attempt's commit becomes the task's branch."""
+    is_empty: bool = False
+    """Whether the answer came without changes, so that the task loses an earlier branch."""
     is_repairable: bool = False
+    is_continued: bool = False
+    """Whether a denied request or a declined question can be its cause."""
     is_retried: bool = False
+    despite: tuple[str, ...] = ()
+    """Which of `reboot` and `disk-full` cannot be its cause. Any other that has occurred replaces the outcome."""
 
 
 _OUTCOMES = {
-    "passed": _Rule("passed", has_result=True),
+    "passed": _Rule("passed", has_result=True, despite=("disk-full",)),
     "unchecked": _Rule("unchecked", has_result=True),
-    "no-change": _Rule("no-change"),
+    "no-change": _Rule("no-change", is_empty=True),
     "check-failed": _Rule("check-failed", has_result=True, is_repairable=True),
     "check-error": _Rule("failed", has_result=True, is_repairable=True),
     "setup-error": _Rule("failed", is_repairable=True, is_retried=True),
     "unclean": _Rule("failed", is_repairable=True),
-    "cancelled": _Rule("cancelled"),
+    "worker-failed": _Rule("failed", is_retried=True, despite=("reboot",)),
+    "cancelled": _Rule("cancelled", despite=("disk-full",)),
+    **dict.fromkeys(("no answer", "error"), _Rule("failed", is_continued=True, is_retried=True)),
     **dict.fromkeys((*OUTAGES, "reboot", "disk-full", "mode-change"), _Rule("queued")),
 }
 _OTHER = _Rule("failed", is_retried=True)
-"""A timeout, or a reason of the bus."""
+"""A timeout, or another reason of the bus."""
+
+
+def _rule(outcome: str) -> _Rule:
+    return _OUTCOMES.get(outcome, _OTHER)
 
 
 def has_result(attempt: Attempt) -> bool:
-    return _OUTCOMES.get(attempt.outcome, _OTHER).has_result
+    return _rule(attempt.outcome).has_result
+
+
+def replaces_result(attempt: Attempt) -> bool:
+    return has_result(attempt) or _rule(attempt.outcome).is_empty
 
 
 def enter(task: Task, step: Step) -> None:
@@ -76,14 +114,39 @@ def tell(task: Task, prompt: str) -> None:
     enter(task, "work")
 
 
+def unanswered(attempt: Attempt, failure: str, boot: str) -> str:
+    """Return the outcome of a turn that has ended without an answer."""
+    return failure if attempt.boot == boot or "reboot" in _rule(failure).despite else "reboot"
+
+
+def answered(task: Task, commit: str, unclean: str, *, has_changes: bool, has_check: bool) -> None:
+    """Take the step that follows the snapshot of an answer."""
+    attempt = task.attempt
+    if attempt.problems and not (has_changes or unclean):
+        end(task, attempt.problems[-1], "it undid its work when it was asked to repair it")
+        return
+    attempt.commit = commit
+    if unclean:
+        _continue_or_end(task, "unclean", unclean)
+    elif has_changes and has_check:
+        enter(task, "check")
+    else:
+        end(task, "unchecked" if has_changes else "no-change", "")
+
+
 def conclude(task: Task, outcome: str, detail: str = "") -> None:
+    """Apply the outcome of a step, unless a cancellation may have cut the step short."""
+    _continue_or_end(task, "cancelled" if task.is_cancelled else outcome, detail)
+
+
+def _continue_or_end(task: Task, outcome: str, detail: str) -> None:
     """Give the model another turn if that may help, and otherwise end the attempt."""
     attempt = task.attempt
-    is_repairable = _OUTCOMES.get(outcome, _OTHER).is_repairable and attempt.step != "prepare"
-    if is_repairable and len(attempt.problems) < MAX_REPAIRS:
+    rule = _rule(outcome)
+    if rule.is_repairable and attempt.step != "prepare" and len(attempt.problems) < MAX_REPAIRS:
         attempt.problems.append(outcome)
         tell(task, repair_prompt(outcome, detail or task.output))
-    elif outcome in ("no answer", "error") and attempt.was_refused and attempt.continuations < MAX_CONTINUATIONS:
+    elif rule.is_continued and attempt.was_refused and attempt.continuations < MAX_CONTINUATIONS:
         attempt.continuations += 1
         tell(task, CONTINUE)
     else:
@@ -97,10 +160,20 @@ def end(task: Task, outcome: str, detail: str) -> None:
     enter(task, "end")
 
 
+def revise(attempt: Attempt, last_commit: str, *, lacked_space: bool) -> None:
+    """Correct an outcome once the agent has ended. `last_commit` has the files that it left."""
+    rule = _rule(attempt.outcome)
+    if lacked_space and "disk-full" not in rule.despite:
+        attempt.outcome = "disk-full"
+    elif rule.is_empty and last_commit != attempt.commit:
+        attempt.outcome = "unclean"
+        attempt.detail = "it changed files after its answer"
+
+
 def close(task: Task, max_attempts: int, now: int) -> None:
     """Give the task its next state, once its agent has ended and its work is saved."""
     attempt = task.attempt
-    rule = _OUTCOMES.get(attempt.outcome, _OTHER)
+    rule = _rule(attempt.outcome)
     attempt.ended_at = now
     attempt.is_counted = rule.state != "queued"
     task.state = rule.state

@@ -61,7 +61,7 @@ def excuse_attempts(store: RunStore) -> None:
             attempt.boot = attempt.boot and _OTHER_BOOT
             has_checkout = (store.folder / "checkouts" / attempt.agent).exists()
             if attempt.step == "work" or (attempt.step == "snapshot" and not has_checkout):
-                states.conclude(task, "reboot", "its host was restored, moved or uninstalled")
+                states.end(task, "reboot", "its host was restored, moved or uninstalled")
 
 
 def leave_behind(store: RunStore) -> None:
