@@ -86,39 +86,69 @@ class Snapshotter:
         self._given = [commit for commit in (start.commit, start.merge) if commit]
         self._history = History(objects, git, self._given)
         self._problems = [_REBASING] * self._history.is_rebasing
+        self._side: dict[str, str] = {}
+        """The name of each commit that is kept beside the result."""
 
     def take(self, message: str) -> Snapshot:
-        git = self._git
-        start = self._start
-        history = self._history
-        parents = [*dict.fromkeys([history.head, *history.merging])] if history.head else self._given
-        nested = self._stage(start.tree if parents == self._given else parents[0])
-        tree = git("write-tree")
+        parents = self._parents()
+        nested = self._stage(self._start.tree if parents == self._given else parents[0])
+        tree = self._git("write-tree")
         commit = self._commit(tree, parents, message)
-        changes = git.changes("diff-tree", start.tree, tree, "--")
+
+        changes = self._git.changes("diff-tree", self._start.tree, tree, "--")
         withheld = self._private(commit) | self._links(changes, set(nested.values()))
-        lost = [given for given in self._given if given not in parents and not git.contains(commit, given)]
-        self._report(_REWRITTEN, lost)
-        side = {}
+        lost = self._lost(commit, parents)
         if nested:
-            stage(git, {*nested, *(folder.rstrip("/") for folder in nested.values())})
-            side[self._commit(git("write-tree"), [commit], message)] = "nested-repository"
-        if withheld or start.commit in lost:
-            side[commit] = "unclean"
-            git("read-tree", tree)
-            undo = (f"{one.old_mode} {one.old}\t{one.path}" for one in changes if one.path in withheld)
-            git("update-index", "-z", "--index-info", data=terminated(undo))
-            commit = self._commit(git("write-tree"), [start.commit] if start.merge in lost else self._given, message)
-        elsewhere = history.side_work([commit, *side])
+            self._set_nested_aside(nested, commit, message)
+        if withheld or self._start.commit in lost:
+            self._side[commit] = "unclean"
+            commit = self._rebuild(tree, [one for one in changes if one.path in withheld], lost, message)
+
+        elsewhere = self._history.side_work([commit, *self._side])
         if not changes:
-            self._report(_ELSEWHERE, {*elsewhere.values(), *linked_worktrees(git.cwd)} - {""})
-        if not changes and not start.merge and commit != start.commit:  # its commits cancel out
-            side[commit] = ""
-            commit = start.commit
-        side |= elsewhere
-        for tip in {history.head, *side} - {"", start.commit}:
+            self._report(_ELSEWHERE, {*elsewhere.values(), *linked_worktrees(self._git.cwd)} - {""})
+            commit = self._without_empty_history(commit)
+        self._side |= elsewhere
+        self._keep_side_work()
+        return Snapshot(commit, " ".join(self._problems), _labelled(self._side))
+
+    def _parents(self) -> list[str]:
+        """Return the parents that the agent's next commit would have."""
+        if not self._history.head:
+            return self._given
+        return [*dict.fromkeys([self._history.head, *self._history.merging])]
+
+    def _lost(self, commit: str, parents: list[str]) -> list[str]:
+        """Return the commits with which the task started, and from which `commit` does not descend."""
+        lost = [given for given in self._given if given not in parents and not self._git.contains(commit, given)]
+        self._report(_REWRITTEN, lost)
+        return lost
+
+    def _set_nested_aside(self, nested: dict[str, str], parent: str, message: str) -> None:
+        """Commit the files of nested repositories as side work."""
+        folders = {folder.rstrip("/") for folder in nested.values()}
+        stage(self._git, {*nested, *folders})
+        commit = self._commit(self._git("write-tree"), [parent], message)
+        self._side[commit] = "nested-repository"
+
+    def _rebuild(self, tree: str, withheld: list[Change], lost: list[str], message: str) -> str:
+        """Commit `tree` directly on the start, without the withheld changes and the agent's own commits."""
+        self._git("read-tree", tree)
+        undo = (f"{one.old_mode} {one.old}\t{one.path}" for one in withheld)
+        self._git("update-index", "-z", "--index-info", data=terminated(undo))
+        parents = [self._start.commit] if self._start.merge in lost else self._given
+        return self._commit(self._git("write-tree"), parents, message)
+
+    def _without_empty_history(self, commit: str) -> str:
+        """Return the result of work that changes no file. Commits that cancel out become side work."""
+        if self._start.merge or commit == self._start.commit:
+            return commit
+        self._side[commit] = ""
+        return self._start.commit
+
+    def _keep_side_work(self) -> None:
+        for tip in {self._history.head, *self._side} - {"", self._start.commit}:
             self._objects.keep(tip)
-        return Snapshot(commit, " ".join(self._problems), _labelled(side))
 
     def _report(self, problem: str, names: Collection[str]) -> None:
         if names:
