@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.runs.records import Step
+from fleettrio.runs.model.records import Step
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import clean_environment
 from tests.support.e2e.teams import new_project

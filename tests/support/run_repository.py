@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 
-from fleettrio.runs.repository import Repository
+from fleettrio.runs.git.repository import Repository
 from fleettrio.schema.runs import RunOptions, RunRequest
 
 FILES = r"""

@@ -1,9 +1,9 @@
 """Store a run on a host as if it had happened. The daemon starts no runner until it next looks at its runs."""
 
-from fleettrio.runs import edits
-from fleettrio.runs.records import Attempt, now_ms
-from fleettrio.runs.repository import Repository
-from fleettrio.runs.store import RunStore
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host import edits
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.model.records import Attempt, now_ms
 from fleettrio.schema.runs import Combined, NewTask, RunOptions, RunProfile, RunRequest
 
 

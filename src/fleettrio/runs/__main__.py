@@ -13,8 +13,8 @@ from pathlib import Path
 
 from fleettrio._util.locks import take_lock
 from fleettrio.config.paths import resolve_paths
-from fleettrio.runs.runner import Runner
-from fleettrio.runs.store import RunStore
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.runner.main import Runner
 
 
 def main() -> None:

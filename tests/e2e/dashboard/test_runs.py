@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from fleettrio.runs.records import Task
+from fleettrio.runs.model.records import Task
 from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.attention import manage
 from tests.support.e2e.teams import new_project

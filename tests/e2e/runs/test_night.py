@@ -8,7 +8,7 @@ import pytest
 from fleettrio._util.processes import is_running
 from fleettrio.daemon.api.runs.runners import KEEP_MS
 from fleettrio.errors import FAILED
-from fleettrio.runs.store import RunStore, run_folders
+from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.teams import grant, new_project

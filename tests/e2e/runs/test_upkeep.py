@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from fleettrio._util.processes import is_running
-from fleettrio.runs.store import RunStore, run_folders
+from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until

@@ -12,7 +12,7 @@ def install(folder, seed):
     import random
     import threading
 
-    from fleettrio.runs.store import RunStore
+    from fleettrio.runs.host.store import RunStore
 
     chance = random.Random(f"{seed}-{len(os.listdir(folder))}")
     transaction = RunStore.transaction

@@ -17,7 +17,7 @@ from fleettrio.core.notify.attention import NotificationLimit
 from fleettrio.daemon.api import app
 from fleettrio.daemon.api.agents.delegates import Delegates
 from fleettrio.daemon.api.messages.wait import WaitMethods
-from fleettrio.runs.agents import DECIDE, Agent, AgentError
+from fleettrio.runs.runner.agents import DECIDE, Agent, AgentError
 from fleettrio.schema.runs import RunOptions
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import FOREIGN_OPERATOR

@@ -9,12 +9,14 @@ import pytest
 
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import FAILED
-from fleettrio.runs import attempts, edits, packing, runner, views
-from fleettrio.runs.agents import Progress
-from fleettrio.runs.availability import Availability
-from fleettrio.runs.records import now_ms
-from fleettrio.runs.repository import Repository
-from fleettrio.runs.store import RunStore
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host import edits, packing, views
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.model.records import now_ms
+from fleettrio.runs.runner import attempts
+from fleettrio.runs.runner import main as runner
+from fleettrio.runs.runner.agents import Progress
+from fleettrio.runs.runner.availability import Availability
 from fleettrio.schema.runs import NewTask, PackRun, RunOptions, RunProfile, RunRequest
 from fleettrio.testing.waiting import wait_until
 from tests.support.repositories import Repo

@@ -271,7 +271,7 @@ def test_unreadable_and_read_only_files_are_saved_and_removed(run):
     sh(run.path, "chmod 0 a src new/in/f new/in; chmod 500 new deps/in tests .git .")
     program = f"""if True:
         import os, pathlib
-        from fleettrio.runs.repository import Repository
+        from fleettrio.runs.git.repository import Repository
         checkout = Repository(pathlib.Path({str(run.folder)!r})).checkout("one")
         assert not os.access(checkout.path / "a", os.R_OK)
         snapshot = checkout.snapshot("x")

@@ -12,7 +12,7 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.daemon.launch.sandbox import agent_command
 from fleettrio.errors import ConfigError
-from fleettrio.runs.workspace import wrapper_for
+from fleettrio.runs.runner.workspace import wrapper_for
 from fleettrio.testing.waiting import wait_until
 from tests.support.run_repository import RunRepository, make_source
 

@@ -8,7 +8,7 @@ import pytest
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.projects.packs import opened
 from fleettrio.errors import FAILED
-from fleettrio.runs.fetching import fetch_run
+from fleettrio.runs.laptop.fetching import fetch_run
 from fleettrio.schema.files import Downloaded
 from fleettrio.schema.runs import Combined, PackedRun, RunOptions, RunSummary, RunView
 from tests.support.repositories import Repo

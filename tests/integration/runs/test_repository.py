@@ -9,7 +9,7 @@ import pytest
 
 from fleettrio.attachments.base import FileError
 from fleettrio.errors import FleetTrioError
-from fleettrio.runs.repository import Repository
+from fleettrio.runs.git.repository import Repository
 from fleettrio.schema.runs import Changes
 from tests.support.run_repository import RunRepository, make_source, sh
 

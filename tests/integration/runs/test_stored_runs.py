@@ -6,8 +6,8 @@ import pytest
 
 from fleettrio.daemon.api.attention import methods
 from fleettrio.errors import FAILED
-from fleettrio.runs.records import Task
-from fleettrio.runs.store import run_folders
+from fleettrio.runs.host.store import run_folders
+from fleettrio.runs.model.records import Task
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.attention import NOTIFYING, items, manage, notified, wait_item
 from tests.support.e2e.calls import attach, call, send, take

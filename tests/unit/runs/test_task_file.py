@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from fleettrio.runs.task_file import TaskFileError, read_tasks
+from fleettrio.runs.reading.task_file import TaskFileError, read_tasks
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT
 
 SPRINT = """# Sprint 14

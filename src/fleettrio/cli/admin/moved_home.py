@@ -110,8 +110,8 @@ def follow_move(paths: Paths) -> None:
 
 def _restart_attempts(paths: Paths) -> None:
     """Have each runner replace its agents, which can no longer reach the daemon."""
-    from fleettrio.runs.store import RunStore, run_folders
-    from fleettrio.runs.upkeep import excuse_attempts
+    from fleettrio.runs.host.store import RunStore, run_folders
+    from fleettrio.runs.host.upkeep import excuse_attempts
 
     for folder in run_folders(paths.runs_dir):
         with contextlib.suppress(FleetTrioError):  # a damaged run must not keep the daemon from starting

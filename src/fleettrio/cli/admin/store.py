@@ -36,8 +36,8 @@ from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import HostKeyFile, read_host_key
 from fleettrio.ids import short_id
-from fleettrio.runs.store import run_folders
-from fleettrio.runs.upkeep import end_agents
+from fleettrio.runs.host.store import run_folders
+from fleettrio.runs.host.upkeep import end_agents
 
 __all__ = ("backup", "fix_store", "restore")
 

@@ -32,9 +32,9 @@ from fleettrio.identity.keys import read_host_key
 from fleettrio.integrations import reply_spool
 from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
-from fleettrio.runs.store import RunStore, run_folders, stored_runs
-from fleettrio.runs.upkeep import describe, end_agents, leave_behind
-from fleettrio.runs.worktree_files import delete
+from fleettrio.runs.git.worktree_files import delete
+from fleettrio.runs.host.store import RunStore, run_folders, stored_runs
+from fleettrio.runs.host.upkeep import describe, end_agents, leave_behind
 from fleettrio.ssh.links import read_links
 from fleettrio.ssh.shell import Login
 

@@ -23,7 +23,7 @@ from fleettrio.cli.messages.batch_summary import name_lines
 from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, read_batches
 from fleettrio.client.line_keys import LineKeys
 from fleettrio.limits import MAX_POLL_S
-from fleettrio.runs.task_file import Item, Layout, TaskFileError, is_record, read_layout, read_line
+from fleettrio.runs.reading.task_file import Item, Layout, TaskFileError, is_record, read_layout, read_line
 
 __all__ = ("KeyedTask", "TaskInput", "Tasks")
 

@@ -17,7 +17,7 @@ from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.common.transfer import progress_bar
 from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.view import as_document, print_run, print_task, status_of
-from fleettrio.runs.fetching import fetch_run
+from fleettrio.runs.laptop.fetching import fetch_run
 from fleettrio.schema.runs import ChangeTask, OneTask, RunSummary, TaskDetail
 
 __all__ = ("review", "show_review")

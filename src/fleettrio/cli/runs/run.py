@@ -31,10 +31,10 @@ from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.view import as_document, counted, print_quoted, status_of
 from fleettrio.deploy.downloads.tmux import ensure_tmux
 from fleettrio.errors import FleetTrioError
-from fleettrio.runs.fetching import read_run
-from fleettrio.runs.finding import forget
-from fleettrio.runs.sending import RunPlan, run_name, send_run, start_run
-from fleettrio.runs.task_file import TaskFile, TaskFileError, read_tasks
+from fleettrio.runs.laptop.fetching import read_run
+from fleettrio.runs.laptop.finding import forget
+from fleettrio.runs.laptop.sending import RunPlan, run_name, send_run, start_run
+from fleettrio.runs.reading.task_file import TaskFile, TaskFileError, read_tasks
 from fleettrio.schema.runs import MAX_REQUEST_BYTES, OneRun, PreparedRun, RunOptions, RunView, StartedRun
 
 __all__ = ("run",)

@@ -20,7 +20,7 @@ from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonMissing
 from fleettrio.client.link import RECONNECT_S
 from fleettrio.config.paths import resolve_paths
 from fleettrio.identity.host import load_fleet
-from fleettrio.runs.finding import find_run
+from fleettrio.runs.laptop.finding import find_run
 from fleettrio.schema.runs import RunSummary, RunView, ShowRun
 
 __all__ = ("Session",)

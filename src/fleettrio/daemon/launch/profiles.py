@@ -11,7 +11,7 @@ from fleettrio.core.model.rows import Spawnable
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import DEFAULT_HARNESSES, HARNESSES
-from fleettrio.runs.records import RunError
+from fleettrio.runs.model.records import RunError
 from fleettrio.schema.runs import RunProfile
 from fleettrio.transports.conversations import at_spawn
 from fleettrio.transports.process import find_program

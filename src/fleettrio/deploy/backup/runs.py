@@ -22,10 +22,10 @@ import msgspec
 
 from fleettrio._util.files import make_folder, sync_files, sync_folder
 from fleettrio.errors import FleetTrioError
-from fleettrio.runs.records import RunError
-from fleettrio.runs.store import DATABASE, RunStore, run_folders
-from fleettrio.runs.upkeep import describe, excuse_attempts
-from fleettrio.runs.worktree_files import delete
+from fleettrio.runs.git.worktree_files import delete
+from fleettrio.runs.host.store import DATABASE, RunStore, run_folders
+from fleettrio.runs.host.upkeep import describe, excuse_attempts
+from fleettrio.runs.model.records import RunError
 
 __all__ = ("restore_runs", "save_runs")
 

@@ -28,7 +28,7 @@ from fleettrio.identity.keys import make_host_key, make_operator_token, read_hos
 from fleettrio.identity.owner import add_host, create_fleet, remove_host
 from fleettrio.identity.private_files import write_private
 from fleettrio.identity.rotation import next_key
-from fleettrio.runs.store import RunStore
+from fleettrio.runs.host.store import RunStore
 from fleettrio.wire.fleet import DEFAULT_GRANTS, HostKey
 from tests.support.e2e.teams import new_project
 from tests.support.store_damage import PAGE_BYTES, alter, zero_page

@@ -24,8 +24,8 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.deploy.services.catalogue import platform_manager
 from fleettrio.errors import USAGE, FleetTrioError
-from fleettrio.runs import edits, packing, views
-from fleettrio.runs.repository import Repository
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host import edits, packing, views
 from fleettrio.schema import Done, runs
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
 from fleettrio.schema.projects import UploadProject

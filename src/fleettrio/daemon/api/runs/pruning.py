@@ -6,8 +6,8 @@ import trio
 
 from fleettrio.daemon.api.runs.runners import Runners
 from fleettrio.errors import FleetTrioError
-from fleettrio.runs.store import RunStore, run_folders
-from fleettrio.runs.upkeep import describe
+from fleettrio.runs.host.store import RunStore, run_folders
+from fleettrio.runs.host.upkeep import describe
 from fleettrio.schema import Orphan
 
 __all__ = ("prune_runs",)

@@ -17,9 +17,9 @@ from fleettrio.daemon.api.agents.delegates import Delegates
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import HostId
-from fleettrio.runs.records import Run, RunError, now_ms
-from fleettrio.runs.store import RunStore, run_folders, stored_runs
-from fleettrio.runs.views import summary, unreadable
+from fleettrio.runs.host.store import RunStore, run_folders, stored_runs
+from fleettrio.runs.host.views import summary, unreadable
+from fleettrio.runs.model.records import Run, RunError, now_ms
 from fleettrio.schema.runs import RunSummary
 
 __all__ = ("Runners",)

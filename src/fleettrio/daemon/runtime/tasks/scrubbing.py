@@ -21,8 +21,8 @@ from fleettrio.daemon.store.files.blobs import BlobId
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid
 from fleettrio.integrations import reply_spool
-from fleettrio.runs.records import RunError
-from fleettrio.runs.upkeep import erase_tasks
+from fleettrio.runs.host.upkeep import erase_tasks
+from fleettrio.runs.model.records import RunError
 from fleettrio.transports.child_process import ChildProcess
 from fleettrio.transports.process import erase_output
 from fleettrio.wire.files import contents_of

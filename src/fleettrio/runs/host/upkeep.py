@@ -7,10 +7,11 @@ from pathlib import Path
 
 from fleettrio._util.process_trees import end_tree
 from fleettrio._util.shell_commands import end_commands
-from fleettrio.runs import edits, states, views
-from fleettrio.runs.objects import write_durably
-from fleettrio.runs.records import Run, RunError
-from fleettrio.runs.store import RunStore, run_folders
+from fleettrio.runs.git.objects import write_durably
+from fleettrio.runs.host import edits, views
+from fleettrio.runs.host.store import RunStore, run_folders
+from fleettrio.runs.model import states
+from fleettrio.runs.model.records import Run, RunError
 
 __all__ = ("describe", "end_agents", "erase_tasks", "excuse_attempts", "leave_behind")
 

@@ -15,9 +15,9 @@ from collections.abc import Collection
 from pathlib import Path
 
 from fleettrio._util.files import read_regular
-from fleettrio.runs.git import Change, Git, GitError, lines
-from fleettrio.runs.objects import Objects
-from fleettrio.runs.worktree_files import files_below, mode_of
+from fleettrio.runs.git.command import Change, Git, GitError, lines
+from fleettrio.runs.git.objects import Objects
+from fleettrio.runs.git.worktree_files import files_below, mode_of
 
 __all__ = ("History", "linked_worktrees")
 

@@ -9,8 +9,8 @@ import msgspec
 
 from fleettrio._util.answers import shorten
 from fleettrio.errors import FAILED, WAITING
-from fleettrio.runs.records import SUCCEEDED, Run, Task
-from fleettrio.runs.store import DATABASE, RunStore, is_disk_full
+from fleettrio.runs.host.store import DATABASE, RunStore, is_disk_full
+from fleettrio.runs.model.records import SUCCEEDED, Run, Task
 from fleettrio.schema.runs import AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail
 
 __all__ = ("UNREADABLE", "bounded", "combined_branch", "detail", "page", "refs", "summary", "unreadable")

@@ -7,11 +7,11 @@ import functools
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from fleettrio.runs.records import SUCCEEDED, Run
-from fleettrio.runs.repository import Repository
-from fleettrio.runs.store import RunStore
-from fleettrio.runs.views import combined_branch
-from fleettrio.runs.workspace import Verdict, Workspace
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.host.views import combined_branch
+from fleettrio.runs.model.records import SUCCEEDED, Run
+from fleettrio.runs.runner.workspace import Verdict, Workspace
 from fleettrio.schema.runs import Combined
 
 __all__ = ("Part", "combine", "merge_in_order", "parts_of")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fleettrio._util.answers import fit_answer
-from fleettrio.runs.records import Task
+from fleettrio.runs.model.records import Task
 from fleettrio.schema.runs import RunOptions
 
 __all__ = ("CONTINUE", "first_prompt", "repair_prompt")

@@ -15,14 +15,14 @@ from fleettrio._util.shell_commands import end_commands
 from fleettrio.client.errors import ClientError
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
-from fleettrio.runs.agents import AgentError
-from fleettrio.runs.attempts import Slot
-from fleettrio.runs.availability import Availability, Obstacle
-from fleettrio.runs.combining import combine
-from fleettrio.runs.records import UNFINISHED
-from fleettrio.runs.repository import Repository
-from fleettrio.runs.store import RunStore, is_disk_full
-from fleettrio.runs.workspace import Workspace
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.store import RunStore, is_disk_full
+from fleettrio.runs.model.records import UNFINISHED
+from fleettrio.runs.runner.agents import AgentError
+from fleettrio.runs.runner.attempts import Slot
+from fleettrio.runs.runner.availability import Availability, Obstacle
+from fleettrio.runs.runner.combining import combine
+from fleettrio.runs.runner.workspace import Workspace
 
 __all__ = ("Runner",)
 

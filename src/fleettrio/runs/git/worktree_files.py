@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
 from fleettrio._util.files import remove_tree
-from fleettrio.runs.git import Git, GitError, terminated
+from fleettrio.runs.git.command import Git, GitError, terminated
 
 __all__ = ("Listing", "delete", "digest", "files_below", "mode_of", "permit", "stage")
 

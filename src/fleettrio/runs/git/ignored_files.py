@@ -25,9 +25,9 @@ from fleettrio._util.files import locked
 from fleettrio._util.git import CACHE_MARKS, CACHES
 from fleettrio.attachments.likely_secrets import OVERLAP, by_content, by_name
 from fleettrio.attachments.omissions import name_list
-from fleettrio.runs.git import Git
-from fleettrio.runs.objects import Objects, write_durably
-from fleettrio.runs.worktree_files import digest, mode_of, permit, stage
+from fleettrio.runs.git.command import Git
+from fleettrio.runs.git.objects import Objects, write_durably
+from fleettrio.runs.git.worktree_files import digest, mode_of, permit, stage
 
 __all__ = ("IgnoredFiles",)
 

@@ -16,8 +16,8 @@ from fleettrio.config.sandbox import checkout_mounts, sandboxed
 from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import HARNESSES
-from fleettrio.runs.repository import Repository
-from fleettrio.runs.store import RunStore, is_disk_full
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.store import RunStore, is_disk_full
 
 __all__ = ("Verdict", "Workspace", "require_space", "wrapper_for")
 

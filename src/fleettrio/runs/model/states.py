@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from fleettrio.runs.prompts import CONTINUE, repair_prompt
-from fleettrio.runs.records import Attempt, Step, Task
+from fleettrio.runs.model.prompts import CONTINUE, repair_prompt
+from fleettrio.runs.model.records import Attempt, Step, Task
 
 __all__ = (
     "OUTAGES",

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from fleettrio._util.files import make_folder, sync_folder, write_atomic
 from fleettrio._util.usertext import escaped
-from fleettrio.runs.git import Git
+from fleettrio.runs.git.command import Git
 
 __all__ = ("BRANCH", "Objects", "write_durably")
 

@@ -21,12 +21,12 @@ import msgspec
 
 from fleettrio._util.files import locked, make_folder, sync_files
 from fleettrio.attachments.likely_secrets import secret_values
-from fleettrio.runs.git import Git, GitError, lines
-from fleettrio.runs.history import linked_worktrees
-from fleettrio.runs.ignored_files import IgnoredFiles
-from fleettrio.runs.objects import Objects, write_durably
-from fleettrio.runs.snapshots import Snapshot, Snapshotter, Start, folders_of
-from fleettrio.runs.worktree_files import Listing, delete, digest, files_below, mode_of, permit, stage
+from fleettrio.runs.git.command import Git, GitError, lines
+from fleettrio.runs.git.history import linked_worktrees
+from fleettrio.runs.git.ignored_files import IgnoredFiles
+from fleettrio.runs.git.objects import Objects, write_durably
+from fleettrio.runs.git.snapshots import Snapshot, Snapshotter, Start, folders_of
+from fleettrio.runs.git.worktree_files import Listing, delete, digest, files_below, mode_of, permit, stage
 
 __all__ = ("Checkout", "Snapshot", "begin_merge")
 

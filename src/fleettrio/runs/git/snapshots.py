@@ -15,10 +15,10 @@ import msgspec
 
 from fleettrio.attachments.omissions import name_list
 from fleettrio.attachments.scratch_repository import SUBMODULE
-from fleettrio.runs.git import Change, Git, lines, terminated
-from fleettrio.runs.history import History, linked_worktrees
-from fleettrio.runs.objects import Objects
-from fleettrio.runs.worktree_files import Listing, digest, mode_of, stage
+from fleettrio.runs.git.command import Change, Git, lines, terminated
+from fleettrio.runs.git.history import History, linked_worktrees
+from fleettrio.runs.git.objects import Objects
+from fleettrio.runs.git.worktree_files import Listing, digest, mode_of, stage
 
 __all__ = ("Snapshot", "Snapshotter", "Start", "folders_of")
 

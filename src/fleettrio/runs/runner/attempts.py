@@ -1,4 +1,4 @@
-"""Carry out the steps of `runs.states` with one agent. Each is safe to repeat, and ends by storing the next."""
+"""Carry out the steps of `runs.model.states` with one agent. Each is safe to repeat, and ends by storing the next."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from collections.abc import Callable
 from fleettrio._util.answers import shorten
 from fleettrio._util.processes import boot_id
 from fleettrio.config.paths import Paths
-from fleettrio.runs import states
-from fleettrio.runs.agents import Agent, AgentError, Progress
-from fleettrio.runs.availability import Availability, Obstacle
-from fleettrio.runs.combining import merge_in_order, parts_of
-from fleettrio.runs.prompts import first_prompt
-from fleettrio.runs.records import Attempt, RunError, Step, Task, now_ms
-from fleettrio.runs.repository import Repository
-from fleettrio.runs.store import RunStore, is_disk_full
-from fleettrio.runs.views import bounded
-from fleettrio.runs.workspace import Workspace
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.store import RunStore, is_disk_full
+from fleettrio.runs.host.views import bounded
+from fleettrio.runs.model import states
+from fleettrio.runs.model.prompts import first_prompt
+from fleettrio.runs.model.records import Attempt, RunError, Step, Task, now_ms
+from fleettrio.runs.runner.agents import Agent, AgentError, Progress
+from fleettrio.runs.runner.availability import Availability, Obstacle
+from fleettrio.runs.runner.combining import merge_in_order, parts_of
+from fleettrio.runs.runner.workspace import Workspace
 from fleettrio.schema.runs import MAX_TEXT, RunAgent
 
 __all__ = ("Slot",)

@@ -15,10 +15,10 @@ import msgspec
 
 from fleettrio._util.files import make_folder, remove_tree, sync_folder
 from fleettrio.errors import USAGE
-from fleettrio.runs import states
-from fleettrio.runs.records import UNFINISHED, Run, RunError, Task
-from fleettrio.runs.repository import Repository
-from fleettrio.runs.store import RunStore, stored_runs
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.store import RunStore, stored_runs
+from fleettrio.runs.model import states
+from fleettrio.runs.model.records import UNFINISHED, Run, RunError, Task
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, Combined, RunAgent, RunProfile, RunRequest, StartedRun
 from fleettrio.states import ERASED_TEXT
 

@@ -22,10 +22,10 @@ from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.packing import Limit
 from fleettrio.attachments.scratch_repository import UNFILTER, ScratchRepository
-from fleettrio.runs.checkout import Checkout, begin_merge
-from fleettrio.runs.git import Git, GitError, lines
-from fleettrio.runs.objects import Objects
-from fleettrio.runs.worktree_files import delete, files_below
+from fleettrio.runs.git.checkout import Checkout, begin_merge
+from fleettrio.runs.git.command import Git, GitError, lines
+from fleettrio.runs.git.objects import Objects
+from fleettrio.runs.git.worktree_files import delete, files_below
 from fleettrio.schema.runs import Changes, RunRequest
 from fleettrio.wire.causal import is_tree_path
 

@@ -22,8 +22,8 @@ from fleettrio.attachments.projects.sending import folder_in, limit_of, offer_pr
 from fleettrio.attachments.scope import project_scope
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.attachments.snapshot import Snapshot, omissions_of
-from fleettrio.runs.finding import KnownRun, known_runs, remember
-from fleettrio.runs.task_file import TaskFile
+from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
+from fleettrio.runs.reading.task_file import TaskFile
 from fleettrio.schema.projects import ImportProject
 from fleettrio.schema.runs import (
     MAX_REQUEST_BYTES,

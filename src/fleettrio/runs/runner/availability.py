@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection
 from typing import NamedTuple
 
-from fleettrio.runs.states import OUTAGES
+from fleettrio.runs.model.states import OUTAGES
 
 __all__ = ("Availability", "Obstacle")
 

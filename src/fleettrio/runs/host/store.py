@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from fleettrio._util.files import SQLITE_DURABILITY, list_names
-from fleettrio.runs.records import Run, RunError, Task
+from fleettrio.runs.model.records import Run, RunError, Task
 
 __all__ = ("DATABASE", "RunStore", "is_disk_full", "run_folders", "stored_runs")
 

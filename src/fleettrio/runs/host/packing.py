@@ -11,10 +11,10 @@ import msgspec
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.omissions import name_list
-from fleettrio.runs import views
-from fleettrio.runs.records import now_ms
-from fleettrio.runs.repository import Repository
-from fleettrio.runs.store import RunStore
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host import views
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.model.records import now_ms
 from fleettrio.schema.runs import PackedRun, PackRun
 
 __all__ = ("note_fetched", "pack")

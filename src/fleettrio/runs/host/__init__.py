@@ -1,0 +1,1 @@
+"""The runs that a host stores, and what its daemon and its commands do with them."""
