@@ -62,6 +62,8 @@ class _AgentState(msgspec.Struct):
     backoff_s: float = RETRY_FIRST_S
     wait_reason: str = ""
     since: WallMs = WallMs(0)
+    has_failed_write: bool = False
+    """Whether the last write passed the readiness check but wrote nothing, so that the next check proves nothing."""
     answered: Key | None = None
     """A message that the agent replied to before its injection finished."""
     counted: Key | None = None
@@ -69,6 +71,11 @@ class _AgentState(msgspec.Struct):
     may_have_screen_holds: bool = True
     problem: str = ""
     """Why the agent's program has failed, while it is away."""
+
+    def end_wait(self) -> None:
+        self.backoff_s = RETRY_FIRST_S
+        self.wait_reason = ""
+        self.has_failed_write = False
 
 
 class PushDelivery:
@@ -201,7 +208,8 @@ class PushDelivery:
                 return [*claim_actions, *ended, *self._next(gid, now)]
             case Hold():
                 return [*claim_actions, *self._next(gid, now)]
-        agent.backoff_s, agent.wait_reason = RETRY_FIRST_S, ""
+        if not agent.has_failed_write:
+            agent.end_wait()
         stale = event.drift.note if event.drift else ""
         agent.written = (row.msg_id, gid)
         entity = self._roster.entities[gid]
@@ -290,8 +298,11 @@ class PushDelivery:
                     )
         if event.outcome == "nothing-written":
             self._agent(gid).written = None  # a hook may deliver it instead
+            self._agent(gid).has_failed_write = True
             self.not_ready(gid, detail, now)
             return actions
+        if (agent := self._agents.get(gid)) and agent.has_failed_write:
+            agent.end_wait()
         return [*actions, *self._next(gid, now)]
 
     def count_injection(self, gid: Gid) -> None:
@@ -334,7 +345,9 @@ class PushDelivery:
     def reattached(self, gid: Gid, now: Now) -> list[Action]:
         """Discard the reasons for waiting that applied to the agent's previous attachment."""
         if agent := self._agents.get(gid):
-            agent.backoff_s, agent.wait_reason, agent.since, agent.problem = RETRY_FIRST_S, "", WallMs(0), ""
+            agent.end_wait()
+            agent.since = WallMs(0)
+            agent.problem = ""
         return self.report_screen(gid, "", now)
 
     def forget(self, gid: Gid) -> None:
