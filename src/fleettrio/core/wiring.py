@@ -661,7 +661,14 @@ class Components:
             self.delegations,
         )
         self.stalls = Stalls(
-            self.roster, self.pools, self.outbox, self.timers, self.delegations, notify=self.alerts.on_stall
+            self.roster,
+            self.pools,
+            self.outbox,
+            self.inbox.ledger,
+            self.hold_reports,
+            self.timers,
+            self.delegations,
+            notify=self.alerts.on_stall,
         )
         self.activity = Activity(
             settings,

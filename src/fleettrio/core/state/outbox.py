@@ -280,6 +280,10 @@ class Outbox:
     def progress_detail(self, key: Key) -> str:
         return self._progress.get(key, ("", ""))[1]
 
+    def reported_hold(self, row: SentRow) -> tuple[str, str]:
+        """Return the reason and detail with which another host has last explained why a message is undelivered."""
+        return self._progress.get(row.key) or (row.reason if row.state is SentState.HELD else "", row.detail)
+
     def is_absent(self, row: SentRow) -> bool:
         """Return whether the recipient's host last reported that it has not received a message that is still wanted."""
         return row.state in WAITING_STATES and not row.recalling and self.progress_note(row.key) == "absent"

@@ -22,6 +22,11 @@ const messageButtons = (item) => [
   button("Mark read", "mark-read", reference(item)),
 ];
 
+function stallButton(item) {
+  if (item.target) return linkButton("Review", agentUrl(item.target), item.target);
+  return item.trace_id ? linkButton("Review", conversationUrl(item.trace_id), `the task for ${item.agent}`) : button("Show pool", "show-activity");
+}
+
 /** For each kind: the state that gives its badge a colour, the badge's label, and the buttons. */
 const KINDS = new Map(Object.entries({
   unreached: ["unknown", "unreached", () => null],
@@ -29,7 +34,7 @@ const KINDS = new Map(Object.entries({
   blocked: ["blocked", "blocked", (item) => linkButton("Review", agentUrl(item.agent), `the dialog of ${item.agent}`)],
   unavailable: ["blocked", "unavailable", resume],
   held: ["paused", "held", resume],
-  stalled: ["paused", "stalled", (item) => (item.target ? linkButton("Review", agentUrl(item.target), item.target) : button("Show pool", "show-activity"))],
+  stalled: ["paused", "stalled", stallButton],
   inactive: ["paused", "inactive", (item) => linkButton("Review", agentUrl(item.agent), `the task of ${item.agent}`)],
   run: ["working", "run", (item) => linkButton("Review", runUrl(item.id), `the run ${item.target}`)],
   unfetched: ["paused", "unfetched", () => null],

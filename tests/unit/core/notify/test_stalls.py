@@ -2,8 +2,12 @@
 
 import pytest
 
+from fleettrio.core.files.receiving import WAITING_FOR_FILES
+from fleettrio.core.inbound.push import RETRY_MAX_S
+from fleettrio.core.model import actions as do
+from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.notify.stalls import STALL_S
+from fleettrio.core.notify.stalls import STALL_S, StallCheckDue
 from fleettrio.core.outbound.pool import STALL_CHECK_S
 from fleettrio.daemon.api.admin.outage_checks import outage_warnings
 from tests.support.core.builders import agent
@@ -78,3 +82,86 @@ def test_connected_client_that_never_answers_its_pool_task_is_reported():
     assert warnings(pool) == []
     pool.other.wait(100 + NOTICED_S)
     assert (len(pool.alpha.notified), warnings(pool)) == (1, [("no-result", True)])
+
+
+def unready(why="no program", status="idle", unrecognised=False):
+    return lambda row: [ev.AgentNotReady(row.gid, row.msg_id, why, status, False, unrecognised)]
+
+
+def unwritten(row):
+    return [ev.AgentReserved(row.gid, row.msg_id), ev.Injected(row.gid, row.msg_id, "nothing-written", "process", "no")]
+
+
+def refuse(pool, seconds, events=None):
+    """Answer each delivery with `events`, and check for stalls after each. Return the number of deliveries."""
+    count = 0
+    for _ in range(int(seconds)):
+        for host in pool.world.hosts:
+            rows = [action.row for action in host.deliveries if isinstance(action, do.Reserve)]
+            host.deliveries.clear()
+            count += len(rows)
+            for event in (event for row in rows for event in (events or unready())(row)):
+                host.run(event, StallCheckDue())
+        pool.wait(1)
+        pool.alpha.run(StallCheckDue())
+    return count
+
+
+@pytest.mark.parametrize("address", ["only@alpha", "only@beta"])
+@pytest.mark.parametrize(
+    ("events", "reason"), [(unready(), "not-ready"), (unwritten, "not-ready"), (unready(unrecognised=True), "screen")]
+)
+def test_idle_agent_that_accepts_nothing_is_reported_until_it_does(address, events, reason):
+    pool = ModelPool(address, notify_on=("blocked",))
+    pool.alpha.send(address)
+    refuse(pool, STALL_S - 5, events)
+    assert (pool.alpha.notified, warnings(pool)) == ([], [])
+    assert refuse(pool, 20, events) <= 20 / RETRY_MAX_S
+    assert (len(pool.alpha.notified), warnings(pool)) == (1, [(reason, True)])
+    pool.only.take()
+    pool.wait(2)
+    assert warnings(pool) == []
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_pool_whose_members_accept_nothing_is_reported_once_although_its_task_moves(size):
+    pool = ModelPool(*("one@beta", "two@alpha", "three@beta")[:size], notify_on=("blocked",))
+    task = pool.send()
+    for seconds in (STALL_S + 10, 300):
+        refuse(pool, seconds)
+        assert (len(pool.alpha.notified), warnings(pool)) == (1, [("not-ready", True)])
+    pool.alpha.cancel(task)
+    assert warnings(pool) == []
+
+
+@pytest.mark.parametrize("host", ["alpha", "beta"])
+def test_held_task_is_reported_after_a_restart(host):
+    pool = ModelPool("only@beta", notify_on=("blocked",))
+    pool.send()
+    refuse(pool, 10)
+    pool.restart(getattr(pool, host))
+    refuse(pool, NOTICED_S)
+    assert (len(pool.alpha.notified), warnings(pool)) == (1, [("not-ready", True)])
+
+
+@pytest.mark.parametrize("events", [unready(status="working"), unready(WAITING_FOR_FILES)])
+def test_task_that_waits_for_a_turn_or_for_files_is_no_stall(events):
+    pool = ModelPool("only@beta", notify_on=("blocked",))
+    pool.send()
+    refuse(pool, STALL_S + 10, events)
+    assert (pool.alpha.notified, warnings(pool)) == ([], [])
+
+
+def test_queue_whose_oldest_task_keeps_leaving_is_no_stall():
+    pool = ModelPool("only@alpha", notify_on=("blocked",))
+    for task in [pool.alpha.send("only") for _ in range(3)]:
+        refuse(pool, STALL_S - 30)
+        pool.alpha.cancel(task)
+    assert pool.alpha.notified == []
+
+
+def test_pool_whose_only_member_is_blocked_before_it_accepts_its_task_is_reported():
+    pool = ModelPool("only@beta", notify_on=("blocked",))
+    pool.send()
+    refuse(pool, STALL_S + 10, unready(status="blocked"))
+    assert (len(pool.alpha.notified), warnings(pool)) == (1, [("no-member", True)])

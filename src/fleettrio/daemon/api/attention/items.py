@@ -155,9 +155,11 @@ class LocalItems:
                 host=self._me.host,
                 since=stalls.began(stall),
                 agent=stall.subject.partition(" ")[2],
+                msg_id=stall.task.msg_id if stall.task else "",
+                trace_id=stall.task.trace_id if stall.task else "",
                 target=stall.exited,
                 reason=stall.reason,
-                preview=f"{stall.text}; {stall.advice}",
+                preview=stall.cause or f"{stall.text}; {stall.advice}",
             )
 
     def _inactive(self) -> Iterator[AttentionItem]:

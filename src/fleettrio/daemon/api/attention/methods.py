@@ -147,6 +147,12 @@ def _is_rights_notice(item: AttentionItem) -> bool:
     return item.kind == "message" and item.agent == f"gateway@{item.host}" and item.preview.startswith(NEW_RIGHTS)
 
 
+def _cause(item: AttentionItem) -> str:
+    if item.kind == "held":
+        return item.trace_id
+    return item.msg_id if item.msg_id and item.kind != "stalled" else f"{item.kind} {item.agent}"
+
+
 def _listed(item: AttentionItem) -> Listed:
     return Listed(
         id=item.id,
@@ -155,6 +161,6 @@ def _listed(item: AttentionItem) -> Listed:
         host=HostId(item.host),
         agent=item.agent,
         reason=item.reason,
-        cause=item.trace_id if item.kind == "held" else item.msg_id or f"{item.kind} {item.agent}",
+        cause=_cause(item),
         text=f"{item.text}: {item.command}",
     )

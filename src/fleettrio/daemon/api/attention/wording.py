@@ -63,7 +63,8 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
         case "held":
             return f"{host} holds {item.count} message{'s' * (item.count != 1)} for {agent} ({reason})", resume
         case "stalled":
-            fix = f"relaunch {quote(item.target)}" if item.target else "list"
+            look = f"show {message}" if item.msg_id else "list"
+            fix = f"relaunch {quote(item.target)}" if item.target else look
             return f"tasks from {host} are stalled at {agent} ({reason})", fix
         case "run":
             return _run_words(item, here)

@@ -45,10 +45,8 @@ def hold_of(row: SentRow, gateway: Gateway, now: Now) -> Held | None:
         held = Held(*gateway.components.hold_reports.reason(queued, now), queued)
     elif row.to_host == gateway.settings.me.host:
         return None
-    elif note := gateway.outbox.progress_note(row.key):
-        held = Held(note, gateway.outbox.progress_detail(row.key))
     else:
-        held = Held(row.reason if row.state is SentState.HELD else "", row.detail)
+        held = Held(*gateway.outbox.reported_hold(row))
     return held if held.reason in _REASONS else None
 
 

@@ -9,7 +9,7 @@ from typing import Protocol, runtime_checkable
 import trio
 
 from fleettrio.core.notify.activity import ActivityCheckDue, ActivitySampled
-from fleettrio.core.notify.stalls import RecipientsAway
+from fleettrio.core.notify.stalls import StallCheckDue
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.ids import Gid, WallMs
@@ -29,7 +29,7 @@ class _WritesOutput(Protocol):
 
 
 async def watch_activity(executor: Executor) -> None:
-    """Look for tasks that wait for an inactive or exited agent, until cancelled. An idle host gets no event."""
+    """Look for tasks that are stalled or wait for an inactive agent, until cancelled. An idle host gets no event."""
     gateway = executor.gateway
     while True:
         await trio.sleep(CHECK_S)
@@ -39,8 +39,8 @@ async def watch_activity(executor: Executor) -> None:
                 await sample_activity(gid, executor)
         if busy or gateway.roster.inactive.since:
             await executor.handle(ActivityCheckDue())
-        if gateway.components.stalls.away_recipients(executor.clock.now()):
-            await executor.handle(RecipientsAway())
+        if gateway.components.stalls.needs_check(executor.clock.now()):
+            await executor.handle(StallCheckDue())
 
 
 async def sample_activity(gid: Gid, executor: Executor) -> None:
