@@ -1,7 +1,7 @@
 """Turn each of the daemon's messages into a prompt, and the program's updates into a result.
 
-ACP requires a turn's text to precede the response to its prompt only after a cancellation, and no pause proves that it
-has ended. So an answer is marked unless the program is known to keep that order, or has recorded the end of its text.
+ACP describes a turn's text as preceding the response to its prompt, but requires that only after a cancellation. The
+adapter assumes that order. Unless the program is known to keep it, the first answer waits longer for further text.
 Once a program has sent text later, all its answers are marked. If an answer has already left, its recipient is warned.
 """
 
@@ -50,10 +50,6 @@ LOST_FOR_MODEL = (
 )
 LOST_FOR_SENDER = "[new conversation: the agent's program restarted and could not restore its earlier one]"
 _MAY_BE_CUT = omission("the agent's program sends text after the end of its turns, so the end may be missing")
-_UNCONFIRMED = (
-    "the end may be missing, since {!r} is not known to send all its text before it ends a turn; if it does, add it to"
-    " clients.acp_ordered on its host"
-)
 _MAX_PROBLEM = 10_000
 _MAX_ERROR = 2_000
 """How much of the end of a failed turn's text is searched for an outage."""
@@ -201,20 +197,15 @@ class _Adapter:
             if reason not in _ORDINARY_STOPS and not self._answer.is_before_call:  # the text may be a provider's error
                 outage = outage or self._side.outage or classify(self._answer.text[-_MAX_ERROR:].strip())
                 problem = outage.text if outage and reason != "error" else problem
-            self._report(session, problem or self._side.problem, outage or self._side.outage)
+            self._report(problem or self._side.problem, outage or self._side.outage)
             self._sdk.release()
 
-    def _mark(self, session: Session) -> str:
-        """Return the mark for an answer whose end is in doubt, or ""."""
-        if self._sends_late:
-            return _MAY_BE_CUT
-        return "" if session.is_ordered or self._sdk.has_result else omission(_UNCONFIRMED.format(session.program))
-
     def _may_send_late(self, session: Session) -> bool:
-        is_untried = bool(self._mark(session)) and not (self._has_answered or self._is_cancelled or self._side.problem)
+        is_ordered = session.is_ordered or self._sdk.has_result
+        is_untried = not (is_ordered or self._has_answered or self._is_cancelled or self._side.problem)
         return is_untried or self._sends_late or self._has_late_text
 
-    def _report(self, session: Session, problem: str, outage: Outage | None) -> None:
+    def _report(self, problem: str, outage: Outage | None) -> None:
         """Write the turn's result. Text is not an answer if it only announced a call that was refused or failed."""
         answer, is_before_call = self._answer.text, self._answer.is_before_call
         if self._is_cancelled:
@@ -236,7 +227,7 @@ class _Adapter:
             self._answered = _Answered(self._task, self._asker, trio.current_time())
             self._has_answered = True
             self._sends_late |= self._has_late_text
-            answer += self._mark(session) if answer else ""
+            answer += _MAY_BE_CUT if answer and self._sends_late else ""
         record(f"[turn failed: {problem}]" if problem else "[turn ended]")
         answer = fit_answer(answer.encode("utf-8", "replace"), MAX_BODY_BYTES).decode()
         emit("result", text=answer, problem=shorten(problem.strip(), _MAX_PROBLEM), outage=outage)

@@ -222,8 +222,8 @@ class ClientsSection(msgspec.Struct, frozen=True):
     hours.
     """
     acp_ordered: tuple[str, ...] = ()
-    """The names of further ACP programs that send all their text before they end a turn, so that their answers need no
-    mark. A change applies when the program next starts."""
+    """The names of further ACP programs that send all their text before they end a turn, so that their first answer
+    does not wait 3 seconds for more. A change applies when the program next starts."""
 
 
 class RelaunchSection(msgspec.Struct, frozen=True):

@@ -109,6 +109,10 @@ def result(*turns):
     return results[-1]
 
 
+def answers(lines):
+    return [line["text"] for line in lines if line["type"] == "result"]
+
+
 RETRY = {"method": "_session/retrying", "params": {"sessionId": OWN, "category": "rate_limited", "detail": "429"}}
 
 
@@ -269,18 +273,22 @@ def test_late_text_marks_the_answers_or_warns_the_sender(steps, marks, warnings)
 
 
 @pytest.mark.parametrize(
-    ("earlier", "pause_s", "text"), [(0, 1.0, "Do not"), (0, 4.0, "Do"), (1, 1.0, "Do"), (3, 60.0, "Do")]
+    ("earlier", "pause_s", "text"), [(0, 1.0, "Do not" + MARK), (0, 4.0, "Do"), (1, 1.0, "Do"), (3, 60.0, "Do")]
 )
-def test_answer_of_an_unknown_program_is_marked_however_late_its_text(earlier, pause_s, text):
+def test_only_the_first_answer_of_an_unknown_program_waits_longer(earlier, pause_s, text):
     lines = run(*[[say("First"), end()]] * earlier, [say("Do"), end(), pause_s, say(" not")], is_ordered=False)
-    answer = [line["text"] for line in lines if line["type"] == "result"][-1]
-    assert (answer.splitlines()[0], has_omission(answer.encode())) == (text, True)
+    assert answers(lines) == ["First"] * earlier + [text]
     assert [line["to"] for line in lines if line["type"] == "told"] == [f"sender-{earlier + 1}"] * (text == "Do")
 
 
-def test_a_result_record_confirms_only_its_own_turn():
-    lines = run([say("First"), sdk(type="result"), end()], [say("Next"), end()], is_ordered=False)
-    assert [has_omission(line["text"].encode()) for line in lines if line["type"] == "result"] == [False, True]
+def test_an_unknown_program_is_marked_only_once_it_has_written_late():
+    on_time = [say("Yes"), end()]
+    lines = run(on_time, on_time, [say("Do"), end(), 1.0, say(" not")], on_time, is_ordered=False)
+    assert answers(lines) == ["Yes", "Yes", "Do", "Yes" + MARK]
+
+
+def test_a_result_record_spares_the_first_answer_its_wait():
+    assert answers(run([say("Do"), sdk(type="result"), end(), 1.0, say(" not")], is_ordered=False)) == ["Do"]
 
 
 def test_text_that_arrives_in_the_next_turn_warns_the_earlier_sender():
