@@ -4,7 +4,7 @@
 client is loaded on first use.
 """
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 TYPE_CHECKING = False  # importing `typing` would slow the hook down
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ import pytest
 from fleettrio.bench.releases import BUILD_FILES, RELEASES
 from fleettrio.testing.hosts import clean_environment
 from tests.architecture.sources import ROOT
-from tests.compat.releases import install_once, installed
+from tests.compat.releases import install_once, installed, peer
 from tests.support.e2e.shared_fleets import shared_fleets_stay_intact  # noqa: F401 - a fixture
 
 
@@ -34,9 +34,9 @@ def release_0_4():
     return installed("0.4")
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+@pytest.fixture(scope="module", params=[peer(release) for release in RELEASES])
 def released(request):
-    """Each release in turn. Select some with `since`, `before` or `parametrize("released", ["0.2"], indirect=True)`."""
+    """Each release in turn, as a `peer`. Select others with `since`, `before` or an indirect `parametrize`."""
     return installed(request.param)
 
 

@@ -2,6 +2,7 @@
 
 import fcntl
 import functools
+import importlib.metadata
 import shutil
 import sys
 from pathlib import Path
@@ -14,22 +15,30 @@ from fleettrio.testing.fleet import Fleet
 from tests.architecture.sources import ROOT
 
 BODY = "two lines\nwith ünïcode\n"
-SCHEMAS = {"0.1": 6, "0.2": 7, "0.3": 8, "0.4": 9}
+SCHEMAS = {"0.1": 6, "0.2": 7, "0.3": 8, "0.4": 9, "0.5": 9}
 """The store schema of each release."""
+LATEST = list(releases.RELEASES)[-1]
 BEFORE_0_3 = ("0.1", "0.2")
 """The releases without encryption, attachments, steering, calls, batches and replaced hosts."""
 
 
-def before(release):
+def peer(release, *values):
+    """Return the parameters of a case with a live peer. CI runs only those of the latest release."""
+    return pytest.param(release, *values, marks=() if release == LATEST else pytest.mark.release)
+
+
+def _with_each(selected, all_in_ci):
+    return pytest.mark.parametrize("released", [each if all_in_ci else peer(each) for each in selected], indirect=True)
+
+
+def before(release, *, all_in_ci=False):
     """Run a test with each release that predates this one."""
-    earlier = [each for each in releases.RELEASES if predates(each, release)]
-    return pytest.mark.parametrize("released", earlier, indirect=True)
+    return _with_each([each for each in releases.RELEASES if predates(each, release)], all_in_ci)
 
 
-def since(release):
-    """Run a test with this release and each later one."""
-    later = [each for each in releases.RELEASES if not predates(each, release)]
-    return pytest.mark.parametrize("released", later, indirect=True)
+def since(release, *, all_in_ci=False):
+    """Run a test with this release and each later one. Set `all_in_ci` for interfaces, stored data and runs."""
+    return _with_each([each for each in releases.RELEASES if not predates(each, release)], all_in_ci)
 
 
 def unpack(release, folder):
@@ -57,6 +66,11 @@ def installed(release):
     It is kept in the virtual environment, where later runs find it and the machines of a test network can read it.
     """
     return install_once(Path(sys.prefix, "releases", releases.RELEASES[release]), functools.partial(unpack, release))
+
+
+def version_of(installation):
+    (distribution,) = importlib.metadata.distributions(path=[str(installation)])
+    return distribution.version
 
 
 def mixed_fleet(broker, installation, *others, upgraded="alpha", **options):

@@ -32,6 +32,7 @@ def test_released_backup_restores_next_to_a_copy_of_the_keys(released, tmp_path)
         assert take_texts(new, reader) == {"saved": queued}
 
 
+@since("0.1", all_in_ci=True)
 def test_home_of_a_running_release_is_rebuilt_elsewhere(released, current, tmp_path):
     file = str(tmp_path / "backup.db")
     with machine("old") as old, machine("new") as new:
@@ -48,6 +49,7 @@ def test_home_of_a_running_release_is_rebuilt_elsewhere(released, current, tmp_p
         assert take_texts(new, reader) == {"saved": queued}
 
 
+@pytest.mark.release
 def test_released_managed_broker_is_rebuilt_with_its_logins(release_0_2, current, tmp_path):
     file = str(tmp_path / "backup.db")
     with machine("desk") as desk, machine("box") as box, machine("desk") as new:
@@ -67,7 +69,7 @@ def test_released_managed_broker_is_rebuilt_with_its_logins(release_0_2, current
         assert take_texts(new, reader) == {"hello": sent}
 
 
-@since("0.4")
+@since("0.4", all_in_ci=True)
 def test_release_restores_a_backup_that_has_runs(released, tmp_path):
     file = str(tmp_path / "backup.db")
     with machine("old") as old, machine("new") as new:

@@ -2,6 +2,8 @@
 
 import shutil
 
+import pytest
+
 from fleettrio.errors import FAILED
 from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, root_of
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
@@ -57,6 +59,7 @@ def test_parcels_at_every_stage_survive_an_upgrade_and_reach_a_released_peer(rel
         assert (alpha.status().refused, beta.status().refused) == ({}, {})
 
 
+@pytest.mark.release
 def test_released_courier_keeps_what_the_quota_refuses(release_0_2, tmp_path):
     def released(host, command):
         process = host.start(command, env={"PYTHONPATH": str(release_0_2)})
@@ -74,6 +77,7 @@ def test_released_courier_keeps_what_the_quota_refuses(release_0_2, tmp_path):
         assert far.bodies() == bodies
 
 
+@pytest.mark.release
 def test_courier_works_with_a_released_rendezvous_which_cannot_purge(release_0_2, tmp_path):
     with RendezvousProcess(
         tmp_path / "rendezvous", program=["env", f"PYTHONPATH={release_0_2}", *BRIDGE]

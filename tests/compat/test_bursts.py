@@ -1,6 +1,9 @@
-"""Hosts of every release exchange bursts with this one, which sends them no bundle."""
+"""Hosts of every release exchange bursts with this one, which sends no bundle to those before 0.5.0."""
 
-from tests.compat.releases import mixed_fleet, restart_with
+import pytest
+
+from fleettrio._util.versions import predates
+from tests.compat.releases import mixed_fleet, restart_with, version_of
 from tests.support.e2e.bursts import Bursts
 from tests.support.e2e.calls import wait_state
 
@@ -10,8 +13,11 @@ def test_bursts_arrive_in_order_in_both_directions(broker, released):
         for hosts in (("alpha", "beta"), ("beta", "alpha")):
             bursts = Bursts(fleet, *hosts, "reader")
             bursts.receive(bursts.send())
+            if not predates(version_of(released), "0.5"):
+                bursts.wait_bundled()
 
 
+@pytest.mark.release
 def test_bundle_that_a_downgraded_host_finds_can_be_resent(broker, release_0_4, current):
     with mixed_fleet(broker, current) as fleet:
         bursts = Bursts(fleet, "alpha", "beta", "reader")

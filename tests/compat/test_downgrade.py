@@ -6,7 +6,7 @@ from fleettrio.daemon.store.schema import backup_path
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import BODY, SCHEMAS, installed, restart_with
+from tests.compat.releases import BODY, SCHEMAS, installed, restart_with, since
 from tests.support.e2e.calls import attach, send, take_ids, wait_state
 from tests.support.e2e.workers import attach_fake_agent
 
@@ -61,12 +61,13 @@ def test_downgrade_repeats_no_task_and_no_scheduled_send(current, release, way):
         assert take_ids(host, reader, 0) == ([] if is_doubted else [late])
 
 
-def test_release_with_the_same_schema_needs_no_copy(release_0_4):
+@since("0.4", all_in_ci=True)
+def test_release_with_the_same_schema_needs_no_copy(released):
     with Fleet(None, "solo") as fleet:
         host = fleet["solo"]
         reader = attach(host, "reader")
         read = send(host, "reader", "read").msg_id
         assert take_ids(host, reader) == [read]
         queued = send(host, "reader", "queued").msg_id
-        restart_with(host, release_0_4)
+        restart_with(host, released)
         assert take_ids(host, reader) == [queued]

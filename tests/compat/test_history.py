@@ -34,7 +34,7 @@ def test_search_finds_what_a_release_indexed_in_another_form(released, current):
             assert [message.msg_id for message in call(alpha, "history", search=words).messages] == [wanted]
 
 
-@before("0.3")
+@before("0.3", all_in_ci=True)
 def test_search_finds_what_a_release_received(broker, released, current):
     with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]

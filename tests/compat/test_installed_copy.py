@@ -1,4 +1,4 @@
-"""The copy that `connect` of release 0.4.0 installed is recognised and upgraded. Nothing is downloaded."""
+"""The copy that `connect` of a release installed is recognised and upgraded. Nothing is downloaded."""
 
 import os
 import subprocess
@@ -8,6 +8,7 @@ import sysconfig
 from fleettrio import __version__
 from fleettrio.cli.ssh.sides import There
 from fleettrio.ssh.probe import probe
+from tests.compat.releases import since, version_of
 from tests.support.ssh.local import LocalLogin
 
 INSTALL = """
@@ -28,12 +29,13 @@ install.install(login, probe.probe(login), Reporter())
 """
 
 
-def test_released_copy_is_whole_and_becomes_the_previous_build(release_0_4, current, tmp_path):
+@since("0.4")
+def test_released_copy_is_whole_and_becomes_the_previous_build(released, current, tmp_path):
     box = LocalLogin(tmp_path)
     box.add_python_and_tmux()
     box.env["PYTHONPATH"] = sysconfig.get_path("purelib")
     builds = []
-    for installation, version in ((release_0_4, "0.4.0"), (current, __version__)):
+    for installation, version in ((released, version_of(released)), (current, __version__)):
         command = [sys.executable, "-P", "-c", INSTALL, tmp_path / "laptop", *box.argv()]
         subprocess.run(command, env={**os.environ, "PYTHONPATH": str(installation)}, cwd=box.home, check=True)
         machine = probe(box)

@@ -1,4 +1,9 @@
-"""The managed broker's folder, the invitations and the backups of release 0.2.0 work after an upgrade."""
+"""The managed broker's folder, the invitations and the backups of release 0.2.0 work after an upgrade.
+
+Each case starts RabbitMQ at least twice, so CI runs only that of the latest release.
+"""
+
+import pytest
 
 from fleettrio import __version__
 from fleettrio.testing.waiting import wait_until
@@ -7,6 +12,7 @@ from tests.support.e2e.calls import attach, send, take_texts, wait_state
 from tests.support.e2e.machines import free_port, invite, machine, move_home, stopped
 
 
+@pytest.mark.release
 def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(release_0_2, current, tmp_path):
     def assert_reaches_desk(host):
         wait_until("the reader is known", lambda: host.agent("reader@desk") and host.status().broker == "connected")
@@ -43,6 +49,7 @@ def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(rele
             assert host.status().version == "0.1.0"
 
 
+@pytest.mark.release
 def test_a_released_broker_folder_is_rebuilt_with_its_logins(release_0_2):
     with machine("desk") as desk, machine("old") as old:
         current = desk.env["PYTHONPATH"]

@@ -5,11 +5,9 @@ import pytest
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import mixed_fleet, since
-from tests.support.e2e.attention import items, wait_item
 from tests.support.e2e.calls import attach, call, send, take_ids, view, wait_injected, wait_state
 from tests.support.e2e.following import acknowledged_task, waited
 from tests.support.e2e.teams import PROFILE, grant, new_project, spawn_here, worktree_of, worktrees
-from tests.support.stored_runs import stored_run
 
 pytestmark = since("0.4")
 
@@ -75,11 +73,3 @@ def test_the_operators_messages_are_read_from_the_other_host(pair):
     note = send(far, f"human@{far.name}", token=attach(far, "writer")).msg_id
     taken = near.ok("inbox", "--take", "--host", far.name, "--json").json()["messages"]
     assert note in [message["msg_id"] for message in taken]
-
-
-def test_a_released_manager_lists_and_dismisses_a_finished_run(fleet, tmp_path):
-    stored_run(fleet["alpha"].paths, new_project(tmp_path))
-    item = wait_item(fleet["beta"], "run")
-    wait_until("its overview has the item", lambda: item.id in fleet["beta"].ok().out.decode())
-    fleet["beta"].ok("status", "--dismiss", item.id)
-    assert items(fleet["alpha"], "run") == []

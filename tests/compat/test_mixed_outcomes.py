@@ -2,11 +2,12 @@
 
 import pytest
 
+from fleettrio.bench.releases import RELEASES
 from fleettrio.core.model.topology import CONTROL
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.envelope import Kind
-from tests.compat.releases import mixed_fleet
+from tests.compat.releases import mixed_fleet, peer
 from tests.support.e2e.broker_admin import ExchangeTap
 from tests.support.e2e.calls import claim_holders, send, wait_state, wait_status_text
 from tests.support.e2e.workers import attach_fake_agent
@@ -14,7 +15,7 @@ from tests.support.e2e.workers import attach_fake_agent
 
 @pytest.mark.parametrize(
     ("released", "upgraded"),
-    [("0.1", "alpha"), ("0.1", "beta"), ("0.2", "beta"), ("0.3", "beta"), ("0.4", "beta")],
+    [peer("0.1", "alpha"), *(peer(release, "beta") for release in RELEASES)],
     indirect=["released"],
 )
 def test_claims_and_hold_reasons_between_releases(broker, released, upgraded):

@@ -26,6 +26,7 @@ def wait_route(fleet, *path):
     wait_until(f"the route is {path}", lambda: call(relay, "regions_route", host="beta").path == list(path))
 
 
+@pytest.mark.release
 def test_released_hosts_send_reply_broadcast_and_claim_across_regions(fleet):
     alpha, beta = fleet["alpha"], fleet["beta"]
     lead, worker = attach(alpha, "lead"), attach(beta, "worker", groups=["crew"])
@@ -56,6 +57,7 @@ def test_traffic_stays_in_order_when_its_route_changes_and_when_a_transit_relay_
     fleet.relay("world").up()
 
 
+@pytest.mark.release
 def test_a_released_sender_accepts_the_failure_report_of_a_relay(fleet):
     section = dict(fleet.sections["eu"])
     fleet.configure("eu", ttl=1, cost_aware=False, link=[fleet.link("eu", "world")])

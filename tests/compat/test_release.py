@@ -6,11 +6,12 @@ import sys
 
 import pytest
 
+from fleettrio.bench.releases import RELEASES
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.architecture.sources import ROOT
-from tests.compat.releases import BODY, ReleasedFleet, restart_with
+from tests.compat.releases import BODY, ReleasedFleet, restart_with, since
 from tests.support.e2e.calls import attach, send, take, take_texts, wait_state
 
 
@@ -30,7 +31,7 @@ def python(installation, *arguments, given="", env=None):
 
 @pytest.mark.parametrize(
     ("released", "shutdown"),
-    [("0.1", "stop"), ("0.1", "kill"), ("0.2", "kill"), ("0.3", "kill"), ("0.4", "kill")],
+    [("0.1", "stop"), *((release, "kill") for release in RELEASES)],
     indirect=["released"],
 )
 def test_a_released_home_keeps_its_agents_tokens_messages_and_claims(fleet, current, shutdown):
@@ -96,6 +97,7 @@ def test_the_wheel_contains_the_aliases_and_every_module(wheel):
     }
 
 
+@since("0.1", all_in_ci=True)
 def test_command_lines_written_by_the_released_setup_still_work(released, wheel):
     with Fleet(None, "alpha", env={"PYTHONPATH": str(wheel)}) as fleet:
         alpha = fleet["alpha"]

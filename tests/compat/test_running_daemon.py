@@ -90,7 +90,7 @@ def test_other_code_with_the_same_version_needs_a_restart(wheel, tmp_path):
         assert not asks_for_restart(host)
 
 
-@pytest.mark.parametrize("released", ["0.1"], indirect=True)
+@before("0.2")
 def test_a_missing_method_asks_for_a_restart(host):
     refused = host.cli("metrics")
     assert (refused.code, "fleettrio restart" in refused.err.rpartition("hint:")[2]) == (2, True)
@@ -132,6 +132,7 @@ def test_send_waits_for_its_reply_and_a_batch_sends_nothing(host):
     assert take(host, worker, 0) == []
 
 
+@since("0.1", all_in_ci=True)
 def test_released_command_waits_through_the_current_daemon(released):
     """A script may keep using an earlier installation."""
     with Fleet(None, "alpha") as fleet:

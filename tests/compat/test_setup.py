@@ -2,12 +2,13 @@
 
 import pytest
 
+from fleettrio.bench.releases import RELEASES
 from fleettrio.testing.fleet import Fleet
 
 
 @pytest.mark.parametrize(
     ("released", "is_set_up_again"),
-    [("0.1", False), ("0.1", True), ("0.2", True), ("0.3", True), ("0.4", True)],
+    [("0.1", False), *((release, True) for release in RELEASES)],
     indirect=["released"],
 )
 def test_released_setup_is_recognised(released, wheel, tmp_path, is_set_up_again):

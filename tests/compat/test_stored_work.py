@@ -1,4 +1,4 @@
-"""The open tasks, attempts, project, kept worktree, erasures and ssh link that release 0.4.0 stored still work."""
+"""The open tasks, attempts, project, kept worktree, erasures and ssh link that a release stored still work."""
 
 import shlex
 import signal
@@ -10,6 +10,7 @@ from fleettrio import __version__
 from fleettrio.errors import FAILED
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
+from tests.compat.releases import since, version_of
 from tests.support.e2e.teams import PROFILE
 from tests.support.processes import signal_each
 from tests.support.ssh.agents import sees
@@ -20,6 +21,8 @@ NEW_PROJECT = """git init -q shop; cd shop; git config user.name Ada; git config
 echo first > base.txt; git add .; git commit -qm base"""
 WORK = "echo committed > a.txt; git add a.txt; git commit -qm work; echo draft > b.txt"
 SECRET = "hunter2"
+
+pytestmark = since("0.4", all_in_ci=True)
 
 
 def install(machine, installation):
@@ -113,14 +116,14 @@ def store_tasks(home):
 
 
 @pytest.fixture(scope="module")
-def home(release_0_4, current):
+def home(released, current):
     """Two homes that the release linked and filled before its daemons crashed. Each test uses other parts of them."""
     with network("laptop", "box") as net:
         laptop = add_machine(net, "laptop")
         box = add_machine(net, "box")
         home = types.SimpleNamespace(laptop=laptop, box=box)
         for machine in (laptop, box):
-            install(machine, release_0_4)
+            install(machine, released)
         box.write(".config/fleettrio/fleettrio.toml", PROFILE)
         allow_login(laptop, box)
         laptop.ok("connect", "box")
@@ -128,7 +131,7 @@ def home(release_0_4, current):
         store_attempts(home)
         store_tasks(home)
         replace_far_end(home, current)
-        assert [machine.json("status")["version"] for machine in (laptop, box)] == ["0.4.0"] * 2
+        assert [machine.json("status")["version"] for machine in (laptop, box)] == [version_of(released)] * 2
 
         kill(box, "up --foreground")
         laptop.cli("erase", home.half_erased)
@@ -195,9 +198,9 @@ def test_erasure_is_kept_and_a_pending_one_is_completed(home):
         assert (b"begun" in stored, SECRET.encode() in stored) == (True, False)
 
 
-def test_link_works_with_a_released_far_end(home, release_0_4, current):
+def test_link_works_with_a_released_far_end(home, released, current):
     try:
-        replace_far_end(home, release_0_4)
+        replace_far_end(home, released)
         assert home.laptop.link("box")["state"] == "up"
     finally:
         install(home.box, current)

@@ -16,6 +16,7 @@ RELEASES = {
     "0.2": "2bdfd84031c4d14793afc69b0ab06f25f8c6c642",  # reports its version as 0.1.0
     "0.3": "6d97f228daa4134a56e7ee907b8c5d920c7ab778",
     "0.4": "a3f798d4fbfc2f60e791107a26f7cd81112ed9f0",
+    "0.5": "1b99fe20853889f15dc4ddc9d3853d2a20970225",
 }
 BUILD_FILES = ("pyproject.toml", "setup.py", "README.md", "LICENSE")
 

@@ -149,13 +149,3 @@ def test_workers_on_a_released_host_serve_a_pool(fleet):
         (task,) = take(beta, worker)
         call(beta, "reply", worker, re=task.msg_id, body=b"done: " + task.body)
     assert {wait_state(alpha, task.msg_id, "answered").recipient for task in tasks} == {"running@beta"}
-
-
-@before("0.5")
-def test_run_is_refused_before_the_project_is_sent(fleet, released, tmp_path):
-    repo = new_project(tmp_path)
-    done = fleet["alpha"].cli("run", "-", "--on", "beta", "--with", "shell", given=b"- A", cwd=repo.folder)
-    assert (done.code, "beta" in done.err) == (FAILED, True), done.err
-    project = repo.git("rev-list", "--max-parents=0", "HEAD")
-    assert not list(fleet["beta"].paths.state_dir.glob(f"projects/*-{project[:8]}*"))
-    assert fleet["alpha"].cli("review", cwd=repo.folder).code == FAILED
