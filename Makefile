@@ -12,7 +12,7 @@ WORKERS := $(shell expr $(CORES) + 3)
 RESUME :=
 PYTEST := $(BIN)/python -m pytest -p tests.support.plugins.suites -p tests.support.plugins.journal
 PARALLEL = $(PYTEST) --journal $@ $(if $(RESUME),--resume) --maxprocesses 8 --dist loadfile --no-loadscope-reorder
-RELEASE_FOLDERS = $(if $(ONLY),$(wildcard tests/$(ONLY) tests/release/$(ONLY)),$(filter-out tests/real/,$(wildcard tests/*/)))
+RELEASE_FOLDERS = $(wildcard tests/$(ONLY) tests/release/$(ONLY))
 TIMED = $$(grep -rl --include='test_*.py' --exclude-dir=real 'mark\.timing' tests | sort)
 
 # The tests start hundreds of Python processes, which must not each compile the package again.

@@ -59,11 +59,13 @@ def test_without_attempts_no_task_runs_twice_and_a_rerun_completes_the_batch(bro
         night.run_night(*fleet, attempts=1, reset_s=RESET_S)
 
 
+@pytest.mark.release
 def test_a_batch_waits_while_every_member_is_at_its_limit(broker):
     with scripted(broker, EVERY_CLIENT) as fleet:
         night.run_with_every_member_at_its_limit(*fleet, reset_s=RESET_S)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("attempts", ["1", "3"])
 def test_a_batch_of_tasks_that_all_fail_ends(broker, attempts):
     with scripted(broker, EVERY_CLIENT) as (hosts, cast):
@@ -73,6 +75,7 @@ def test_a_batch_of_tasks_that_all_fail_ends(broker, attempts):
             assert batch.failures() == dict.fromkeys(TASKS, "error")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("withdrawn", "done"), [([], [1, 2]), (["00000001"], [2])])
 def test_the_model_takes_up_a_failed_task_unless_it_is_withdrawn(withdrawn, done):
     def task(number, **fields):

@@ -177,6 +177,7 @@ def _lost_sessions(host: Host) -> int:
     return host.log.count("session lost")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("fault", ["black-holed", "frozen"])
 def test_unresponsive_broker_leaves_outcome_unknown_until_late_confirm(net: ProxiedFleet, fault: str) -> None:
     written, later = [], []
@@ -198,6 +199,7 @@ def test_unresponsive_broker_leaves_outcome_unknown_until_late_confirm(net: Prox
     assert _lost_sessions(net.alpha) == losses, "the late confirm must arrive in the same session"
 
 
+@pytest.mark.release
 def test_alarm_leaves_published_message_unknown_and_fails_later_sends(net: ProxiedFleet) -> None:
     written, later = [], []
     for number in range(ROUNDS):
@@ -236,6 +238,7 @@ def _send_into_alarm(net: ProxiedFleet, body: str) -> Outcome:
         return done.result()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("fault", ["black-holed", "frozen"])
 def test_heartbeat_timeout_ends_the_session_but_not_the_daemon(net: ProxiedFleet, fault: str, report: Report) -> None:
     net.restart(HEARTBEAT_S)
@@ -272,6 +275,7 @@ def _assert_lost_in_transit(net: ProxiedFleet, msg_id: str) -> None:
     assert net.pull() == []
 
 
+@pytest.mark.release
 def test_message_lost_in_transit_is_unknown_until_recalled(net: ProxiedFleet) -> None:
     sending = net.begin("never seen again")
     with outage(net, "black-holed"):

@@ -48,6 +48,7 @@ def test_two_commands_start_two_agents_that_can_message_each_other(station: Work
     assert written <= {(".claude", "sessions"), (".claude", "projects")}, "only the harness's own files are written"
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("daemon")
 def test_session_id_is_an_address_and_clear_keeps_the_gid(station: Workstation) -> None:
     pane = station.terminal()
@@ -62,6 +63,7 @@ def test_session_id_is_an_address_and_clear_keeps_the_gid(station: Workstation) 
     assert station.host.cli("send", f"session:{before.session}", "the old one").code == 3
 
 
+@pytest.mark.release
 def test_six_identical_starts_get_distinct_identities_that_survive_restarts(station: Workstation) -> None:
     def six_running() -> dict[str, str] | None:
         running = {name: agent.gid for name, agent in station.agents().items() if agent.status != "away"}
@@ -93,6 +95,7 @@ def test_six_identical_starts_get_distinct_identities_that_survive_restarts(stat
     assert start_six() == first
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("daemon")
 def test_exit_marks_agent_away_and_returns_exit_code_and_terminal(station: Workstation) -> None:
     pane = station.terminal()
@@ -109,6 +112,7 @@ def test_exit_marks_agent_away_and_returns_exit_code_and_terminal(station: Works
     assert "human@alpha" in station.saw(a, "from my prompt")[0]["text"]
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("daemon")
 def test_message_sent_while_away_is_delivered_on_next_start(station: Workstation) -> None:
     pane = station.terminal()
@@ -126,6 +130,7 @@ def test_message_sent_while_away_is_delivered_on_next_start(station: Workstation
     station.wait_saw(after, "for later")
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("daemon")
 def test_name_held_by_live_session_requires_take(station: Workstation) -> None:
     panes = station.terminal(), station.terminal()
@@ -139,6 +144,7 @@ def test_name_held_by_live_session_requires_take(station: Workstation) -> None:
     assert taken.gid == held.gid
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("daemon")
 def test_start_outside_tmux_opens_a_session_that_survives_detaching(station: Workstation) -> None:
     pane = station.terminal()
@@ -177,11 +183,13 @@ def test_codex_starts_with_hooks_mcp_tools_and_no_shared_daemon(station: Worksta
     station.wait_saw(agent, "a message for codex")
 
 
+@pytest.mark.release
 def test_non_session_command_is_passed_through_without_attaching(station: Workstation) -> None:
     assert station.host.ok("claude", "--", "--version").text == "claude 1.2.3\n"
     assert station.agents() == {}
 
 
+@pytest.mark.release
 def test_invalid_name_is_rejected_before_anything_starts(station: Workstation) -> None:
     for name in ("No Name", "human"):
         done = station.host.cli("claude", "--detach", "--name", name, cwd=station.work)
@@ -189,6 +197,7 @@ def test_invalid_name_is_rejected_before_anything_starts(station: Workstation) -
     assert not station.host.paths.socket.exists(), "the daemon was not started"
 
 
+@pytest.mark.release
 def test_missing_harness_is_reported_with_install_command(station: Workstation) -> None:
     (station.bin / "claude").unlink()
     done = station.host.cli("claude", env={"PATH": "/usr/bin:/bin"})
@@ -197,12 +206,14 @@ def test_missing_harness_is_reported_with_install_command(station: Workstation) 
     assert "npm install" in done.err
 
 
+@pytest.mark.release
 def test_start_without_a_terminal_suggests_detach(station: Workstation) -> None:
     done = station.host.cli("claude", "--name", "a")
     assert done.code == 3
     assert "--detach" in done.err
 
 
+@pytest.mark.release
 @pytest.mark.real_exec
 def test_script_without_terminal_or_token_can_start_detached_agent(station: Workstation) -> None:
     started = station.host.ok("claude", "--name", "s", "--detach", "--json", token="", cwd=station.work).json()
@@ -212,6 +223,7 @@ def test_script_without_terminal_or_token_can_start_detached_agent(station: Work
     assert set(station.agents()) == {"s"}
 
 
+@pytest.mark.release
 def test_concurrent_up_commands_start_one_daemon_without_errors(station: Workstation) -> None:
     starting = [station.host.popen("up") for _ in range(3)]
     outputs = [process.communicate(timeout=300)[0].decode() for process in starting]
@@ -233,7 +245,7 @@ def test_agent_cannot_start_another_agent_and_is_pointed_to_spawn(station: Works
     assert list(station.agents()) == ["a"]
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @pytest.mark.parametrize("code", [0, 7])
 def test_detached_client_that_fails_while_starting_leaves_its_last_screen(station, code):
     listed = station.folder / "listed"
@@ -245,6 +257,7 @@ def test_detached_client_that_fails_while_starting_leaves_its_last_screen(statio
     assert (process.returncode, b"not a function" in err) == ((3, True) if code else (0, False)), err
 
 
+@pytest.mark.release
 def test_client_without_hooks_is_refused_or_starts_with_a_warning(station):
     station.program("qwen", "#!/bin/sh\n")
     env = {"QWEN_CODE_SIMPLE": "1", "CLAUDE_CODE_SIMPLE": "1"}

@@ -43,6 +43,7 @@ def publish(fleet, key, data):
         client.publish(CONTROL, key, properties(), data)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
 def test_a_revocation_takes_effect_on_every_online_host(broker, queue_type):
     with Fleet(broker, "alpha", "beta", "gamma", queue_type=queue_type) as fleet:
@@ -82,6 +83,7 @@ def test_an_offline_host_applies_a_revocation_before_it_delivers_anything(fleet)
     assert rows == [{"state": "failed", "reason": "revoked"}]
 
 
+@pytest.mark.release
 def test_stored_messages_without_a_broker_are_delivered_unless_their_host_was_revoked(fleet):
     alpha, beta, gamma = fleet.hosts.values()
     token = attach_reader(fleet, "beta", "alpha", "gamma")
@@ -119,6 +121,7 @@ def test_older_and_forged_files_are_refused(fleet):
     assert peers(beta)["gamma"] == "revoked"
 
 
+@pytest.mark.release
 def test_a_host_that_has_joined_no_fleet_installs_nothing(broker):
     with Fleet(broker, "alpha", later=("beta",)) as fleet:
         beta = fleet["beta"]
@@ -129,6 +132,7 @@ def test_a_host_that_has_joined_no_fleet_installs_nothing(broker):
         assert not beta.paths.owner_pin_file.exists()
 
 
+@pytest.mark.release
 def test_a_peer_repairs_a_host_that_missed_a_revision_while_the_owner_is_offline(fleet):
     alpha, beta, gamma = fleet.hosts.values()
     gamma.stop()
@@ -140,6 +144,7 @@ def test_a_peer_repairs_a_host_that_missed_a_revision_while_the_owner_is_offline
     wait_until("gamma has it", lambda: revision(gamma) == revision(alpha))
 
 
+@pytest.mark.release
 def test_a_revision_signed_while_the_daemon_was_stopped_is_published_at_its_start(fleet):
     alpha, beta, _ = fleet.hosts.values()
     alpha.stop()
@@ -150,6 +155,7 @@ def test_a_revision_signed_while_the_daemon_was_stopped_is_published_at_its_star
     wait_until("it is queued for beta", lambda: fleet.broker.message_count("roster.beta.fleet", fleet.vhost))
 
 
+@pytest.mark.release
 def test_a_new_host_is_accepted_while_its_revision_is_still_in_the_queue(broker):
     with Fleet(broker, "alpha", "beta", later=("gamma",)) as fleet:
         alpha, beta, gamma = fleet.hosts.values()
@@ -169,6 +175,7 @@ def test_a_new_host_is_accepted_while_its_revision_is_still_in_the_queue(broker)
         assert not beta.status().refused
 
 
+@pytest.mark.release
 def test_the_queue_is_replaced_when_the_queue_type_has_changed(broker):
     with Fleet(broker, "alpha", "beta") as fleet:
         alpha, beta = fleet.hosts.values()
@@ -181,6 +188,7 @@ def test_the_queue_is_replaced_when_the_queue_type_has_changed(broker):
         assert revision(beta) == revision(alpha)
 
 
+@pytest.mark.release
 def test_a_revision_reaches_the_online_and_offline_hosts_of_another_region(broker):
     with RegionFleet(broker, Region("east", ["rogue"]), Region("west", ["near", "away"], parent="east")) as fleet:
         alpha, away = fleet.relay("east"), fleet["away"]
@@ -212,6 +220,7 @@ def test_grants_are_added_and_removed_on_every_host(fleet):
     assert revision(alpha) == revision(beta) == signed
 
 
+@pytest.mark.release
 def test_a_removed_host_leaves_the_rosters_and_the_printed_commands_delete_its_queues(fleet):
     alpha, beta, gamma = fleet.hosts.values()
     attach_reader(fleet, "gamma", "alpha", "beta")

@@ -32,6 +32,7 @@ def enter_project(desk):
     desk.env["START"] = "project"
 
 
+@pytest.mark.release
 def test_batches_finish_as_the_guide_shows(desk, monkeypatch):
     shortened = (r'"(msg_id|gid|hint)":"[^"]*"', r"\1")
     monkeypatch.setattr(tutorial, "VOLATILE_PATTERNS", (shortened, *tutorial.VOLATILE_PATTERNS))
@@ -59,6 +60,7 @@ def test_batches_finish_as_the_guide_shows(desk, monkeypatch):
     assert sorted((result["line"], len(result["replies"])) for result in results) == [(1, 1), (2, 1), (3, 1)]
 
 
+@pytest.mark.release
 def test_agents_delegate_as_the_guide_shows(desk):
     enter_project(desk)
     desk.env["FLEETTRIO_CLIENTS_TOOLS_WAIT_S"] = "60"

@@ -4,6 +4,8 @@ import json
 import re
 from pathlib import Path
 
+import pytest
+
 from fleettrio.testing.agents.room import SOURCE
 from tests.e2e.network import Node, login_variables, network
 from tests.e2e.tutorial import install_fake_harness, run_page
@@ -19,6 +21,7 @@ done
 """
 
 
+@pytest.mark.release
 def test_agents_start_return_and_attach_as_the_guide_shows():
     with network("desk") as net:
         net.boot(desk := Node("desk", net.folder, login_variables(net.folder / "desk")))

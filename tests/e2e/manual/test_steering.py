@@ -73,6 +73,7 @@ def report(machine, command):
         return json.loads(terminal.run(f"fleettrio {command} --json"))
 
 
+@pytest.mark.release
 def test_agents_are_steered_as_the_guide_shows(desk):
     desk.sh(REPOSITORY.format("shop") + "; mkdir -p ~/.config/fleettrio")
     desk.env["START"] = "shop"
@@ -103,6 +104,7 @@ def test_agents_are_steered_as_the_guide_shows(desk):
     wait_until("the request is denied", lambda: "denied" in events("claude"))
 
 
+@pytest.mark.release
 def test_agents_are_spawned_and_sandboxed_as_the_guide_shows(desk):
     desk.as_root(f"mount -t tmpfs -o mode=777{f',uid={UID}' * IS_ROOT} none /srv")
     for folder in ("~/src/app", "/srv/app"):
@@ -126,6 +128,7 @@ def test_agents_are_spawned_and_sandboxed_as_the_guide_shows(desk):
     assert [path.name[:-9] for path in key.parent.with_name("worktrees").iterdir()] == ["caged"]
 
 
+@pytest.mark.release
 def test_the_dashboard_starts_in_each_way_that_the_guide_shows(net, desk):
     laptop = boot(net, "laptop")
     desk.sh("mkdir -p .local/bin; cp bin/fleettrio .local/bin")  # neither folder is on sshd's PATH
@@ -148,6 +151,7 @@ def test_the_dashboard_starts_in_each_way_that_the_guide_shows(net, desk):
         check(desk, process.stdout.readline().decode())
 
 
+@pytest.mark.release
 def test_the_list_and_the_report_are_as_the_guide_shows(broker, room, tmp_path):
     with Fleet(broker, "laptop", "box", env=room.env) as fleet:
         laptop, box = fleet["laptop"], fleet["box"]

@@ -62,6 +62,7 @@ def problems(host):
     return [check.name for check in failing_checks(host)]
 
 
+@pytest.mark.release
 def test_wait_completes_with_files_carried_ten_minutes_late(hosts):
     near, far = hosts
     with started(near, "send", "worker@far", "review 請", "--wait") as sending:
@@ -79,6 +80,7 @@ def test_wait_completes_with_files_carried_ten_minutes_late(hosts):
     assert [(tcp_sockets(host.pid), problems(host)) for host in hosts] == [([], [])] * 2
 
 
+@pytest.mark.release
 def test_commands_explain_a_host_without_a_courier(hosts):
     near, far = hosts
     for command in ("ping far", "ask worker@far why", "spawn coder@far", "stop worker@far", "claim far:key"):
@@ -101,6 +103,7 @@ def test_commands_explain_a_host_without_a_courier(hosts):
     )
 
 
+@pytest.mark.release
 def test_lost_export_is_repeated_and_the_largest_body_arrives_once(hosts, tmp_path):
     near, far = hosts
     body = os.urandom(1024 * 1024)
@@ -146,6 +149,7 @@ def test_killed_daemon_delivers_exactly_once(shared_hosts, step):
     assert [view.msg_id for view in new(far)] == [sent.msg_id]
 
 
+@pytest.mark.release
 def test_every_request_crosses_the_rendezvous(fleet, hosts, tmp_path):
     near, far = hosts
     fleet.add(near, "--grants", "send,ask,reply,broadcast,pause,spawn:coder")
@@ -174,6 +178,7 @@ def test_every_request_crosses_the_rendezvous(fleet, hosts, tmp_path):
             assert [(tcp_sockets(host.pid), host.status().refused) for host in hosts] == [([], {})] * 2
 
 
+@pytest.mark.release
 def test_an_agent_from_before_the_join_is_reachable_over_the_bridge():
     with Fleet(None, "near", later=["far"]) as fleet:
         fleet["far"].up()
@@ -192,6 +197,7 @@ def test_an_agent_from_before_the_join_is_reachable_over_the_bridge():
         wait_until("the reply arrives", has_reply)
 
 
+@pytest.mark.release
 def test_broadcast_reaches_hosts_behind_the_broker_and_the_bridge(broker):
     with Fleet(broker, "near", "other", "far") as fleet:
         fleet["far"].configure()

@@ -32,6 +32,7 @@ def test_broker_rebuild_loses_no_answer():
         wait_state(desk, reply, "drained")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("retired", "refusal"), [("requester", "undecryptable"), ("worker", "revoked")])
 def test_retired_key_loses_no_answer_even_if_sent_text_is_not_kept(broker, retired, refusal):
     more = f"{BEAT}[store]\nkeep_sent = false\n"
@@ -57,6 +58,7 @@ def test_retired_key_loses_no_answer_even_if_sent_text_is_not_kept(broker, retir
         assert not worker.rows("SELECT 1 FROM bus WHERE msg_id = ?", (reply,))
 
 
+@pytest.mark.release
 def test_reply_passes_a_full_inbox_and_other_messages_do_not(broker):
     with Fleet(broker, "alpha", "beta", more=f"{BEAT}[limits]\ninbox_messages = 3\n") as fleet:
         alpha, beta = fleet
@@ -74,6 +76,7 @@ def test_reply_passes_a_full_inbox_and_other_messages_do_not(broker):
         assert not alpha.status().refused
 
 
+@pytest.mark.release
 def test_reply_passes_a_full_inbox_over_the_bridge():
     with BridgedFleet(None, "near", "far", more="[limits]\ninbox_messages = 1\n") as fleet:
         near, far = fleet
@@ -92,6 +95,7 @@ def test_reply_passes_a_full_inbox_over_the_bridge():
         assert [message.msg_id for message in inbox(near)] == [note]
 
 
+@pytest.mark.release
 def test_wait_ends_when_the_worker_is_stopped_or_its_store_is_restored(broker, tmp_path):
     with Fleet(broker, "alpha", "beta") as fleet:
         alpha, beta = fleet
@@ -107,6 +111,7 @@ def test_wait_ends_when_the_worker_is_stopped_or_its_store_is_restored(broker, t
         assert [waited(alpha, task) for task in (in_backup, after_backup)] == [(FAILED, "ledger-lost", [])] * 2
 
 
+@pytest.mark.release
 def test_message_that_was_cancelled_after_a_backup_is_not_sent_after_a_restore(broker, tmp_path):
     with Proxy(broker.port) as proxy, Fleet(broker, "alpha", "beta", port=proxy.port) as fleet:
         alpha, beta = fleet

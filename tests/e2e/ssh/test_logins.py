@@ -47,6 +47,7 @@ def connections(machine):
     return sshd_log(machine).count("Connection from")
 
 
+@pytest.mark.release
 def test_passphrase_is_asked_once_and_a_later_agent_is_used(net, laptop, typing):
     box = add_machine(net, "keyed", forks=True)
     allow_login(laptop, box, passphrase=SECRET)
@@ -68,6 +69,7 @@ def test_passphrase_is_asked_once_and_a_later_agent_is_used(net, laptop, typing)
     assert connections(box) == 3
 
 
+@pytest.mark.release
 @pytest.mark.needs_root
 def test_password_is_asked_once_for_each_login(net, laptop, typing):
     box = add_machine(net, "guarded", forks=True, sshd="PasswordAuthentication yes\nPubkeyAuthentication no")
@@ -101,6 +103,7 @@ def test_changed_host_key_stops_the_link(net, laptop, name, setting):
     assert (laptop.home / ".ssh/known_hosts").read_text() == known
 
 
+@pytest.mark.release
 @pytest.mark.needs_root
 def test_login_that_waits_for_an_approval_in_a_browser(net, laptop):
     address = "https://login.example/a/1"
@@ -124,6 +127,7 @@ def test_login_that_waits_for_an_approval_in_a_browser(net, laptop):
     assert (link["state"], address in link["detail"]) == ("needs-login", True)
 
 
+@pytest.mark.release
 def test_refusal_by_a_jump_host_is_seen_despite_control_persist(net, laptop):
     jump = add_machine(net, "jump", installed=False)
     box = add_machine(net, "inner", forks=True)

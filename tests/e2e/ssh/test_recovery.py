@@ -90,6 +90,7 @@ def test_link_starts_the_daemon_after_every_process_on_box_is_killed(pair):
     assert daemon_pid(box) != before
 
 
+@pytest.mark.release
 def test_open_link_starts_a_daemon_that_died_but_not_one_that_the_user_stopped(pair):
     _, laptop, box = pair
     box.sh(f"kill -9 {daemon_pid(box)}")
@@ -107,6 +108,7 @@ def test_open_link_starts_a_daemon_that_died_but_not_one_that_the_user_stopped(p
     assert not (box.home / STATE / "down").exists()
 
 
+@pytest.mark.release
 def test_link_returns_after_a_restart_without_another_login(pair):
     _, laptop, box = pair
     laptop.ok("connect", "box")
@@ -120,6 +122,7 @@ def test_link_returns_after_a_restart_without_another_login(pair):
     assert sshd_log(box).count("Accepted") == logins
 
 
+@pytest.mark.release
 def test_disconnect_outlasts_a_restart_and_connect_undoes_it(pair):
     _, laptop, box = pair
     before = daemon_pid(box)
@@ -135,6 +138,7 @@ def test_disconnect_outlasts_a_restart_and_connect_undoes_it(pair):
     assert (replies(laptop, ids), daemon_pid(box)) == (["task-off"], before)
 
 
+@pytest.mark.release
 def test_a_broken_far_end_closes_only_its_own_link(pair):
     net, laptop, _ = pair
     other = add_machine(net, "other", forks=True)

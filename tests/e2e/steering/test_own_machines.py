@@ -124,6 +124,7 @@ def test_request_is_decided_once_and_only_after_it_was_seen(pair, room, verb, ev
     agent.end()
 
 
+@pytest.mark.release
 def test_agent_is_paused_resumed_and_stopped(pair, guest):
     here, there = pair
     with SlowAgent(there, here, guest) as agent:
@@ -140,6 +141,7 @@ def test_agent_is_paused_resumed_and_stopped(pair, guest):
         wait_until("it is gone", lambda: not any(host.agent(agent.address) for host in pair))
 
 
+@pytest.mark.release
 def test_whole_fleet_is_paused_and_resumed(pair, hosts):
     here, there = pair
     here.ok("pause", "--all")
@@ -176,6 +178,7 @@ def test_host_without_grants_and_agents_are_refused_and_the_guest_stays_private(
         agent.end()
 
 
+@pytest.mark.release
 def test_refused_pause_fails_and_is_not_shown_as_a_pause(desk, guest):
     with SlowAgent(desk, guest) as agent:
         for target in (agent.address, "@desk", "--all"):
@@ -193,6 +196,7 @@ def test_refused_pause_fails_and_is_not_shown_as_a_pause(desk, guest):
         assert agent.is_running(task)
 
 
+@pytest.mark.release
 def test_trace_names_the_recipients_host_and_why_the_message_waits(desk, guest):
     def traced():
         return call(guest, "trace", id=task, local=False).messages
@@ -211,6 +215,7 @@ def test_trace_names_the_recipients_host_and_why_the_message_waits(desk, guest):
         assert (agent.address in received.sentence, f"{agent.name}@guest" in received.sentence) == (True, False)
 
 
+@pytest.mark.release
 def test_joined_host_is_given_one_grant_then_made_own_then_loses_both(desk, laptop, guest):
     def grant(*arguments):
         desk.ok("host", "grant", "guest", *arguments)
@@ -247,6 +252,7 @@ def test_sender_without_grants_interrupts_its_own_task_but_not_anothers(desk, gu
         assert agent.is_running(other)
 
 
+@pytest.mark.release
 def test_cancel_interrupts_the_pool_member_that_has_the_task(desk, laptop, guest):
     role, token = marker(), new_token(guest)
     with SlowAgent(desk, guest, role=role) as busy, SlowAgent(laptop, guest, role=role) as free:
@@ -261,6 +267,7 @@ def test_cancel_interrupts_the_pool_member_that_has_the_task(desk, laptop, guest
         assert not busy.has_started(task), "the task is not given to another member"
 
 
+@pytest.mark.release
 def test_cancel_recalls_a_queued_task_interrupts_a_running_one_and_leaves_a_later_turn(desk, guest):
     with SlowAgent(desk, guest) as agent:
         finished = agent.start(guest)
@@ -296,6 +303,7 @@ def delayed(tap, link, request):
             link.forward()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("named", ["turn", "task", "nothing"])
 def test_delayed_interrupt_leaves_a_later_turn_running(desk, laptop, tap, laptop_link, named):
     with SlowAgent(laptop, desk) as agent:
@@ -316,6 +324,7 @@ def test_delayed_interrupt_leaves_a_later_turn_running(desk, laptop, tap, laptop
         assert (agent.peek(desk).task.msg_id, agent.is_running(later)) == (later, True)
 
 
+@pytest.mark.release
 def test_delayed_approval_leaves_a_later_request_open(desk, laptop, tap, laptop_link, room):
     agent = asking_agent(room, laptop, desk)
     first = call(desk, "peek", agent=address_of(agent)).dialog.request
@@ -327,6 +336,7 @@ def test_delayed_approval_leaves_a_later_request_open(desk, laptop, tap, laptop_
     agent.end()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("restart", [False, True], ids=["repeated", "after-restart"])
 def test_used_ids_leave_a_later_turn_and_request_alone(desk, laptop, room, restart):
     asking = asking_agent(room, desk, laptop)
@@ -350,6 +360,7 @@ def test_used_ids_leave_a_later_turn_and_request_alone(desk, laptop, room, resta
     asking.end()
 
 
+@pytest.mark.release
 def test_task_that_outlives_a_restart_is_seen_and_interrupted(desk, laptop):
     with SlowAgent(desk, laptop) as agent:
         task = agent.start(laptop)
@@ -386,6 +397,7 @@ def test_output_is_neither_readable_at_the_broker_nor_stored(desk, laptop, tap, 
     assert [file for file in (*on_laptop, *on_desk) if found_in(file.read_bytes(), markers)] == []
 
 
+@pytest.mark.release
 def test_there_is_traffic_only_while_someone_watches(desk, laptop, tap):
     def count():
         return sum(len(tap.published(kind=kind)) for kind in STEERING_KINDS)
@@ -415,6 +427,7 @@ def test_there_is_traffic_only_while_someone_watches(desk, laptop, tap):
 # --- commands that do not read their input
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "first", ['"$0" -m fleettrio show "$FLEETTRIO_MSG_ID" --body', ":"], ids=["fetches", "ignores"]
 )

@@ -189,6 +189,7 @@ async def check_untouched(room: TmuxRoom, agent: StandIn, case: Case) -> None:
         assert drafts[-1:] in ([], [DRAFT]), "only the user's own draft may be present"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
 async def test_delivery_has_the_expected_outcome_and_no_side_effects(room: TmuxRoom, case: Case) -> None:
     room.tmux("set-buffer", USER_BUFFER)
@@ -213,6 +214,7 @@ async def run_case(room: TmuxRoom, case: Case) -> None:
     room.tmux("kill-pane", "-t", agent.pane)
 
 
+@pytest.mark.release
 async def test_dialog_opening_just_before_enter_is_not_answered(room: TmuxRoom) -> None:
     """The last snapshot still showed the text, so only tmux's atomic check can detect the dialog."""
     room.tmux("set-buffer", USER_BUFFER)
@@ -238,6 +240,7 @@ async def open_dialog_before_enter(room: TmuxRoom) -> None:
     room.tmux("kill-pane", "-t", agent.pane)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("options", "when"), [(("--mode", "working"), "now"), (("--swallow", "9"), "idle")])
 async def test_prompt_hook_confirms_a_delivery_that_the_screen_cannot(
     room: TmuxRoom, options: tuple[str, ...], when: str

@@ -89,6 +89,7 @@ def concurrently(function, arguments):
         return list(pool.map(lambda argument: (barrier.wait(), function(argument))[1], arguments))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("aliases", [1, 40])
 def test_40_concurrent_pushes_of_15_mib_all_arrive(start, aliases):
     def push(number):
@@ -108,6 +109,7 @@ def test_40_concurrent_pushes_of_15_mib_all_arrive(start, aliases):
     assert sorted(int(name) for names in concurrently(fetch, range(aliases)) for name in names) == list(range(40))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("header", [("Content-Length", 15 * MIB), ("Transfer-Encoding", "chunked")], ids=str)
 def test_stalled_uploads_delay_only_large_uploads(start, header):
     assert finish(start("POST", parts=large("stored", "far/stored")))[0] == 200
@@ -127,6 +129,7 @@ def test_stalled_uploads_delay_only_large_uploads(start, header):
     until_served(lambda: start("POST", parts=parts))
 
 
+@pytest.mark.release
 def test_stalled_downloads_delay_only_large_downloads(start):
     for number in range(5):
         assert finish(start("POST", parts=large(str(number), f"far/{number}")))[0] == 200
@@ -142,6 +145,7 @@ def test_stalled_downloads_delay_only_large_downloads(start):
     assert len(until_served(lambda: start("GET", "?dest_alias=far/4"))["envelopes"]) == 1
 
 
+@pytest.mark.release
 def test_refused_and_abandoned_pushes_leave_nothing_in_memory(server, start):
     for _ in range(8):
         start("POST", parts=[PAYLOAD], headers={"Content-Length": len(PAYLOAD) + 1}).close()
@@ -150,6 +154,7 @@ def test_refused_and_abandoned_pushes_leave_nothing_in_memory(server, start):
     assert peak_bytes(server) < 200 * MIB
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("stage", ["before TLS", "within a header"])
 def test_idle_connections_make_room_for_couriers(server, start, stage):
     def is_closed(connection):

@@ -16,7 +16,7 @@ from tests.support.e2e.user_terminal import Workstation
 
 REGISTER = f"""\
 from fleettrio.integrations import harnesses
-harnesses.__path__.append({str(Path(__file__).parents[2] / "support" / "harnesses")!r})
+harnesses.__path__.append({str(Path(__file__).parents[3] / "support" / "harnesses")!r})
 harnesses.HARNESSES["murmur"] = "Murmur"
 """
 SCREEN = """\

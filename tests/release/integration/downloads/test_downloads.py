@@ -284,7 +284,7 @@ def test_set_up_without_ensurepip_installs_only_the_locked_pip(tmp_path, extra):
     (tmp_path / "pip").mkdir()
     (tmp_path / "pip/index.html").write_text(f'<a href="../{wheel.name}#sha256=0">pip</a>')
     venv.create(tmp_path / "env", symlinks=True)
-    command = [tmp_path / "env/bin/python", Path(__file__).parents[3] / "scripts/bootstrap_pip.py"]
+    command = [tmp_path / "env/bin/python", Path(__file__).parents[4] / "scripts/bootstrap_pip.py"]
     with serving(tmp_path) as address:
         code = subprocess.run(command, env=os.environ | {"PIP_INDEX_URL": f"http://{address}"}).returncode
     assert (code, (tmp_path / "env/bin/pip").exists()) == ((1, False) if extra else (0, True))
