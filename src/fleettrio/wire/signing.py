@@ -39,6 +39,7 @@ from fleettrio.wire.sealing import SEALED_KINDS, Opener, Sealer
 __all__ = (
     "MAX_BATCH",
     "REFUSAL_REASONS",
+    "SENT_WITH_CC",
     "SKEW_FIX",
     "SKEW_MS",
     "Duplicate",
@@ -73,6 +74,8 @@ REFUSAL_REASONS = (
     "undecryptable",
 )
 """All refusal reasons, in the order in which they are checked."""
+SENT_WITH_CC = "sent with CC or BCC"
+"""A detail of `wrong-recipient`. It is part of the wire format, because senders recognise an altered copy by it."""
 
 SKEW_MS = 30_000
 """The clock skew tolerated between hosts. It applies only when a message arrives."""
@@ -311,7 +314,7 @@ class Verifier:
         if envelope.to.startswith("roster.") and envelope.to.split(".")[1] != envelope.host:
             return "wrong-host", f"{envelope.host} may not publish to {envelope.to}"
         if item.headers.has_cc:
-            return "wrong-recipient", "sent with CC or BCC"
+            return "wrong-recipient", SENT_WITH_CC
         if not owner.takes(envelope.to):
             return "wrong-recipient", f"{envelope.to} is not a routing key of this queue"
         if envelope.kind not in _KINDS:

@@ -8,7 +8,8 @@ Rules:
 3. A reply proves that the agent read the message, whatever the receipts report.
 4. Once the asker of a question has stopped waiting (`turn`), all receipts for it are ignored.
 5. `failed` means that no copy can arrive. A refusal, a dead-letter report or a failed publish concerns one copy and
-   does not say which, so it only makes a message with several (`has_other_copy`) unknown.
+   does not say which, so it only makes a message with several (`has_other_copy`) unknown. Anyone at the broker can make
+   a copy with another signature or other unsigned headers, so a refusal for those implies that there may be several.
 6. `unconfirmed(ledger-lost)` is provisional: the message may still be at the broker, so an outcome from the recipient's
    ledger replaces it. The failure of a copy does not, because the lost ledger may have held another.
 7. A delivered request ends without a reply if the recipient's host says so, or no longer has a record of it.
@@ -28,6 +29,7 @@ from fleettrio.core.model.rows import ENDED, UNSENT_STATES, Answer, Key, SentRow
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
+from fleettrio.wire.signing import SENT_WITH_CC
 
 __all__ = (
     "DELIVERIES",
@@ -80,6 +82,7 @@ NO_REPLY_DETAILS = {
 """Status text for the other reasons for which a delivered request gets no reply."""
 _PERMANENT_REFUSALS = ("expired", "revoked")
 """The host has no copy of the message, and will refuse every later one."""
+_SIGNATURE_REFUSALS = ("signature", "wrong-fleet")
 
 WAITING_STATES = frozenset({SentState.OUTCOME_UNKNOWN, SentState.CONFIRMED, SentState.UNKNOWN})
 TERMINAL_STATES = frozenset(
@@ -243,11 +246,17 @@ def _copy_failed_changes(row: SentRow, new: SentState, receipt: Receipt, said_by
     if row.said_by in (Source.PEER, said_by) or is_ledger_lost(row) or is_refusal(row):
         return {}
     is_permanent = said_by is Source.PEER and refusal_reason(receipt.reason) in _PERMANENT_REFUSALS
-    if not row.has_other_copy or (is_permanent and is_open(row)):
+    has_other_copy = row.has_other_copy or (_may_be_altered(receipt) and row.kind != Kind.ASK)
+    if not has_other_copy or (is_permanent and is_open(row)):
         return _receipt_fields(row, new, receipt, said_by)
     if row.state is SentState.ACCEPTED or not is_open(row):  # the latest copy has yet to be sent
         return {}
-    return other_copy_changes(SentState.UNKNOWN, receipt.reason, receipt.detail)
+    return other_copy_changes(SentState.UNKNOWN, receipt.reason, receipt.detail) | {"has_other_copy": True}
+
+
+def _may_be_altered(receipt: Receipt) -> bool:
+    """Return whether a copy was refused for a part that its leaf does not cover, so that the original may pass."""
+    return refusal_reason(receipt.reason) in _SIGNATURE_REFUSALS or receipt.detail == SENT_WITH_CC
 
 
 def _later_receipt_changes(row: SentRow, new: SentState, receipt: Receipt) -> dict[str, Any] | AppendJournal:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
@@ -91,6 +92,30 @@ def test_failure_of_one_of_two_copies_leaves_the_outcome_unknown(reason: str, re
     assert (case.state, case.alpha.sent(case.msg_id).detail) == ("unknown(other-copy)", reason)
     case.deliver_first()
     assert case.state == "injected"
+
+
+@pytest.mark.parametrize("alteration", ["signature", "fleet", "CC"])
+@pytest.mark.parametrize("then", ["receipt", "revocation", "expiry"])
+def test_refusal_of_an_altered_copy_leaves_the_outcome_unknown(alteration: str, then: str) -> None:
+    case = published("confirmed")
+    original = case.alpha.signed(case.first)
+    headers = replace(original.headers, has_cc=alteration == "CC", fleet_id="dev" if alteration == "fleet" else "")
+    case.beta.receive(replace(original, headers=headers, sig=original.sig if alteration == "CC" else bytes(64)))
+    case.world.settle()
+    assert case.state == "unknown(other-copy)"
+    if then == "receipt":
+        case.report("overflow")  # of either copy
+        assert case.state == "unknown(other-copy)"
+        case.deliver_first()
+        assert case.state == "injected"
+    elif then == "revocation":
+        fleet = case.alpha.gateway.settings.fleet
+        case.alpha.run(ev.TrustChanged(replace(fleet, rev=fleet.rev + 1, revoked=frozenset({("beta", 1)}))))
+        assert case.state == "unconfirmed(host-removed)"
+    else:
+        case.alpha.wait(92)
+        case.world.settle()
+        assert case.alpha.sent(case.msg_id).expired_in_transit
 
 
 def test_message_of_which_no_copy_arrives_is_recalled_once_it_expires() -> None:

@@ -150,24 +150,24 @@ def test_report_with_reason_expired_sets_state_expired() -> None:
 
 
 def test_delivery_receipt_overrides_earlier_refusal() -> None:
-    """A corrupt copy was refused first, and the intact one was then delivered."""
+    """The message was refused, and then replayed once its key was known."""
     _, alpha, beta, _, message = three_hosts()
-    alpha.receive(failed(beta, alpha, *message, reason="refused: signature at beta"))
-    assert alpha.sent_state(message[0]) == "failed(refused: signature at beta)"
+    alpha.receive(failed(beta, alpha, *message, reason="refused: key-generation at beta"))
+    assert alpha.sent_state(message[0]) == "failed(refused: key-generation at beta)"
     assert summarise(alpha.receive(injected(beta, alpha, *message)))[-2:] == ["sent injected", "ack"]
     assert not [n for n in alpha.journal if n.what == "contradiction"]
 
 
 def test_end_of_a_turn_overrides_earlier_refusal():
     _, alpha, beta, _, message = three_hosts()
-    alpha.receive(failed(beta, alpha, *message, reason="refused: signature at beta"))
+    alpha.receive(failed(beta, alpha, *message, reason="refused: key-generation at beta"))
     alpha.receive(outcome(beta, alpha, (*message, "ended")))
     assert (alpha.sent_state(message[0]), alpha.sent(message[0]).answer) == ("injected", "ended")
 
 
 def test_message_held_after_refusal_is_recalled_on_expiry() -> None:
     _, alpha, beta, _, message = three_hosts()
-    alpha.receive(failed(beta, alpha, *message, reason="refused: signature at beta"))
+    alpha.receive(failed(beta, alpha, *message, reason="refused: key-generation at beta"))
     alpha.receive(outcome(beta, alpha, (*message, "held")))
     assert alpha.sent_state(message[0]) == "held"
     row = alpha.sent(message[0])
