@@ -104,9 +104,10 @@ real: dev ## install the real clients from npm and test them offline; CLIENT='pi
 		$(addprefix --client=,$(CLIENT)) $(ARGS)
 
 SEEDS := 20000
+MINUTES :=
 FIRST :=
-sim: dev ## run the simulation with SEEDS seeds; the first differs each day unless FIRST is given
-	$(BIN)/python -m tests.sim $(SEEDS) $(if $(FIRST),--seed $(FIRST))
+sim: dev ## simulate SEEDS seeds, or search for MINUTES; the first seed differs each day unless FIRST is given
+	$(BIN)/python -m tests.sim $(if $(MINUTES),--minutes $(MINUTES),$(SEEDS)) $(if $(FIRST),--seed $(FIRST))
 
 mutants: dev ## check that the simulation detects each deliberate protocol bug
 	$(BIN)/python -m tests.sim.mutants

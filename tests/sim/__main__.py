@@ -1,14 +1,18 @@
-"""Run many seeds of each preset and of mixed features in parallel (`make sim SEEDS=…`), or repeat one of them."""
+"""Run many seeds of each preset and of mixed features in parallel (`make sim`), or repeat one of them."""
 
 import argparse
 import datetime as dt
+import functools
 import gc
+import itertools
+import math
 import multiprocessing
 import sys
 import time
 import traceback
 
 from tests.sim.bursts import run_bursts
+from tests.sim.coverage import find_gaps
 from tests.sim.erasing import run_erasures
 from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
@@ -17,12 +21,12 @@ from tests.sim.mix import simulate
 from tests.sim.peer_records import run_peer_records
 from tests.sim.pools import run_pool_seed
 from tests.sim.regions.run import run_regions
-from tests.sim.report import describe_exemptions, describe_meetings
+from tests.sim.report import describe_exemptions, describe_meetings, describe_tiers
 from tests.sim.run import Run, run_seed
-from tests.sim.seeds import Tally
 from tests.sim.ssh_links import run_ssh_links
 from tests.sim.steering.run import run_steering
 from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
+from tests.sim.tiers import Tier
 from tests.sim.workers import run_worker_seed
 
 PROGRESS_EVERY = 100
@@ -52,7 +56,9 @@ SCENARIOS = {
 
 def main(arguments):
     parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
-    parser.add_argument("seeds", type=int, nargs="?", default=1, help="how many seeds of the main or only scenario")
+    size = parser.add_mutually_exclusive_group()
+    size.add_argument("seeds", type=int, nargs="?", default=1, help="how many seeds of the main or only scenario")
+    size.add_argument("--minutes", type=float, help="start further seeds for this long")
     parser.add_argument("--only", choices=SCENARIOS, help="run just this scenario")
     parser.add_argument(
         "--seed",
@@ -64,17 +70,20 @@ def main(arguments):
     options = parser.parse_args(arguments)
     print(f"first seed: {options.seed}", flush=True)
     started = time.monotonic()
-    jobs = _jobs(options)
+    deadline = started + 60 * options.minutes if options.minutes else math.inf
+    jobs = itertools.takewhile(lambda _: time.monotonic() < deadline, _jobs(options))
     runs = {name: [] for name in SCENARIOS}
     with multiprocessing.Pool(options.processes, gc.set_threshold, (GC_THRESHOLD,)) as pool:
-        for done, (name, run) in enumerate(pool.imap_unordered(_run, jobs), 1):
+        results = filter(None, pool.imap_unordered(functools.partial(_run, deadline), jobs))
+        for done, (name, run) in enumerate(results, 1):
             runs[name].append(run)
             if run.violations:
-                print(f"{name} seed {run.seed} failed:", *run.violations, sep="\n  ")
-                print(f"  repeat it with: {sys.executable} -m tests.sim --only {name} --seed {run.seed}", flush=True)
+                print(
+                    f"{name} seed {run.seed} failed in tier {run.tier.name}:", *run.violations, sep="\n  ", flush=True
+                )
             if done % PROGRESS_EVERY == 0:
-                print(f"{done} of {len(jobs)} runs, {time.monotonic() - started:.0f} s", flush=True)
-    return _report(runs, is_whole=not options.only)
+                print(f"{done} runs, {time.monotonic() - started:.0f} s", flush=True)
+    return _report(runs, must_cover=not (options.only or options.minutes))
 
 
 def first_seed(day):
@@ -84,37 +93,31 @@ def first_seed(day):
 
 def _jobs(options):
     """Interleave the scenarios, so that each starts at once."""
-    if options.only:
-        return [(options.only, options.seed + number) for number in range(options.seeds)]
-    return [
-        (name, options.seed + number // every)
-        for number in range(options.seeds)
-        for name, (_, every) in SCENARIOS.items()
-        if number % every == 0
-    ]
+    for number in itertools.count() if options.minutes else range(options.seeds):
+        if options.only:
+            yield options.only, options.seed + number
+        else:
+            due = ((name, every) for name, (_, every) in SCENARIOS.items() if number % every == 0)
+            yield from ((name, options.seed + number // every) for name, every in due)
 
 
-def _run(job):
+def _run(deadline, job):
+    """Run a seed, unless the time is up. An exception fails a check of tier A, whatever the seed's faults."""
     name, seed = job
+    if time.monotonic() >= deadline:
+        return None
     try:
         return name, SCENARIOS[name][0](seed)
     except Exception:  # noqa: BLE001 - a failure of this seed, which must not end the others
-        return name, Run(seed, [traceback.format_exc()], {}, 0, "")
+        return name, Run(seed, [traceback.format_exc()], {}, 0, "", tier=Tier.A)
 
 
-def _report(runs, *, is_whole):
-    tally = Tally()
-    for run in runs["main"] if is_whole else ():
-        tally.add(run)
-    if is_whole:
-        print(*tally.report(), *(f"too rare: {kind}" for kind in tally.rare), sep="\n")
-    print(*describe_exemptions([run for each in runs.values() for run in each]), sep="\n")
-    if runs["mixed"]:
-        print(*describe_meetings(runs["mixed"]), sep="\n")
-    failed = {name: sorted(run.seed for run in each if run.violations) for name, each in runs.items() if each}
-    for name, seeds in failed.items():
-        print(f"{name}: {len(runs[name])} seeds, {len(seeds)} failed", *seeds)
-    return 1 if tally.rare or any(failed.values()) else 0
+def _report(runs, *, must_cover):
+    all_runs = [run for each in runs.values() for run in each]
+    gaps = find_gaps(runs) if must_cover else []
+    meetings = describe_meetings(runs["mixed"]) if runs["mixed"] else []
+    print(*describe_exemptions(all_runs), *meetings, *gaps, *describe_tiers(runs), sep="\n")
+    return 1 if gaps or any(run.violations for run in all_runs) else 0
 
 
 if __name__ == "__main__":

@@ -63,7 +63,6 @@ class Broker(ModelBroker):
         """Sees routed messages and may inject its own."""
         self.created_at = 0
         """The wall time of the latest rebuild."""
-        self._lost: list[Message] = []
 
     def connect(self, name: str = "") -> ModelConnection:
         connection = SlowConnection(self, name)
@@ -117,7 +116,6 @@ class Broker(ModelBroker):
         for queue in self.queues.values():
             while entry := queue.take(self.now):
                 self._record_drop(entry.message)
-                self._lost.append(entry.message)
         self.created_at = self._world.wall_ms
 
     def fill_random_queue(self, seconds: float) -> None:
@@ -135,15 +133,10 @@ class Broker(ModelBroker):
         self._world.after(seconds, restore)
 
     def _duplicate(self, message: Message) -> Callable[[], Awaitable[None]]:
-        """Return a step that publishes an identical copy, unless a rebuild has since lost the original.
-
-        That copy would turn `failed(broker-rebuilt)` into a delivery, which P1 allows and the checker does not.
-        """
-        created_at = self.created_at
+        """Return a step that publishes an identical copy."""
 
         async def publish() -> None:
-            if self.created_at == created_at or message not in self._lost:
-                self.put(message)
+            self.put(message)
 
         return publish
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import math
 from collections import Counter, defaultdict
 
 from tests.sim.history import (
-    CLONE_STORE,
     REVOKED,
     TRANSFER_S,
     History,
@@ -21,6 +21,7 @@ from tests.sim.history import (
     Question,
     Status,
 )
+from tests.sim.tiers import Tier
 
 __all__ = ("ACCEPTED", "DEFERRED", "TERMINAL", "UNDECRYPTABLE", "Exemptions", "find_violations")
 
@@ -35,7 +36,7 @@ LEDGER_LOST = "ledger-lost"
 DELIVERY_S = 60.0
 """Long enough to deliver every queued message once faults have stopped."""
 MAX_SKEW_S = 25.0
-"""An upper bound on the difference between two clocks, unless one has a large skew."""
+"""An upper bound on the difference between two clocks in tiers B and C."""
 RECEIPT_S = 80.0
 """Long enough for a sender to learn of a delivery."""
 POLL_S = 120.0
@@ -81,13 +82,16 @@ def find_violations(history: History, exempt: Exemptions | None = None) -> list[
         injections = injections_of[key]
         pulls = pulls_of[key]
         was_delivered = bool(injections or pulls)
+        violations += [f"P1 {problem}" for problem in _check_success_is_true(message, statuses, history)]
+        if history.tier < Tier.B:
+            continue
         exemption = history.exempt.get(key)
         if exemption not in (None, REVOKED):
             exempt[f"any outcome: {exemption}"] += 1
             continue
         problems = [
             *_check_one_outcome(message, statuses, was_delivered, history, exempt),
-            *_check_no_false_failure(message, statuses, injections, pulls, history, exempt),
+            *_check_no_false_failure(message, statuses, injections, pulls),
             *_check_failure_is_final(message, statuses, [*injections, *pulls], history, exempt),
         ]
         if not exempt.apply("progress", revoked_host=exemption):
@@ -95,21 +99,28 @@ def find_violations(history: History, exempt: Exemptions | None = None) -> list[
             problems += _check_not_lost(message, statuses, was_delivered, history, exempt)
             problems += _check_reported_in_time(message, statuses, injections, pulls, history, exempt)
         violations += [f"P1 {problem}" for problem in problems]
-    for question in (one for one in history.questions.values() if one.number not in history.lost_questions):
+    for question in history.questions.values():
         violations += [
             f"question: {problem}"
-            for problem in _check_question(question, statuses_of[question.msg_id, question.to.gid])
+            for problem in _check_question(question, statuses_of[question.msg_id, question.to.gid], history)
         ]
     violations += [f"presence: {problem}" for problem in history.presence_violations]
-    return [*violations, *(f"P7 {problem}" for problem in _check_order(history, exempt))]
+    if history.tier >= Tier.B:
+        violations += [f"P7 {problem}" for problem in _check_order(history, exempt)]
+    return violations
 
 
-def _met_clone(message: Message, history: History) -> bool:
-    return history.had_fault("clone", *message.hosts, since=message.sent_at)
-
-
-def _met_large_skew(message: Message, history: History) -> bool:
-    return history.had_fault("large skew", *message.hosts, since=message.sent_at)
+def _check_success_is_true(message: Message, statuses: list[Status], history: History) -> list[str]:
+    """Check each report that a message was injected, drained or answered."""
+    delivered_at = min(history.delivery_times(message), default=math.inf)
+    violations = []
+    if any(status.state == "injected" and status.at < delivered_at for status in statuses):
+        violations.append(f"{message.name} was reported as injected although it had not reached the agent")
+    if any(status.state == "drained" for status in statuses) and message.key not in history.confirmed:
+        violations.append(f"{message.name} is reported as drained but no client confirmed it")
+    if any(status.is_answered for status in statuses) and not any(one.re == message.msg_id for one in history.statuses):
+        violations.append(f"{message.name} is reported as answered but no reply was sent")
+    return violations
 
 
 def _may_have_lost_receipt(message: Message, history: History) -> bool:
@@ -137,17 +148,9 @@ def _check_one_outcome(
         return []
     if last not in TERMINAL and message.key not in history.exempt:
         return [f"{name} has no terminal status: it is still {last} ({statuses[-1].reason})"]
-    if exempt.apply("one outcome", clone=_met_clone(message, history)):
-        return []
     violations = []
-    # The refusal may concern a copy that the sender did not make. P1 lets it stand if the broker loses the correction.
-    is_correction_lost = statuses[-1].reason.startswith("refused") and _may_have_lost_receipt(message, history)
-    if last in NOT_DELIVERED and was_delivered and not exempt.apply("one outcome", lost_correction=is_correction_lost):
+    if last in NOT_DELIVERED and was_delivered:
         violations.append(f"{name} is reported as {last} ({statuses[-1].reason}) but was delivered")
-    if last == "injected" and not was_delivered:
-        violations.append(f"{name} is reported as injected but never reached the agent")
-    if last == "drained" and (message.number, message.to.gid) not in history.confirmed:
-        violations.append(f"{name} is reported as drained but no client confirmed it")
     # A reply counts as `injected`, and may overtake the receipt.
     same = {"drained": "injected"} if any(status.is_answered for status in statuses) else {}
     by_peer = [same.get(status.state, status.state) for status in statuses if _is_final(status, message)]
@@ -183,12 +186,7 @@ def _check_not_lost(
         superseded=message.was_superseded,
         short_lifetime=message.expires_at <= history.healed_at + (TRANSFER_S if history.has_files else DELIVERY_S),
         explained_by_a_fault=statuses and _is_explained(message, statuses[-1], history),
-        rejected_copy=message.kind != "SEND"
-        and history.had_fault("rejected", message.msg_id)
-        and [status.reason for status in statuses[-3:]] == ["other-copy", "no-receipt", ""],
         dropped=message.number in history.dropped,
-        clone=_met_clone(message, history),
-        large_skew=_met_large_skew(message, history),
         # A COORD cannot be queried, so it ends `unknown` if it is lost with a store, or its `unconfirmed` receipt is.
         other_fleet=message.kind == "COORD"
         and (message.to.is_push or history.had_fault("lost store", message.to.host, since=message.sent_at))
@@ -256,8 +254,6 @@ def _check_reported_in_time(
             "reported in time",
             late_delivery=min(delivery_times) > history.settled_at - RECEIPT_S,
             lost_receipt=_may_have_lost_receipt(message, history),
-            large_skew=_met_large_skew(message, history),
-            clone=_met_clone(message, history),
         )
     ):
         return []
@@ -276,27 +272,18 @@ def _check_not_refused(message: Message, statuses: list[Status], history: Histor
     if refused and not exempt.apply(
         "not refused",
         missing_key=history.has_missing_key and all(reason.startswith(UNDECRYPTABLE) for reason in refused),
-        forgery=history.had_fault("forgery", message.msg_id),
         untrusted=history.had_fault("untrusted", *message.hosts),
-        large_skew=_met_large_skew(message, history),
     ):
         return [f"{message.name} was valid but failed with {reason}" for reason in refused]
     return []
 
 
 def _check_no_false_failure(
-    message: Message,
-    statuses: list[Status],
-    injections: list[Injection],
-    pulls: list[PulledMessage],
-    history: History,
-    exempt: Exemptions,
+    message: Message, statuses: list[Status], injections: list[Injection], pulls: list[PulledMessage]
 ) -> list[str]:
     """Check that no message is declared undelivered after its delivery."""
     delivery_times = [text.at for text in injections] + [pull.at for pull in pulls]
-    if not delivery_times or exempt.apply(
-        "no failure after delivery", large_skew=_met_large_skew(message, history), clone=_met_clone(message, history)
-    ):
+    if not delivery_times:
         return []
     late = [
         status
@@ -315,9 +302,9 @@ def _check_failure_is_final(
 ) -> list[str]:
     """Check that a message that was ever shown as undelivered is delivered only if its sender then retried it.
 
-    A refusal is exempt if it may concern a copy that the sender did not make: a forgery, or the broker's duplicate.
+    A refusal is exempt if a change of key explains it, and the broker has made a duplicate that can arrive later.
     """
-    if not deliveries or exempt.apply("failure is final", clone=_met_clone(message, history)):
+    if not deliveries:
         return []
     delivered_at = min(delivery.at for delivery in deliveries)
     failures = [
@@ -330,8 +317,6 @@ def _check_failure_is_final(
     if is_refused and exempt.apply(
         "failure is final",
         duplicate=message.key in history.explained_refusals and history.had_fault("duplicate", message.msg_id),
-        forgery=history.had_fault("forgery", message.msg_id),
-        large_skew=_met_large_skew(message, history),
     ):
         failures = [status for status in failures if not status.reason.startswith("refused")]
     return [f"{message.name} was reported as {s.state} ({s.reason}) while a copy could still arrive" for s in failures]
@@ -366,7 +351,6 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
             refused=(message.msg_id, message.row_gid) in refused,
             unseen_nack=is_queued and message.msg_id in cut_off and history.had_fault("rejected", message.msg_id),
             unordered_route=message.route in ("any", "after", "wait", "fresh"),
-            clone=_met_clone(message, history),
         ):
             continue
         stream = (message.sender.address, message.to.address, message.kind + message.route, message.when)
@@ -378,11 +362,12 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
     return violations
 
 
-def _check_question(question: Question, statuses: list[Status]) -> list[str]:
+def _check_question(question: Question, statuses: list[Status], history: History) -> list[str]:
     """Check that a question reaches a terminal status and that the asker gets at most one answer, a genuine one."""
     name = f"?{question.number} of {question.asker.address} to {question.to.address}"
     violations = []
-    if statuses and statuses[-1].state not in TERMINAL:
+    must_end = history.tier >= Tier.B and question.number not in history.lost_questions
+    if must_end and statuses and statuses[-1].state not in TERMINAL:
         violations.append(f"{name} has no terminal status: it is still {statuses[-1].state} ({statuses[-1].reason})")
     if statuses and statuses[-1].is_answered and not question.answers_sent:
         violations.append(f"{name} is reported as answered but no answer was sent")
@@ -398,14 +383,14 @@ def _check_duplicates(
 ) -> list[str]:
     """Check that a message is injected at most once, and that each redelivery to a pull client is marked `repeat`.
 
-    Each attempt of a pool task counts as a message. A clone cannot know what its original delivers, and a replaced
-    store relies on the clocks for that (P2), so only then are two stores checked separately.
+    Each attempt of a pool task counts as a message. Tier A checks each store separately. So do the other tiers if
+    a clock was wrong, because a replaced store relies on the clocks to know what it may have delivered (P2).
     """
     hand_outs = history.hand_outs.get((message.msg_id, message.to.gid), ())
     attempts = max(1, min(message.attempts, len(hand_outs)))
     stores = sorted({delivery.store for delivery in (*injections, *pulls)})
-    is_per_store = len(stores) > 1 and exempt.apply(
-        "once across stores", clone=CLONE_STORE in stores, wrong_clock=history.had_fault("skew", *message.hosts)
+    is_per_store = history.tier is Tier.A or (
+        len(stores) > 1 and exempt.apply("once across stores", wrong_clock=history.had_fault("skew", *message.hosts))
     )
     violations = []
     for group in [[store] for store in stores] if is_per_store else [stores]:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from fleettrio.core.control.rpc import RpcResult
 from fleettrio.core.model.requests import CallEnded, RpcRequested
 from fleettrio.wire.gids import new_msg_id
+from tests.sim.tiers import Tier
 from tests.support.core.builders import TRACE, salt_of
 
 if TYPE_CHECKING:
@@ -78,7 +79,7 @@ class Claimant:
 
     def violations(self) -> list[str]:
         """Describe each key whose state differs from what its claimant concluded. Call this after healing."""
-        if self._world.history.has_clone or any(host.store_number != 1 for host in self._hosts):
+        if self._world.tier < Tier.B or any(host.store_number != 1 for host in self._hosts):
             return []
         wrong = [one for one in self._attempts if one.is_granted is not None and one.is_granted != _is_held(one)]
         cut_off = self._world.history.cut_off

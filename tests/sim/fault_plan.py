@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from tests.sim.files.workload import schedule_file_faults
 from tests.sim.process import BROKER_TIMEOUT_S
+from tests.sim.world import LARGE_SKEW_MS
 
 if TYPE_CHECKING:
     from tests.sim.host import Host
@@ -60,16 +61,21 @@ async def _freeze(host: Host) -> None:
             process.lose("closed by the broker", BROKER_TIMEOUT_S, seconds)
 
 
+def _set_skew(host: Host, skew_ms: int) -> None:
+    is_allowed = abs(skew_ms) <= LARGE_SKEW_MS or host.world.faults.fires_scheduled("large-skew")
+    host.clock.set_skew(skew_ms if is_allowed else max(-LARGE_SKEW_MS, min(skew_ms, LARGE_SKEW_MS)))
+
+
 async def _skew_clock(host: Host) -> None:
     """Skew the wall clock, usually a little and sometimes beyond what hosts tolerate."""
     rng = host.world.rng
-    host.clock.set_skew(rng.randint(-12_000, 12_000) if rng.random() < 0.8 else rng.randint(-90_000, 90_000))
+    _set_skew(host, rng.randint(-12_000, 12_000) if rng.random() < 0.8 else rng.randint(-90_000, 90_000))
 
 
 async def _step_clock(host: Host) -> None:
     """Step the wall clock, and in half of the cases correct it later."""
     rng = host.world.rng
-    host.clock.set_skew(rng.choice((-1, 1)) * rng.randint(1_000, 20_000 if rng.random() < 0.8 else 60_000))
+    _set_skew(host, rng.choice((-1, 1)) * rng.randint(1_000, 20_000 if rng.random() < 0.8 else 60_000))
 
     async def correct() -> None:
         host.clock.set_skew(0)
@@ -118,7 +124,6 @@ async def _clone(host: Host) -> None:
     world = host.world
     if not world.clones:
         world.clones.append(host.clone())
-        world.history.has_clone = True
         await world.clones[0].start()
 
 

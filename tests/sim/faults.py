@@ -6,8 +6,12 @@ must inject the fault if the result is true.
 
 from __future__ import annotations
 
+import math
 import random
 from collections import Counter
+from collections.abc import Callable
+
+from tests.sim.tiers import MAX_FAULTS, SCRIPTED_LIMITS, TOLERATED, Tier, target_tier, tier_of
 
 __all__ = ("FILE_FAULTS", "KINDS", "STEERING_CHANCES", "TASK_CHANCES", "Faults")
 
@@ -58,30 +62,60 @@ TASK_CHANCES = {
 """The faults that only `tests.sim.tasks` enables."""
 SHARE = 0.33
 """The fraction of runs that enable each kind."""
-RARE = {"cloned-state": 0.12}
-"""Lower fractions for faults that disable most of the checks."""
+WORKLOAD = frozenset(
+    (
+        *LOAD_CASES,
+        *("outage", "attempts", "killed-client", "fresh", "few-open-tasks"),
+        *("grant", "rotation", "backup", "cost-change", "connections"),
+    )
+)
+"""What models, operators and networks do in normal operation. It is enabled like a fault, but no tier limits it."""
 _CHANCES = CHANCES | FILE_CHANCES | STEERING_CHANCES | TASK_CHANCES
 
 
 class Faults:
     """The faults enabled in one run, and how often each was injected."""
 
-    def __init__(self, rng: random.Random) -> None:
+    def __init__(self, rng: random.Random, now: Callable[[], float]) -> None:
         self._rng = rng
-        self.enabled = {kind for kind in (*SELECTABLE, *sorted(FILE_FAULTS)) if rng.random() < RARE.get(kind, SHARE)}
+        self._now = now
+        self.enabled = {kind for kind in (*SELECTABLE, *sorted(FILE_FAULTS)) if rng.random() < SHARE}
+        if self.enabled & {"clock-skew", "clock-step"}:
+            self.enabled.add("large-skew")
         self.fault_counts: Counter[str] = Counter()
         self.is_healed = False
+        self._remaining: dict[str, list[float]] = {}
+        """For each kind whose number is limited, the earliest time of each fault that is still to come."""
+
+    def plan(self, seed: int, feature_count: int, from_s: float, to_s: float) -> Tier:
+        """Reduce the enabled faults to those of the seed's target tier, and return the tier of the result."""
+        max_faults = math.inf
+        if target_tier(seed) is Tier.B:
+            self.enabled &= TOLERATED | WORKLOAD
+        elif target_tier(seed) is Tier.C:
+            max_faults = MAX_FAULTS
+            self._keep_few(random.Random(f"few faults {seed}"), from_s, to_s)
+        return tier_of(self.enabled - WORKLOAD, max_faults, feature_count)
+
+    def _keep_few(self, rng: random.Random, from_s: float, to_s: float) -> None:
+        kinds = sorted(self.enabled - WORKLOAD - SCRIPTED_LIMITS)
+        for at in sorted(rng.uniform(from_s, to_s) for _ in range(MAX_FAULTS if kinds else 0)):
+            kind = rng.choice(kinds)
+            self._remaining.setdefault(kind, []).append(at if kind in _CHANCES else 0.0)  # or it has its own time
+        self.enabled &= WORKLOAD | self._remaining.keys()
 
     def fires(self, kind: str) -> bool:
         """Decide whether to inject a fault at this opportunity, and count it if so."""
-        if self.is_healed or kind not in self.enabled or self._rng.random() >= _CHANCES[kind]:
-            return False
-        self.fault_counts[kind] += 1
-        return True
+        return not self.is_healed and kind in self.enabled and self._rng.random() < _CHANCES[kind] and self._take(kind)
 
     def fires_scheduled(self, kind: str) -> bool:
-        """Decide whether to inject a scheduled host fault, and count it if so."""
-        if self.is_healed or kind not in self.enabled:
-            return False
+        """Decide whether to inject a scheduled fault, and count it if so."""
+        return not self.is_healed and kind in self.enabled and self._take(kind)
+
+    def _take(self, kind: str) -> bool:
+        if (times := self._remaining.get(kind)) is not None:
+            if not times or self._now() < times[0]:
+                return False
+            del times[0]
         self.fault_counts[kind] += 1
         return True

@@ -66,7 +66,6 @@ class Forger:
         faults, rng = self._world.faults, self._world.rng
         self._tamperer.observe(message)
         if faults.fires("forgery"):
-            self._world.history.record_fault("forgery", self._read(message)[0].msg_id)
             forge = rng.choice((self._bad_signature, self._altered, self._misrouted, self._with_cc, self._wrong_key))
             self._put(forge(message))
             self.targets.add(self._read(message)[0].msg_id)

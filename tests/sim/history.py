@@ -19,6 +19,7 @@ from fleettrio.wire.files import Content
 from fleettrio.wire.kinds import FILE_KINDS, MESSAGE_KINDS, RECEIPT_KINDS
 
 if TYPE_CHECKING:
+    from tests.sim.tiers import Tier
     from tests.sim.world import World
 
 __all__ = (
@@ -250,8 +251,6 @@ class History:
         """Whether the broker dropped a control message, such as a receipt, a QUERY or a heartbeat."""
         self.has_lost_reply = False
         """Whether the broker dropped a reply."""
-        self.has_clone = False
-        """Whether two machines used one key for a time, each unaware of the other's deliveries."""
         self.presence_violations: list[str] = []
         """Hosts shown as online because of replayed heartbeats, and clones that went undetected."""
         self._fault_ends: dict[tuple[str, object], float] = {}
@@ -277,6 +276,10 @@ class History:
     @property
     def has_files(self) -> bool:
         return self._world.has_files
+
+    @property
+    def tier(self) -> Tier:
+        return self._world.tier
 
     @property
     def cut_off(self) -> set[str]:

@@ -26,6 +26,7 @@ async def _simulate(world):
     sender = start_workload(world, hosts)
     sender.cancel_chance = 0
     world.faults.enabled &= FAULTS
+    world.tier = world.faults.plan(world.seed, 1, DISCOVERY_S, DISCOVERY_S + BUSY_S)
     world.faults.is_healed = True
     for host in hosts:
         await host.start()

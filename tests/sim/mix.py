@@ -13,6 +13,7 @@ from tests.sim.spawning import Spawns
 from tests.sim.ssh_links import SshLinks
 from tests.sim.steering.run import Steering
 from tests.sim.tasks.run import Tasks
+from tests.sim.tiers import MAX_FEATURES, Tier, target_tier
 from tests.sim.world import World
 
 FEATURES = {
@@ -52,4 +53,6 @@ def select_features(seed):
     for name, feature in FEATURES.items():
         if rng.random() < SHARE and not set(feature.conflicts) & set(names):
             names.append(name)
+    if target_tier(seed) is Tier.C and len(names) > MAX_FEATURES:
+        return sorted(rng.sample(names, MAX_FEATURES), key=names.index)
     return names

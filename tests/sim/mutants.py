@@ -88,23 +88,26 @@ from fleettrio.wire.relay import Hop
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
 from tests.sim.bursts import run_bursts
 from tests.sim.erasing import run_erasures
-from tests.sim.faults import SELECTABLE
+from tests.sim.faults import SELECTABLE, Faults
 from tests.sim.feature import Feature
 from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
 from tests.sim.mix import simulate
+from tests.sim.pair import CLIENT, Pair, run_script
 from tests.sim.peer_records import run_peer_records
 from tests.sim.pools import run_pool_seed
-from tests.sim.regions.run import run_regions
+from tests.sim.regions.run import Relays, run_regions
 from tests.sim.run import Run, run_features, run_seed
 from tests.sim.ssh_links import run_ssh_links
 from tests.sim.steering.run import run_steering
 from tests.sim.tasks import losses
 from tests.sim.tasks.records import HOOKS
 from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
+from tests.sim.tiers import Tier
 from tests.sim.workers import run_worker_seed
 from tests.sim.world import World
+from tests.support.core.builders import seed_of
 
 __all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
 
@@ -122,6 +125,12 @@ class Mutant:
     """A seed that once exposed the bug. Trying it first only saves time, so it may be out of date."""
     check: str = ""
     """A regular expression for the start of the violation, if a particular check must detect the bug."""
+    tier: Tier = Tier.A
+    """The tier for which every seed draws its faults. As in any run, the faults that remain select the checks."""
+
+    def run(self, seed: int) -> Run:
+        with mock.patch("tests.sim.faults.target_tier", return_value=self.tier):
+            return self.simulate(seed)
 
     @contextlib.contextmanager
     def applied(self) -> Iterator[None]:
@@ -145,9 +154,9 @@ def first_failing_run(mutant: Mutant) -> Run | None:
             mock.patch("tests.sim.disk.check_write_order", return_value=None),
             mock.patch("tests.sim.disk.SyncStore._check_state"),
         ):
-            run = mutant.simulate(seed)
+            run = mutant.run(seed)
         violations = [violation for violation in run.violations if re.match(mutant.check, violation)]
-        if violations and not mutant.simulate(seed).violations:
+        if violations and not mutant.run(seed).violations:
             return dataclasses.replace(run, violations=violations)
     return None
 
@@ -191,9 +200,34 @@ def _workers_with(*faults: str) -> Callable[[int], Run]:
     return functools.partial(run_worker_seed, faults=faults)
 
 
-def _only(feature: str) -> Callable[[int], Run]:
-    """Return the simulation of plain messages and this feature."""
-    return functools.partial(simulate, features=[feature])
+def _with_only(simulate: Callable[[int], Run], *faults: str) -> Callable[[int], Run]:
+    """Return a preset whose features' faults are replaced by these."""
+    plan = Faults.plan
+
+    def plan_these(self: Faults, *arguments: Any) -> Tier:
+        self.enabled = set(faults)
+        return plan(self, *arguments)
+
+    return mock.patch.object(Faults, "plan", plan_these)(simulate)
+
+
+def _only(*features: str) -> Callable[[int], Run]:
+    """Return the simulation of plain messages and these features."""
+    return functools.partial(simulate, features=features)
+
+
+def _replayed_after_a_refusal(seed: int) -> Run:
+    """Refuse a message for a missing key, and replay it once the key is back, as `dlq retry` does."""
+
+    async def script(pair: Pair) -> None:
+        pair.world.history.has_missing_key = True
+        pair.beta.process.opener.set_seeds([seed_of("another key")])
+        await pair.send(CLIENT)
+        pair.beta.process.opener.set_seeds([seed_of(pair.beta.name)])
+        pair.world.history.record_retry(pair.message)
+        await pair.replay()
+
+    return run_script(script, Tier.C, seed)
 
 
 class _OneTask(Feature):
@@ -204,6 +238,19 @@ class _OneTask(Feature):
     def schedule(self) -> None:
         for agent in self.stage.agents:
             self.stage.at_random(self.stage.sender.send, self.world.hosts[0].parties[0], agent, 1_800)
+
+
+class _RotationDuringACut(Relays):
+    """A key changes while the link is down for so long that no route remains, along which a batch could bring it."""
+
+    excluded_faults = frozenset(SELECTABLE)
+    busy_s = 120.0
+
+    def schedule(self) -> None:
+        alpha, beta = self.world.hosts
+        self.network.wire(alpha.name, beta.name).state = "cut"
+        self.world.after(100.0, alpha.rotate)
+        self.world.after(110.0, functools.partial(self.stage.sender.send, alpha.parties[0], beta.parties[1], 1_800))
 
 
 # --- patches
@@ -647,21 +694,30 @@ def _forget_work_at_delivery(_: Any) -> Any:
 
 
 MUTANTS = (
-    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit"), seed=60),
+    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit"), seed=14),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=22),
-    Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),), seed=18),
+    Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),)),
     Mutant("no ledger", ((Consumer, "_known", _skip_lookup), (Ledger, "get", _only_open_rows)), seed=1),
-    Mutant("ledger by msgId alone", ((Consumer, "_known", _lookup_by_id_only),), seed=2),
-    Mutant("remembered before verification", ((Verifier, "judge", _remember_unverified),), seed=10),
+    Mutant("ledger by msgId alone", ((Consumer, "_known", _lookup_by_id_only),), seed=2, tier=Tier.B),
+    Mutant(
+        "remembered before verification",
+        ((Verifier, "judge", _remember_unverified),),
+        _with_faults("forgery"),
+        tier=Tier.C,
+    ),
     Mutant("recipient taken from the routing key", ((InboxQueue, "takes", _accept_any_recipient),)),
-    Mutant("receipt accepted from any host", ((incoming, "receipt_source", _accept_any_source),), seed=5),
+    Mutant("receipt accepted from any host", ((incoming, "receipt_source", _accept_any_source),), seed=2),
     Mutant(
         "receipt not resent",
         ((ReceiptQueue, "session_opened", _send_nothing), (ReceiptQueue, "retry", _send_nothing)),
         seed=37,
+        tier=Tier.B,
     ),
     Mutant(
-        "coordination receipt accepted from any lead", ((coordinator, "receipt_source", _accept_any_source),), seed=2
+        "coordination receipt accepted from any lead",
+        ((coordinator, "receipt_source", _accept_any_source),),
+        _with_only(_only("leads", "forgery"), "rogue-host"),
+        seed=3,
     ),
     Mutant(
         "receipt to a lead not resent",
@@ -669,12 +725,14 @@ MUTANTS = (
             (CoordinatorReceiptQueue, "session_opened", _send_nothing),
             (CoordinatorReceiptQueue, "retry", _send_nothing),
         ),
-        seed=84,
+        _with_only(_only("leads"), "link-loss", "partition"),
+        seed=1,
     ),
     Mutant(
         "lower epoch accepted",
         ((PeerTracker, "_check_number", _skip_sequence_check), (Roster, "apply_heartbeat", _accept_lower_epoch)),
         seed=10,
+        tier=Tier.B,
     ),
     Mutant("peers: lost heartbeat replayed", ((PeerRecords, "backdate", _returning(None)),), run_peer_records, seed=3),
     Mutant(
@@ -690,17 +748,22 @@ MUTANTS = (
         run_peer_records,
         seed=8,
     ),
-    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=34),
+    Mutant(
+        "expired by the sender's clock",
+        ((Outbox, "deadline_passed", _expire_by_own_clock),),
+        _with_faults("partition", "freeze", "slow-data-lane", "crash"),
+        seed=49,
+    ),
     Mutant(
         "failed retry fails the message",
         ((outbox, "may_have_copy", _ignore_earlier_copies),),
         _with_faults("link-loss", "slow-data-lane", "delay"),
         seed=2,
     ),
-    Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),), seed=2),
-    Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),), seed=36),
-    Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),), seed=3),
-    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),), seed=7),
+    Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),), seed=3),
+    Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),), seed=1, tier=Tier.B),
+    Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),), seed=3, tier=Tier.B),
+    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),), _with_faults("link-loss", "delay"), seed=7),
     Mutant(
         "higher revision replaces the fleet file",
         ((fleetfile, "supersedes", _highest_revision_wins), (distribution, "supersedes", _ignore_equal_revision)),
@@ -710,7 +773,11 @@ MUTANTS = (
     Mutant(
         "task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed, seed=2
     ),
-    Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed, seed=14),
+    Mutant(
+        "queued message forgotten at start-up",
+        ((Backlog, "start", _restore_nothing),),
+        _with_only(run_pool_seed, "partition", "crash"),
+    ),
     Mutant("published as plaintext", ((Encryption, "readers", _returning(None)),)),
     Mutant("downgraded by a message without opens", ((Encryption, "on_accepted", _believe_latest_message),), seed=13),
     Mutant("inner header not compared", ((sealing.Opener, "open", _compare_no_fields),), seed=5),
@@ -718,25 +785,46 @@ MUTANTS = (
     Mutant("deduplicated by the wire leaf", ((Verifier, "judge", _compare_wire_leaves),), seed=6),
     Mutant("receipt with the wire leaf ignored", ((SentRow, "has_leaf", _only_inner_leaf),), run_missing_key),
     Mutant("no blind", ((Sender, "envelope", _without_blind),)),
-    Mutant("wrapped for a revoked host", ((Encryption, "_select_keys", _trust_every_key),), run_membership),
+    Mutant("wrapped for a revoked host", ((Encryption, "_select_keys", _trust_every_key),), run_membership, seed=1),
     Mutant("constant blind", ((sealing, "random_bytes", _constant_secrets(16)),)),
     Mutant(
-        "content key kept after a revocation", ((sealing.sodium, "randombytes", _constant_secrets(32)),), run_membership
+        "content key kept after a revocation",
+        ((sealing.sodium, "randombytes", _constant_secrets(32)),),
+        run_membership,
+        seed=1,
     ),
     Mutant("files: delivered before they are complete", ((FileReceiver, "has_files", _returning(True)),), run_files),
-    Mutant("files: hash not checked", ((blobs, "matches_hash", _returning(True)),), run_files, seed=8),
-    Mutant("files: lost request not repeated", ((FileReceiver, "_on_stalled", _returning([])),), run_files),
-    Mutant("files: later messages overtake", ((FileReceiver, "check", _allow_overtaking),), run_files, seed=2),
     Mutant(
-        "files: write error reported as corruption", ((blobs.Blobs, "write", _blame_the_sender),), run_files, seed=5
+        "files: hash not checked",
+        ((blobs, "matches_hash", _returning(True)),),
+        _with_only(run_files, "damaged-copy"),
+        seed=3,
+    ),
+    Mutant(
+        "files: lost request not repeated",
+        ((FileReceiver, "_on_stalled", _returning([])),),
+        _with_only(run_files, "lost-transfer"),
+        tier=Tier.C,
+    ),
+    Mutant(
+        "files: later messages overtake", ((FileReceiver, "check", _allow_overtaking),), run_files, seed=2, tier=Tier.B
+    ),
+    Mutant(
+        "files: write error reported as corruption",
+        ((blobs.Blobs, "write", _blame_the_sender),),
+        _with_only(run_files, "full-disk"),
+        seed=5,
+        tier=Tier.C,
     ),
     Mutant(
         "files: every missing chunk requested each time",
         ((FileReceiver, "_request", _forget_requests), (FileSender, "_take", _ignore_recent_chunks)),
-        run_files,
+        _with_only(run_files),
         seed=2,
     ),
-    Mutant("files: partial file not deleted", ((blobs.Blobs, "discard", _returning(None)),), run_files, seed=6),
+    Mutant(
+        "files: partial file not deleted", ((blobs.Blobs, "discard", _returning(None)),), run_files, seed=6, tier=Tier.B
+    ),
     Mutant("files: transfer not ended with its message", ((FileSender, "_end", _returning(None)),), run_files),
     Mutant("files: chunks published as plaintext", ((Encryption, "readers", _plaintext("CHUNK")),), run_files),
     Mutant(
@@ -746,23 +834,21 @@ MUTANTS = (
         seed=17,
     ),
     Mutant("steering: grants not checked", ((Fleet, "may_steer", _returning(True)),), run_steering),
-    Mutant("steering: delivery during an interrupt", ((Steering, "check", _returning(None)),), run_steering, seed=6),
-    Mutant(
-        "steering: held after a failed interrupt",
-        ((Steering, "_on_steered", _hold_after_failure),),
-        run_steering,
-        seed=1,
-    ),
+    Mutant("steering: delivery during an interrupt", ((Steering, "check", _returning(None)),), run_steering),
+    Mutant("steering: held after a failed interrupt", ((Steering, "_on_steered", _hold_after_failure),), run_steering),
     Mutant(
         "steering: interrupted task left open", ((TaskTracker, "interrupted", _returning([])),), run_steering, seed=1
     ),
     Mutant(
         "steering: final message shared with all",
         ((TaskTracker, "_may_read", _returning(True)),),
-        run_steering,
-        seed=11,
+        _with_only(run_steering),
     ),
-    Mutant("steering: joined turn interrupted", ((Steering, "_why_not_own", _ignore_other_tasks),), run_steering),
+    Mutant(
+        "steering: joined turn interrupted",
+        ((Steering, "_why_not_own", _ignore_other_tasks),),
+        _with_only(run_steering),
+    ),
     Mutant("steering: request never times out", ((Steering, "_on_timeout", _returning([])),), run_steering),
     Mutant("steering: output published as plaintext", ((Encryption, "readers", _plaintext("STEERED")),), run_steering),
     Mutant("tasks: settled by the first turn", ((Pending, "has_work", _constant(False)),), _tasks_with()),
@@ -797,34 +883,39 @@ MUTANTS = (
     Mutant(
         "tasks: answered by another task's turn", ((TaskTracker, "_tasks_of", _every_open_task),), _tasks_with(), seed=1
     ),
-    Mutant("tasks: unconfirmed task not followed", ((TaskTracker, "on_unconfirmed", _returning(None)),), _tasks_with()),
+    Mutant(
+        "tasks: unconfirmed task not followed",
+        ((TaskTracker, "on_unconfirmed", _returning(None)),),
+        _tasks_with(),
+        seed=1,
+    ),
     Mutant(
         "tasks: answer dropped after a failed commit",
         ((OpenTasks, "undo", _returning(None)),),
         _tasks_with("full-disk-in-a-turn"),
-        seed=2,
+        tier=Tier.C,
     ),
-    Mutant("tasks: not followed after delivery", ((Follower, "_ask", _returning([])),), _tasks_with("drop"), seed=4),
+    Mutant("tasks: not followed after delivery", ((Follower, "_ask", _returning([])),), _tasks_with("drop"), seed=1),
     Mutant("tasks: an outcome wakes nobody", ((OutcomeNotices, "_tell", _returning([])),), _tasks_with(), seed=3),
     Mutant("tasks: reply held by a full inbox", ((Intake, "requester_of", _returning(None)),), _tasks_with()),
     Mutant(
         "tasks: waiting agent announced as idle", ((Entity, "listed_status", _list_own_status),), _tasks_with(), seed=2
     ),
-    Mutant("tasks: scripts are woken", ((Entity, "is_model", _count_scripts_as_models),), _tasks_with()),
+    Mutant("tasks: scripts are woken", ((Entity, "is_model", _count_scripts_as_models),), _tasks_with(), seed=1),
     Mutant("outages: tasks not held", ((Availability, "check", _returning(None)),), _outages_with(), seed=1),
     Mutant("outages: a limit fails the task", ((Outage, "is_transient", _constant(False)),), _outages_with(), seed=1),
-    Mutant("outages: never tried again", ((Availability, "_on_due", _returning([])),), _outages_with(), seed=2),
-    Mutant("outages: probes do not back off", ((Availability, "_set", _count_no_tries),), _outages_with()),
-    Mutant("outages: probed during a pause", ((Pauses, "check", _let_probes_pass),), _outages_with(), seed=6),
-    Mutant("outages: failed task not withdrawn", ((Withdrawals, "add", _returning(None)),), _outages_with()),
+    Mutant("outages: never tried again", ((Availability, "_on_due", _returning([])),), _outages_with()),
+    Mutant("outages: probes do not back off", ((Availability, "_set", _count_no_tries),), _outages_with(), seed=1),
+    Mutant("outages: probed during a pause", ((Pauses, "check", _let_probes_pass),), _outages_with(), seed=4),
+    Mutant("outages: failed task not withdrawn", ((Withdrawals, "add", _returning(None)),), _outages_with(), seed=1),
     Mutant(
-        "outages: held reply is no answer", ((intake, "is_withheld", _withhold_at_every_hold),), _outages_with(), seed=2
+        "outages: held reply is no answer", ((intake, "is_withheld", _withhold_at_every_hold),), _outages_with(), seed=4
     ),
     Mutant(
         "outages: resumed turn answers any task",
         ((TaskTracker, "_set_aside", _returning([])),),
         _outages_with(),
-        seed=15,
+        seed=10,
     ),
     Mutant(
         "attempts: not counted", ((pool, "has_attempts_left", lambda _: lambda _, n: n > 1),), _attempts_with(), seed=2
@@ -832,10 +923,10 @@ MUTANTS = (
     Mutant("attempts: repeated after any end", ((pool, "is_failed_attempt", _repeat_after_any_end),), _attempts_with()),
     Mutant("attempts: given up too early", ((Takers, "is_hopeless", _returning(True)),), _attempts_with()),
     Mutant(
-        "deliveries: one too few", ((Ledger, "requeue_after_disconnect", _count_one_more),), _attempts_with(), seed=10
+        "deliveries: one too few", ((Ledger, "requeue_after_disconnect", _count_one_more),), _attempts_with(), seed=14
     ),
-    Mutant("fresh: conversation kept", ((Conversations, "check", _returning(None)),), _tasks_with("fresh")),
-    Mutant("workers: one task too many", ((Members, "_room", _one_more_place),), _workers_with()),
+    Mutant("fresh: conversation kept", ((Conversations, "check", _returning(None)),), _tasks_with("fresh"), seed=4),
+    Mutant("workers: one task too many", ((Members, "_room", _one_more_place),), _workers_with(), seed=5),
     Mutant("workers: acknowledged before the reply", ((Sender, "reply", _store_reply_later),), _workers_with()),
     Mutant(
         "workers: repeated result sent again",
@@ -854,7 +945,7 @@ MUTANTS = (
         _workers_with(),
     ),
     Mutant("workers: failure dropped", ((Workers, "_fail", _returning([])),), _workers_with()),
-    Mutant("workers: returned task stays", ((Members, "share", _returning(0)),), _workers_with(), seed=2),
+    Mutant("workers: returned task stays", ((Members, "share", _returning(0)),), _workers_with(), seed=4),
     Mutant("workers: place never freed", ((Members, "on_task_changed", _never_free_a_place),), _workers_with(), seed=2),
     Mutant(
         "excuses: failed without a fault",
@@ -871,7 +962,7 @@ MUTANTS = (
     Mutant(
         "excuses: refusal never corrected",
         ((outcomes, "is_refusal", _returning(False)),),
-        _with_faults("forgery", "drop"),
+        _replayed_after_a_refusal,
         check="P1 .* but was delivered",
     ),
     Mutant(
@@ -879,18 +970,21 @@ MUTANTS = (
         ((ReceiptQueue, "add_pending", _withhold_drained),),
         _with_faults("drop"),
         check="P1 .* still reported",
+        tier=Tier.C,
     ),
     Mutant(
         "excuses: host distrusted after a forgery",
         ((Verifier, "_verify", _distrust_after_a_forgery),),
         _with_faults("forgery"),
-        check="P1 .* was valid",
+        check="P1 .* accepted but lost",
+        tier=Tier.C,
     ),
     Mutant(
         "excuses: failed by a revocation",
         ((Outbox, "end_replies", _fail_at_revocation),),
-        run_membership,
+        _with_only(run_membership, "revocation"),
         check="P1 .*host-revoked",
+        tier=Tier.C,
     ),
     Mutant(
         "excuses: injected twice before a revocation",
@@ -902,8 +996,9 @@ MUTANTS = (
         "excuses: injected again after a restore",
         ((losses, "make_safe", _returning(None)),),
         _tasks_with("store-restore"),
-        seed=6,
+        seed=17,
         check="P2",
+        tier=Tier.C,
     ),
     Mutant(
         "excuses: work on the screen forgotten",
@@ -912,10 +1007,20 @@ MUTANTS = (
         seed=1,
         check="T0",
     ),
-    Mutant("relays: acknowledged when sent", ((RelaySender, "_send_batch", _ack_when_sent),), run_regions, check="P1"),
+    Mutant(
+        "relays: acknowledged when sent",
+        ((RelaySender, "_send_batch", _ack_when_sent),),
+        _with_only(run_regions, "cut", "silent", "packet-loss"),
+        check="P1",
+    ),
     Mutant("relays: published on arrival", ((Receiver, "on_batch", _publish_on_arrival),), run_regions, check="P7"),
     Mutant("relays: sent back", ((RelayLinks, "forward", _send_back_without_a_trail),), run_regions, check="loop"),
-    Mutant("relays: fleet file ignored", ((FleetFileSync, "on_file", _returning(None)),), run_regions, check="P1"),
+    Mutant(
+        "relays: fleet file ignored",
+        ((FleetFileSync, "on_file", _returning(None)),),
+        lambda seed: run_features(World(seed, has_files=False), (_RotationDuringACut,), hosts=2),
+        check="P1",
+    ),
     Mutant("relays: better route ignored", ((routes, "MARGIN", lambda _: 0.9),), run_regions, check="route"),
     Mutant("spawns: stop has no effect", ((Stops, "_on_request", _stop_without_ending),), _only("spawns"), check="L2"),
     Mutant("pauses: nothing held", ((Pauses, "for_message", _returning(None)),), _only("pauses"), check="pause"),
@@ -931,12 +1036,14 @@ MUTANTS = (
         ((bundles, "unpack_bundle", lambda real: lambda data: real(data)[:-1]),),
         run_bursts,
         check="P1",
+        tier=Tier.B,
     ),
     Mutant(
         "bundles: published in reverse",
         ((Bundler, "group", lambda real: lambda *args: real(*args)[::-1]),),
         run_bursts,
         check="P7",
+        tier=Tier.B,
     ),
     Mutant("erasing: text kept", ((erasing, "redact", lambda _: lambda *_, **__: None),), run_erasures, check="erase"),
 )
@@ -956,7 +1063,7 @@ def main(wanted: list[str]) -> int:
                 missed += 1
                 print(f"NOT CAUGHT in {MAX_SEEDS} seeds: {name}", flush=True)
             else:
-                print(f"{name}: seed {run.seed}, {run.violations[0]}", flush=True)
+                print(f"{name}: seed {run.seed}, tier {run.tier.name}, {run.violations[0]}", flush=True)
     return 1 if missed else 0
 
 

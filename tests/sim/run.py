@@ -27,7 +27,8 @@ from tests.sim.meetings import find_meetings
 from tests.sim.messages import Forgery, Leads, Messages
 from tests.sim.sender import REPLY_LIFETIME_S, Sender
 from tests.sim.shortcuts import shortcuts
-from tests.sim.silent_waits import find_silent_waits, show_a_turn
+from tests.sim.silent_waits import find_late_tasks, find_silent_waits, show_a_turn
+from tests.sim.tiers import Tier
 from tests.sim.world import VirtualClock, World
 
 __all__ = (
@@ -66,6 +67,7 @@ class Run:
     """How many messages each exemption removed from a check."""
     meetings: frozenset[frozenset[str]] = frozenset()
     """The sets of features that met (`tests.sim.meetings`)."""
+    tier: Tier = Tier.A
 
 
 def run_seed(seed: int, faults: Sequence[str] = ()) -> Run:
@@ -103,7 +105,9 @@ def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | No
     messages = len(history.messages)
     violations = [*world.wiretap.violations, *of_files, *find_violations(history, exemptions), *(own or ())]
     counts = dict(world.faults.fault_counts)
-    return Run(world.seed, violations, counts, world.events, history.digest, messages, dict(exemptions))
+    return Run(
+        world.seed, violations, counts, world.events, history.digest, messages, dict(exemptions), tier=world.tier
+    )
 
 
 async def _simulate(stage: Stage, types: Sequence[type[Feature]], world: World) -> list[str]:
@@ -116,12 +120,14 @@ async def _simulate(stage: Stage, types: Sequence[type[Feature]], world: World) 
     stage.sender = start_workload(world, hosts)
     for feature in features:
         feature.prepare()
+    discovery_s = max(feature.discovery_s for feature in features)
+    _plan_faults(stage, discovery_s)
     for host in hosts:
         await host.start()
         for feature in features:
             await feature.on_started(host)
     world.faults.is_healed = True
-    await world.run_until(max(feature.discovery_s for feature in features))
+    await world.run_until(discovery_s)
 
     world.faults.is_healed = False
     for feature in features:
@@ -137,10 +143,22 @@ async def _simulate(stage: Stage, types: Sequence[type[Feature]], world: World) 
     await wait_for_recovery(world, hosts)
     violations = [violation for feature in features for violation in await feature.check_settled()]
     await show_a_turn(world)
-    violations += find_silent_waits(world, is_final=False)
+    violations += find_late_tasks(world) if world.tier is Tier.C else []
     await skip_past_expiry(world, hosts)
-    violations += find_silent_waits(world, is_final=True)
+    await show_a_turn(world)
+    violations += find_silent_waits(world)
     return violations + [violation for feature in features for violation in feature.check_expired()]
+
+
+def _plan_faults(stage: Stage, from_s: float) -> None:
+    """Fix the run's faults, and with them its tier. Kinds that cannot occur in this run do not count."""
+    world = stage.world
+    if Forgery.name not in stage.features:
+        world.faults.enabled -= {"forgery", "rogue-host", "tampering"}
+    if world.faults.enabled.isdisjoint({"clock-skew", "clock-step"}):
+        world.faults.enabled.discard("large-skew")
+    feature_count = len(stage.features.keys() - {Messages.name})
+    world.tier = world.faults.plan(world.seed, feature_count, from_s, from_s + stage.busy_s * 0.75)
 
 
 def _new_host(world: World, name: str, fleet: Fleet, features: Sequence[Feature]) -> Host:
@@ -209,7 +227,6 @@ async def _remove_clone(world: World, host: Host, clone: Host) -> None:
     if not (host.has_clone_error or clone.has_clone_error) and not world.history.has_large_skew:
         world.history.presence_violations.append(f"neither {host.name} nor its clone stopped")
     clone.is_off = True
-    world.history.record_fault("clone", host.name)
     if clone.process:
         clone.process.die()
     await _clear_clone_error(host)

@@ -1,4 +1,4 @@
-"""Check in every run that, once faults have stopped, each delivered task is answered, has ended or is being worked on.
+"""Check that, once faults have stopped, each delivered task is answered, has ended or is being worked on.
 
 A pull client may answer at any time, so its tasks count as being worked on. `tests.sim.checker` covers those that were
 not delivered, and `tests.sim.tasks.checker` checks the answers and the reasons.
@@ -9,6 +9,8 @@ import functools
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.daemon.store.tables import OUTBOX
 from fleettrio.transports.base import AgentState
+from tests.sim.checker import TERMINAL
+from tests.sim.tiers import Tier
 
 LAPSE_S = 4.0
 """Long enough for the tasks of an agent without hooks to end after its turn, and for their senders to learn that."""
@@ -42,31 +44,45 @@ async def show_a_turn(world):
         await world.pass_time(TASK_S)  # that outcome has continued a model's task
 
 
-def find_silent_waits(world, *, is_final):
-    """Describe each sender that waits in vain. With `is_final`, every host has reconnected since the faults stopped."""
-    history, hosts = world.history, {host.name: host for host in world.hosts}
+def find_late_tasks(world):
+    """Describe each task that is still open, although its agent has had the time to finish it since the faults."""
+    history = world.history
     delivered_at = {history.find(one.number, one.agent).msg_id: one.at for one in history.injections if one.number}
     sent_at = {one.msg_id: one.sent_at for one in history.messages.values()}
-    violations = []
-    for host, row in [(each, row) for each in world.hosts for row in requests_of(each)]:
-        agent = hosts[row.to_host].agents.get(row.gid)
-        if agent is None or row.state not in ("injected", "unconfirmed") or row.answered_by or row.answer:
-            continue
-        is_late = delivered_at.get(row.msg_id, 0.0) > history.settled_at - TASK_S
-        may_be_delayed = row.to_host != host.name and not is_final
-        since = sent_at.get(row.msg_id, 0.0)
+    return [
+        _describe(host, row, "after the faults")
+        for host, row in _open_tasks(world)
         if not world.exemptions.apply(
-            "task ends" if is_final else "task ends in time",
-            clone=history.had_fault("clone", host.name, row.to_host),
-            late_delivery=is_late and not (is_final and agent.reports_turns),
-            lost_receipt=may_be_delayed and history.had_fault("lost receipt", (row.to_host, host.name), since=since),
-            lost_reply=may_be_delayed and history.had_fault("lost reply", row.msg_id),
-            large_skew=may_be_delayed and history.had_fault("large skew", host.name, row.to_host, since=since),
-        ):
-            number = next((one.number for one in history.messages.values() if one.msg_id == row.msg_id), "?")
-            when = "for ever" if is_final else "after the faults"
-            violations.append(
-                f"T0 {host.name} waits {when} for #{number} to {agent.party.address}: "
-                + " ".join(filter(None, (row.state, row.reason, row.waits_for)))
-            )
-    return violations
+            "task ends in time",
+            late_delivery=delivered_at.get(row.msg_id, 0.0) > history.settled_at - TASK_S,
+            lost_receipt=history.had_fault("lost receipt", (row.to_host, host.name), since=sent_at.get(row.msg_id, 0)),
+            lost_reply=history.had_fault("lost reply", row.msg_id),
+        )
+    ]
+
+
+def find_silent_waits(world):
+    """Describe each expired request that has not ended. Below tier C, one may show what it waits for instead."""
+    waiting = [(host, row) for host, row in _open_tasks(world) if world.tier is Tier.C or not row.waits_for]
+    waiting += [
+        (host, row)
+        for host in world.hosts
+        for row in requests_of(host)
+        if row.state not in TERMINAL and not (row.state in ("unknown", "held") and row.reason)
+    ]
+    return [_describe(host, row, "for ever") for host, row in waiting]
+
+
+def _open_tasks(world):
+    agents = {gid for host in world.hosts for gid in host.agents}
+    return [
+        (host, row)
+        for host in world.hosts
+        for row in requests_of(host)
+        if row.gid in agents and row.state in ("injected", "unconfirmed") and not (row.answered_by or row.answer)
+    ]
+
+
+def _describe(host, row, when):
+    name = next((one.name for one in host.world.history.messages.values() if one.msg_id == row.msg_id), "a request")
+    return f"T0 {host.name} waits {when} for {name}: " + " ".join(filter(None, (row.state, row.reason, row.waits_for)))

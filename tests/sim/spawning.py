@@ -28,6 +28,7 @@ from tests.sim.host import Host
 from tests.sim.process import Process
 from tests.sim.sessions import Port
 from tests.sim.steering.agent import COMMAND
+from tests.sim.tiers import Tier
 from tests.support.core.builders import TRACE, gid_of, salt_of
 
 PROFILES = tuple(Spawnable(name=name, max_agents=3, transport=name, reply="manual") for name in ("tmux", "process"))
@@ -216,9 +217,9 @@ class Spawns(Feature):
                 prompt = last[program.prompt.msg_id]
                 if prompt.reason.startswith("spawn-"):
                     yield "L3", f"is ready, but its prompt failed with {prompt.reason}"
-            if is_cut_off:
+            if self.world.tier < Tier.B or is_cut_off:
                 continue
-            may_be_lost = history.has_lost_control or history.has_large_skew or not _has_row(hosts[1], status.msg_id)
+            may_be_lost = history.has_lost_control or not _has_row(hosts[1], status.msg_id)
             if state not in {"ready", "done"} | TERMINAL and not (state == "unknown" and may_be_lost):
                 yield "L2", f"has a request that is still {state} ({status.reason})"
             if is_spawn and state in NOT_DELIVERED and program.is_running:

@@ -43,6 +43,7 @@ class SshLinks(Feature):
     def __init__(self, stage):
         super().__init__(stage)
         self._sent, self._states, self._told = [], {}, None
+        self.world.faults.enabled.add("ssh-cut")
 
     def host_part(self, name):
         return LinkedHost, {"opens_links": name == self.stage.names[0]}
@@ -64,11 +65,15 @@ class SshLinks(Feature):
 
     def schedule(self):
         rng = self.world.rng
-        self.stage.at_random(self._cut, rng.choice(self._boxes), rng.uniform(5.0, 35.0))
-        self.stage.at_random(self._sleep, rng.uniform(5.0, 35.0))
+        self.stage.at_random(self._inject, self._cut, rng.choice(self._boxes), rng.uniform(5.0, 35.0))
+        self.stage.at_random(self._inject, self._sleep, rng.uniform(5.0, 35.0))
         for _ in range(rng.randint(8, 14)):
             sender, to = (rng.choice(host.parties[1:]) for host in rng.sample(self.world.hosts, 2))
             self.stage.at_random(self.send, sender, to, rng.choice(LIFETIMES_S))
+
+    async def _inject(self, fault, *arguments):
+        if self.world.faults.fires_scheduled("ssh-cut"):
+            await fault(*arguments)
 
     async def _cut(self, box, seconds):
         async def restore():

@@ -1,7 +1,6 @@
 """The forger's attacks on the encryption, by the broker and by a member of the fleet who colludes with it.
 
-Unlike a forged signature on a genuine header and body, none of them excuses a false refusal: the checker still requires
-that the original message succeeds.
+None of them excuses a false refusal: the checker still requires that the original message succeeds.
 """
 
 import cbor2
@@ -35,11 +34,13 @@ class Tamperer:
     def observe(self, message):
         """Possibly inject a forgery, either just before `message` is routed or soon after."""
         world = self._world
-        if not world.has_tampering or world.faults.is_healed or self._rng.random() >= CHANCE:
+        if "tampering" not in world.faults.enabled or world.faults.is_healed or self._rng.random() >= CHANCE:
             return
         outer, attack = cbor2.loads(message.headers["fleet"]), self._rng.choice(TAMPERING)
         # Leads exchange no heartbeats, so one may not know yet that the other decrypts.
         if "sealed" not in outer or (attack == "pre-upgrade-replay" and message.exchange != MSG):
+            return
+        if not world.faults.fires_scheduled("tampering"):
             return
         world.faults.fault_counts[attack] += 1
         forgeries = getattr(self, f"_{attack.replace('-', '_')}")(message, outer)

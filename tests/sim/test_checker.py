@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import pytest
 
 from tests.sim.checker import Exemptions, find_violations
-from tests.sim.history import CLONE_STORE, REVOKED, Message, Party, Status
+from tests.sim.history import REVOKED, Message, Party, Status
+from tests.sim.tiers import Tier
 from tests.sim.world import World
 
 SENDER = Party("a", "lead", "alpha", is_push=False)
@@ -17,9 +20,9 @@ RECALLED = ("recalled", "", "peer")
 
 
 def violations(*steps):
-    """Check an undelivered message between hosts with wrong clocks. A step is `RETRY` or (state, reason, source)."""
+    """Check an undelivered message that its host has cause to refuse. A step is `RETRY` or (state, reason, source)."""
     history = World(0).history
-    history.record_fault("large skew", "beta")
+    history.record_fault("untrusted", "beta")
     history.record_fault("lost store", "beta")
     message = Message(1, "id", SENDER, TO, "SEND", "idle", sent_at=0.0, expires_at=6.0, send_state="confirmed")
     history.record_send(message)
@@ -45,9 +48,10 @@ def test_only_the_recipients_ledger_resolves_ledger_lost():
     assert violations(LEDGER_LOST, ("expired", "expired", "report"))
 
 
-def sent(state, reason="", *, stores=()):
+def sent(state, reason="", *, stores=(), tier=Tier.C):
     """Return a history in which a message is sent at 10 s, injected from these stores, and reported in this state."""
     world = World(0, has_files=False)
+    world.tier = tier
     history = world.history
     history.record_fault("exit", "beta")  # too early to explain anything
     world.now = 10.0
@@ -66,7 +70,7 @@ def sent(state, reason="", *, stores=()):
         ("unconfirmed", "ledger-lost", "lost store", "beta"),
         ("unconfirmed", "", "aborted call", TO.gid),
         ("failed", "nacked", "rejected", "id"),
-        ("failed", "refused: signature at beta", "forgery", "id"),
+        ("failed", "refused: unknown-host at beta", "untrusted", "beta"),
     ],
 )
 def test_only_a_fault_that_met_the_message_excuses_its_loss(state, reason, fault, subject):
@@ -77,21 +81,13 @@ def test_only_a_fault_that_met_the_message_excuses_its_loss(state, reason, fault
     assert find_violations(history) == []
 
 
-@pytest.mark.parametrize(
-    ("fault", "elsewhere", "subject"),
-    [
-        ("lost receipt", ("alpha", "beta"), ("beta", "alpha")),
-        ("large skew", "gamma", "beta"),
-        ("clone", "gamma", "alpha"),
-    ],
-)
-def test_only_a_fault_between_its_hosts_excuses_a_late_receipt(fault, elsewhere, subject):
+def test_only_a_loss_between_its_hosts_excuses_a_late_receipt():
     history = sent("confirmed", stores=[1])
     history.settled_at = 200.0
     history.statuses.append(Status(900.0, "id", TO.gid, "injected", "", "peer", False, 10.0, 1))
-    history.record_fault(fault, elsewhere)
+    history.record_fault("lost receipt", ("alpha", "beta"))
     assert find_violations(history)
-    history.record_fault(fault, subject)
+    history.record_fault("lost receipt", ("beta", "alpha"))
     assert find_violations(history) == []
 
 
@@ -114,18 +110,31 @@ def test_a_message_with_an_explained_refusal_must_still_not_be_delivered(stores)
 
 
 @pytest.mark.parametrize("exemption", [REVOKED, "erased", "sender replaced"])
-@pytest.mark.parametrize(("store", "codes"), [(1, ["P2"]), (2, ["P2"]), (CLONE_STORE, [])])
-def test_only_a_clone_may_inject_an_exempt_message_again(exemption, store, codes):
-    history = sent("injected", stores=[1, store])
+@pytest.mark.parametrize(("tier", "store", "codes"), [(Tier.A, 1, ["P2"]), (Tier.A, 2, []), (Tier.B, 2, ["P2"])])
+def test_only_another_store_in_tier_a_may_inject_a_message_again(exemption, tier, store, codes):
+    history = sent("injected", stores=[1, store], tier=tier)
     history.exempt[1, TO.gid] = exemption
     assert [violation.split()[0] for violation in find_violations(history)] == codes
 
 
+@pytest.mark.parametrize("tier", Tier)
+def test_a_false_failure_is_allowed_only_in_tier_a(tier):
+    assert bool(find_violations(sent("recalled", stores=[1], tier=tier))) == (tier is not Tier.A)
+
+
+@pytest.mark.parametrize("state", ["injected", "drained", "answered"])
+def test_nothing_excuses_a_false_success(state):
+    history = sent("injected", stores=[1], tier=Tier.A) if state == "answered" else sent(state, tier=Tier.A)
+    history.statuses[0] = dataclasses.replace(history.statuses[0], is_answered=state == "answered")
+    history.exempt[1, TO.gid] = "sender replaced"
+    assert len(find_violations(history)) == 1
+
+
 def test_only_the_first_exemption_that_holds_is_counted():
     exempt = Exemptions()
-    assert not exempt.apply("order", clone=False)
-    assert exempt.apply("order", retried=[], large_skew=True, clone=True)
-    assert exempt == {"order: large skew": 1}
+    assert not exempt.apply("order", refused=False)
+    assert exempt.apply("order", retried=[], unseen_nack=True, refused=True)
+    assert exempt == {"order: unseen nack": 1}
 
 
 def overtaken(**fields):

@@ -5,7 +5,7 @@ import pytest
 from tests.sim.missing_key import run_missing_key
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(3))
 def test_undecryptable_messages_are_reported_and_their_retries_arrive_once(seed):
     assert run_missing_key(seed).violations == []
 

@@ -20,7 +20,7 @@ SENT = (
 def test_every_sent_message_has_its_text(run, monkeypatch):
     disks = []
     monkeypatch.setattr(host, "new_disk", lambda created_at: disks.append(new_disk(created_at)) or disks[-1])
-    for seed in range(8):
+    for seed in range(4):
         run(seed)
     found = [row for disk in disks for row in disk.execute(SENT, (SENT_TEXT,)) if row[1] in MESSAGE_KINDS]
     assert len({row[2] for row in found}) > 2

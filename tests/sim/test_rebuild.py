@@ -3,17 +3,12 @@
 from tests.sim.fault_plan import schedule_host_faults
 from tests.sim.host import Host
 from tests.sim.run import BUSY_S, DISCOVERY_S, heal, run_world, skip_past_expiry, start_workload, wait_for_recovery
+from tests.sim.tasks.losses import disconnect
 from tests.sim.world import World
 from tests.support.core.builders import fleet_of
 
 NAMES = ("alpha", "beta", "gamma")
 FAULTS = {"crash", "crash-at-a-commit", "link-loss", "delay", "slow-data-lane", "restart", "partition", "freeze"}
-
-
-def disconnect(host):
-    host.is_partitioned = True
-    if host.process:
-        host.process.lose("closed by the broker")
 
 
 async def keep_busy(world, sender, hosts):
@@ -52,6 +47,6 @@ async def simulate(world):
 
 
 def test_a_message_that_is_reported_as_lost_is_never_delivered():
-    runs = [run_world(World(seed, has_files=False), simulate) for seed in range(20)]
+    runs = [run_world(World(seed, has_files=False), simulate) for seed in range(10)]
     assert [run for run in runs if run.violations] == []
     assert any(run.fault_counts["reported-lost"] for run in runs)

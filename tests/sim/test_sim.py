@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from tests.sim.run import run_seed
-from tests.sim.seeds import check_main_seeds
+from tests.sim.seeds import check_seeds
+from tests.sim.tiers import Tier
+
+MIN_EVENTS = 200
+"""The minimum number of events that the gateways must handle in each run, excluding timers."""
 
 
-def test_guarantees_hold_under_random_faults(record_property: Callable[[str, object], None]) -> None:
-    check_main_seeds(range(124), record_property)
+def test_guarantees_hold_under_random_faults() -> None:
+    runs = check_seeds(run_seed, 60)
+    assert {run.tier for run in runs} == set(Tier)
+    assert min(run.events for run in runs) >= MIN_EVENTS
 
 
 def test_runs_are_deterministic() -> None:

@@ -19,12 +19,18 @@ from tests.sim.host import Host
 from tests.sim.pools import Pools
 from tests.sim.run import run_features
 from tests.sim.silent_waits import requests_of
+from tests.sim.tiers import Tier
 from tests.sim.world import World
 from tests.support.core.builders import agent
 
 RETURN_S = 2.0
 LIFETIMES_S = (15, 40, 1_800, 1_800, 1_800, 1_800)
 """Either too short to outlast the faults, or long enough to wait while every worker outlives its lease."""
+CASES = (
+    *("several-held", "task-returned", "task-moved", "lease-outlived"),
+    *("worker-stopped", "worker-crashed", "result-repeated", "work-refused"),
+)
+"""What the seeds must cover."""
 _UNANSWERED = (
     "SELECT 1 FROM ledger WHERE msg_id = ?1 AND gid = ?2 AND kind = 'SEND' AND state = 'drained'"
     " AND reason <> 'worker-failed' AND NOT EXISTS (SELECT 1 FROM outbox WHERE re = ?1 AND sender = ?2)"
@@ -278,6 +284,8 @@ class WorkerHost(Host):
         async def free():
             self.disk.execute("PRAGMA query_only = OFF")
 
+        if not self.world.faults.fires_scheduled("full-disk"):
+            return
         self.had_full_disk = True
         self.disk.execute("PRAGMA query_only = ON")
         self.world.after(self.world.rng.uniform(0.5, 8.0), free)
@@ -329,6 +337,8 @@ class Workers(Pools):
 
     async def check_settled(self):
         """Check that no task still waits. One stays with a stopped member only if it may have started there."""
+        if self.world.tier < Tier.C:
+            return []
         history, violations = self.world.history, []
         stopped = [host for host in self.world.hosts if all(worker.is_stopping for worker in host.workers)]
         for task, row in self._tasks():
@@ -336,7 +346,6 @@ class Workers(Pools):
                 "worker's task ends in time",
                 may_be_seen=any(host.disk.execute(_MAY_BE_SEEN, (row.msg_id,)).fetchone() for host in stopped),
                 lost_control=history.has_lost_control or history.has_lost_reply,
-                large_skew=history.has_large_skew,
             ):
                 violations.append(f"W5 {task.name} is still {row.state} ({row.reason}) after the faults")
         return violations

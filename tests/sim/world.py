@@ -21,8 +21,9 @@ import trio
 from fleettrio.ids import Now, Seconds, WallMs
 from tests.sim.broker import Broker
 from tests.sim.checker import Exemptions
-from tests.sim.faults import Faults
+from tests.sim.faults import FILE_CHANCES, Faults
 from tests.sim.history import History
+from tests.sim.tiers import Tier
 from tests.sim.wiretap import Wiretap
 
 if TYPE_CHECKING:
@@ -57,8 +58,6 @@ class World:
         self.has_leads = self.leads_rng.random() < LEADS_SHARE
         """Whether the main preset includes leads."""
         self.tampering_rng = random.Random(f"tampering {seed}")
-        self.has_tampering = self.tampering_rng.random() < TAMPERING_SHARE
-        """Whether the forger attacks the encryption."""
         self.files_rng = random.Random(f"files {seed}")
         self.has_files = self.files_rng.random() < FILES_SHARE if has_files is None else has_files
         """Whether messages have attachments."""
@@ -67,7 +66,13 @@ class World:
         self.folders: list[Folder] = []
         self.now = 0.0
         """Seconds since the start of the run."""
-        self.faults = Faults(self.rng)
+        self.faults = Faults(self.rng, lambda: self.now)
+        if self.tampering_rng.random() < TAMPERING_SHARE:
+            self.faults.enabled.add("tampering")
+        if not self.has_files:
+            self.faults.enabled -= FILE_CHANCES.keys()
+        self.tier = Tier.C
+        """Selects the checks. A scripted scenario has them all."""
         self.history = History(self)
         self.exemptions = Exemptions()
         self.wiretap = Wiretap(self)
@@ -128,9 +133,8 @@ class Clock:
     def set_skew(self, skew_ms: int) -> None:
         """Set the wall clock's offset from the true time."""
         history = self._world.history
-        for kind, limit_ms in (("skew", 0), ("large skew", LARGE_SKEW_MS)):
-            if max(abs(self.skew_ms), abs(skew_ms)) > limit_ms:
-                history.record_fault(kind, self._host, is_over=abs(skew_ms) <= limit_ms)
+        if self.skew_ms or skew_ms:
+            history.record_fault("skew", self._host, is_over=not skew_ms)
         history.has_large_skew |= abs(skew_ms) > LARGE_SKEW_MS
         self.skew_ms = skew_ms
 

@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from tests.sim.checker import ACCEPTED, DEFERRED, TERMINAL
 from tests.sim.files.folder import PUSH_BYTES
 from tests.sim.history import TRANSFER_S
+from tests.sim.tiers import Tier
 from tests.sim.world import QUIET_S
 
 POLL_S = 5.0
@@ -22,19 +23,17 @@ async def settle(world):
     history = world.history
     while (stalled := _outstanding(world)) and world.now < history.healed_at + TRANSFER_S:
         await world.pass_time(POLL_S)
-    history.file_violations += [
-        f"F2 {message.name} is still waiting for its files" for message in stalled if message.files
-    ]
     history.settled_at = world.now
-    history.file_violations += [
-        f"F5 {problem}" for folder in world.folders for problem in _check_abandoned(world, folder)
-    ]
+    if world.tier >= Tier.B:
+        history.file_violations += [f"F5 {one}" for folder in world.folders for one in _check_abandoned(world, folder)]
+    if world.tier is Tier.C:
+        history.file_violations += [f"F2 {one.name} is still waiting for its files" for one in stalled if one.files]
 
 
 def _outstanding(world):
     """Return the accepted messages that should still be delivered, in a run with files."""
     history = world.history
-    if not world.has_files or history.has_clone or history.has_large_skew:
+    if not world.has_files:
         return []
     delivered = {one.number for one in (*history.injections, *history.pulls)}
     states = {status.msg_id: status.state for status in history.statuses}
@@ -66,8 +65,10 @@ def _check_abandoned(world, folder):
 
 def find_file_violations(world):
     """Describe every violation. Call this only after all deadlines have passed."""
-    violations = [*world.history.file_violations, *(f"F3 {problem}" for problem in _check_failures(world))]
-    violations += [f"F4 {problem}" for problem in _check_repeats(world)]
+    violations = [*world.history.file_violations]
+    if world.tier is Tier.C:
+        violations += [f"F3 {problem}" for problem in _check_failures(world)]
+        violations += [f"F4 {problem}" for problem in _check_repeats(world)]
     if world.has_files:
         violations += [f"F5 {problem}" for host in world.hosts if host.process for problem in _check_clean(host)]
     return violations
@@ -77,12 +78,9 @@ def _check_failures(world):
     history = world.history
     messages = {message.msg_id: message for message in history.messages.values()}
     stores = {host.name: host.store_number for host in world.hosts}
-    refused = set()  # the refusal of a misrouted copy ends the transfer, even if the original has arrived
     for status in history.statuses:
         message, reason = messages.get(status.msg_id), status.reason
-        if reason.startswith("refused"):
-            refused.add((status.msg_id, "file-missing"))
-        if message is None or status.state != "failed" or "file" not in reason or history.has_clone:
+        if message is None or status.state != "failed" or "file" not in reason:
             continue
         world.faults.fault_counts[reason] += 1
         if reason == "files-quota":
@@ -90,7 +88,7 @@ def _check_failures(world):
         else:
             is_true = any((message.sender.host, content, reason) in history.spoiled for content in message.files)
             is_true |= reason == "file-missing" and message.store != stores[message.sender.host]  # it was restored
-        if not is_true and (status.msg_id, reason) not in refused:
+        if not is_true:
             yield f"{message.name} failed with {reason} without a cause"
 
 
@@ -102,11 +100,11 @@ def _check_repeats(world):
     for message in history.messages.values():
         for content in message.files:
             attempts[message.sender.host, content.digest] += len(recipients[message.msg_id]) + len(message.retries)
-    has_faults = bool(world.faults.enabled or world.has_tampering)
+    has_faults = bool(world.faults.enabled)
     for (host, digest, index), times in world.wiretap.chunks.items():
         copies[host, digest, index] = sum(not has_faults or at > history.healed_at + QUIET_S for at in times.values())
     for (host, digest, index), count in copies.items():
-        if count > attempts[host, digest] * (2 if has_faults else 1) and not history.has_clone:
+        if count > attempts[host, digest] * (2 if has_faults else 1):
             yield f"{host} sent chunk {index} of a file {count} times for {attempts[host, digest]} messages"
 
 

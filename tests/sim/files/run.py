@@ -3,6 +3,7 @@
 import functools
 
 from fleettrio.config.settings import FilesSection
+from tests.sim.faults import FILE_FAULTS
 from tests.sim.feature import Feature
 from tests.sim.files.folder import PUSH_BYTES
 from tests.sim.history import TRANSFER_S
@@ -12,17 +13,22 @@ from tests.sim.world import World
 
 FAULTLESS_SHARE, QUOTA_SHARE, TRICKLE_SHARE, STORE_FAILURE_SHARE = 0.12, 0.25, 0.3, 0.3
 TRICKLE_S = 15.0
+CASES = (
+    *sorted(FILE_FAULTS),
+    *("empty-file", "small-file", "large-file", "shared-file", "files-quota", "file-missing", "file-corrupt"),
+    *("failed-write", "store-failure", "awaited-reply", "trickle", "no-faults"),
+)
+"""What the seeds must cover."""
 
 
 def run_files(seed):
     world = World(seed, has_files=True)
-    world.has_tampering = False
     return run_features(world, (Files,), hosts=world.rng.choice((2, 2, 2, 3)))
 
 
 class Files(Feature):
     name = "files"
-    excluded_faults = frozenset({"cloned-state", "clock-skew"})  # they disable most of the checks
+    excluded_faults = frozenset({"cloned-state", "clock-skew"})  # they would put most runs in tier A
 
     def __init__(self, stage):
         super().__init__(stage)

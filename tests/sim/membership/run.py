@@ -144,7 +144,8 @@ class KeyChanges(Feature):
         self.world.history.note("fleet", host.name, fleet.digest)
 
     async def change(self, kind):
-        self.world.faults.fault_counts[kind] += 1
+        if not self.world.faults.fires_scheduled(kind):
+            return
         rng, names, desk = self.world.rng, self.stage.names, self.hosts[OWNER]
         host = self.hosts[rng.choice(names)]
         match kind:

@@ -1,23 +1,17 @@
 """A successful revocation is never undone (`tests.sim.membership.run`). `make sim` runs more seeds."""
 
-from collections import Counter
-
-from tests.sim.membership.run import CASES, run_membership
-
-
-def test_a_revocation_holds_across_a_restore():
-    run = run_membership(0)
-    assert not run.violations
-    assert all(run.fault_counts[case] for case in ("revocation", "rotation", "replacement", "restore", "conflict"))
+from tests.sim.membership.run import run_membership
+from tests.sim.seeds import check_seeds
+from tests.sim.tiers import Tier
 
 
 def test_revocations_hold_under_random_faults():
-    counts = Counter()
-    for run in map(run_membership, range(4, 24)):
-        assert not run.violations, run.seed
-        counts.update(run.fault_counts)
-    assert [case for case in CASES if not counts[case]] == []
+    runs = check_seeds(run_membership, 9)
+    assert run_membership(2) == runs[2]
 
 
-def test_runs_are_deterministic():
-    assert run_membership(3) == run_membership(3)
+def test_a_revocation_holds_across_a_restore(monkeypatch):
+    monkeypatch.setattr("tests.sim.faults.target_tier", lambda _: Tier.A)
+    run = run_membership(0)
+    assert not run.violations
+    assert all(run.fault_counts[case] for case in ("revocation", "rotation", "replacement", "restore", "conflict"))

@@ -80,7 +80,6 @@ class RelayHost(Host):
     def crash_relay(self, seconds):
         """Kill the relay, and restart it after `seconds`."""
         if self.relay_process:
-            self.world.faults.fault_counts["relay-crash"] += 1
             self.relay_process.die()
             self.relay_process = None
             self.world.after(seconds, self.start_relay)

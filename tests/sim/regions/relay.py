@@ -202,7 +202,7 @@ class RelayProcess:
     async def _handle(self):
         events, self._events = self._events, []
         for action in () if self.is_dead else self.relay.handle(events, self.region.clock.now()):
-            if self.world.rng.random() < self.region.crash_chance:
+            if self.world.rng.random() < self.region.crash_chance and self.world.faults.fires_scheduled("relay-crash"):
                 self.region.crash_relay(self.world.rng.uniform(0.2, 25))
                 return
             self._execute(action)

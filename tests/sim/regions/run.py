@@ -31,16 +31,6 @@ def run_regions(seed):
     return run_features(World(seed), (_FiveRegions,))
 
 
-def check_region_seeds(seeds):
-    """Return the runs, and fail unless they keep the guarantees and a quarter of them has each kind of link fault."""
-    runs = [run_regions(seed) for seed in seeds]
-    for run in runs:
-        assert not run.violations, (run.seed, run.violations)
-    for fault in LINK_FAULTS:
-        assert sum(bool(run.fault_counts.get(fault)) for run in runs) >= len(runs) / 4, fault
-    return runs
-
-
 class Relays(Feature):
     """The first two hosts are relays, and each other host is in the region of either."""
 
@@ -152,7 +142,8 @@ def _random_network(world, regions):
 async def _inject(network, fault):
     world, rng = network.world, network.world.rng
     wire, region = rng.choice(list(network.wires.values())), rng.choice(list(network.values()))
-    world.faults.fault_counts[fault] += fault != "relay-crash"
+    if fault != "relay-crash" and not world.faults.fires_scheduled(fault):  # each crash counts when it occurs
+        return
 
     def temporarily(target, name, value, normal):
         async def restore():

@@ -4,7 +4,7 @@ import dataclasses
 import itertools
 
 from fleettrio._util.answers import OUTPUT_LIMIT
-from fleettrio.core.model.events import AgentSeen, HookDeliveryObserved, SessionSeen
+from fleettrio.core.model.events import AgentSeen, SessionSeen
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS
 from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
@@ -34,8 +34,6 @@ class Turn:
     """The process that wrote each of `messages`."""
     begun_by: str = ""
     """The host whose notice or automatic reply began it. `messages` has neither."""
-    follows_unreported: bool = False
-    """Whether its first message was `now` while no hook had reported an earlier message, which may thus be in it."""
     request: str = ""
     """The open permission request."""
     idle_seen_by: object = None
@@ -56,8 +54,6 @@ class SteeredAgent(Agent):
         self._rng = world.rng
         self.on_message = lambda *_: None
         """Called with each message that it receives, and with the agent."""
-        self.reported_to = {}
-        """The process to which a hook has named the turn of each message."""
         self._requests = (f"{party.name}-{party.host}-r{number}" for number in itertools.count(1))
 
     def transport(self, process):
@@ -67,9 +63,8 @@ class SteeredAgent(Agent):
         """Add a message to the running turn, or start one. `prompt_id` is the id of a message that was typed."""
         turn = self.running or self._begin()
         if is_warning(text):
-            row = self.host.process.executor.gateway.ledger.get((prompt_id, self.party.gid)) if prompt_id else None
-            if row and not (turn.messages or turn.prompts):
-                turn.begun_by = row.from_host
+            if prompt_id and not (turn.messages or turn.prompts):
+                turn.begun_by = self._world.history.arrivals[prompt_id, self.party.gid].row.from_host
         else:
             turn.messages.append(self._world.history.find(message_number(text), self.party))
             turn.writers.append(self.host.process)
@@ -161,8 +156,6 @@ class SteeredAgent(Agent):
             status = "blocked" if event.kind is EventType.NEEDS_INPUT else "working"
             await executor.handle(AgentSeen(gid, status, observed=True))
         await executor.handle(*step.events, SessionSeen(gid, event.session))
-        for seen in (each for each in step.events if isinstance(each, HookDeliveryObserved) and each.turn):
-            self.reported_to |= dict.fromkeys(() if step.is_late else seen.ids, process)
         if step.end:
             await executor.handle(
                 turn_ended(
@@ -212,13 +205,7 @@ class SteerableTransport(AgentTransport):
         self._process.host.checker.on_written(self._process, agent)
         if agent.running is None and (row.when != "now" or agent.style != HOOKS):
             agent.record_end_known(self._process, agent.turns)
-        is_first = agent.running is None or not agent.running.messages
         agent.receive(body, row.msg_id)
-        if is_first and row.when == "now":
-            gateway = self._process.executor.gateway
-            missed = [each.msg_id for each in gateway.tasks_without_turn(row.gid)]
-            missed += filter(None, [agent.style == HOOKS and gateway.turns[row.gid].unreported])
-            agent.running.follows_unreported = any(agent.reported_to.get(each) is not self._process for each in missed)
 
     async def output(self, lines):
         return f"#0 OUTPUT of {self._agent.party.address} {SECRET}"

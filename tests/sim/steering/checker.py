@@ -10,7 +10,7 @@ S5. An interrupt succeeds only if it ended a turn. It ends the open tasks that i
     unless the daemon ends before it has stored it.
 S6. No store contains a STEER, a STEERED or any output. `tests.sim.wiretap` checks that both kinds are sealed.
 S7. Without the grant, nobody ends a turn that has someone else's open task, or gets the final message of a turn that
-    began with another host's task. The host of that first task gets it, unless a lost hook leaves a doubt.
+    began with another host's task. In tier C, the host of that first task gets it.
 
 S1, S2 and S7 have one exception. If a turn is followed by one that the daemon did not start from idle, and neither a
 hook nor the screen has shown the running process a sign of that, it cannot tell the two apart.
@@ -25,6 +25,7 @@ from fleettrio.core.model.requests import SteerRequested
 from fleettrio.wire.bodies import SteerBody, SteeredBody
 from tests.sim.steering.agent import COMMAND, SECRET
 from tests.sim.steering.host import Job
+from tests.sim.tiers import Tier
 
 STEER_GRANTS = {"peek": "peek", "turn": "interrupt", "interrupt": "interrupt", "approve": "approve", "deny": "approve"}
 METHOD_GRANTS = {"places": "peek", "work.pack": "manage", "keep": "manage"}
@@ -112,7 +113,7 @@ class Checker:
                 self._report(f"S7 {message.name} was answered with unfinished output")
             if row.detail == END_DETAILS["joined"]:
                 self._counts["reply-withheld"] += 1
-                if message is first and turn.begun_by in ("", there) and not turn.follows_unreported:
+                if self._world.tier is Tier.C and message is first and turn.begun_by in ("", there):
                     self._report(f"S7 {message.name} was denied the final message of its own turn")
             elif has_output and not is_first and first.kind != "REPLY":
                 self._counts["reply-shared"] += 1
@@ -252,7 +253,7 @@ class Checker:
             if process.is_dead and not (stored and stored.answer):
                 continue
             parties = {message.sender.host, message.to.host}
-            may_be_lost = history.has_lost_control or history.has_large_skew or parties & history.cut_off
+            may_be_lost = history.has_lost_control or parties & history.cut_off
             if hosts[message.sender.host].store_number != message.store:  # nobody waits on a replaced machine
                 continue
             row = await hosts[message.sender.host].process.store.sent(message.msg_id, message.row_gid)

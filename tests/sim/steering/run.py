@@ -13,6 +13,7 @@ from tests.sim.files.workload import fail_store
 from tests.sim.run import run_features
 from tests.sim.steering.checker import METHOD_GRANTS, Call, Checker
 from tests.sim.steering.host import SteeredHost
+from tests.sim.tiers import Tier
 from tests.sim.world import World
 from tests.support.core.builders import TRACE
 
@@ -64,7 +65,8 @@ class Steering(Feature):
 
     async def check_settled(self):
         self._checker.check_calls()
-        await self._checker.check_senders(self.stage.hosts)
+        if self.world.tier is Tier.C:
+            await self._checker.check_senders(self.stage.hosts)
         for host in self.world.hosts:
             self._checker.check_host(host)
         return []

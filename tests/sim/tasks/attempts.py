@@ -19,6 +19,7 @@ from fleettrio.core.model.outage import REASONS
 from tests.sim.checker import NOT_DELIVERED
 from tests.sim.history import Party
 from tests.sim.tasks.records import TRANSIENT
+from tests.sim.tiers import Tier
 
 ATTEMPTS, KILL = "attempts", "killed-client"
 FAILURES = ("error", "session-ended", "worker-failed", "deliveries", *REASONS)
@@ -75,7 +76,9 @@ class Attempts:
             copies = [one for one in history.copies if one.row.msg_id == message.msg_id and one.received_at < math.inf]
             copies.sort(key=lambda one: one.received_at)
             statuses = [one for one in history.statuses if one.msg_id == message.msg_id]
-            problems = (*self._check_runs(task, copies), *self._check_result(task, copies, statuses))
+            problems = [*self._check_count(task, copies)]
+            if self._world.tier >= Tier.B:
+                problems += (*self._check_runs(copies), *self._check_result(task, copies, statuses))
             violations += [f"{code} #{message.number} of {message.sender.address} {text}" for code, text in problems]
             if len(copies) > 1 or any(one.reason in FAILURES for one in copies):
                 keys = (message.key, *((message.number, member.gid) for member in task.members))
@@ -91,9 +94,11 @@ class Attempts:
             if count < self._stage.hosts[client.party.host].limits.deliveries:
                 yield f"A6 {copy.text} left the queue after {count} disconnects"
 
-    def _check_runs(self, task, copies):
+    def _check_count(self, task, copies):
         if len(copies) > task.message.attempts:
             yield "A1", f"was delivered {len(copies)} times, with {task.message.attempts} attempts"
+
+    def _check_runs(self, copies):
         self._counts["returned-to-a-member"] += len({one.row.gid for one in copies}) < len(copies)
         for before, after in itertools.pairwise(copies):
             self._counts[f"repeated-after-{before.reason}"] += 1
@@ -102,7 +107,7 @@ class Attempts:
                 continue  # its host has announced its death instead
             if before.ended_at > after.received_at or before.reason not in FAILURES:
                 yield "A2", f"was delivered again at {after.received_at:.1f}, without a failure ({before.reason})"
-            elif model and not self._is_true(model, before):
+            elif self._world.tier is Tier.C and model and not self._is_true(model, before):
                 yield "A2", f"was delivered again after the false reason {before.reason}"
 
     def _check_result(self, task, copies, statuses):
@@ -115,16 +120,16 @@ class Attempts:
             return
         last = statuses[-1]
         over = next((one for one in statuses if one.is_ended or one.is_answered or one.state in NOT_DELIVERED), None)
-        is_refused = any(one.reason.startswith("refused") for one in statuses)  # another copy may arrive all the same
         if over and over.is_ended and over.reason in FAILURES and over.at < copies[-1].received_at and len(copies) > 1:
             yield "A4", f"was reported as {over.reason} at {over.at:.1f}, and then delivered again"
         is_cancelled = last.state == "recalled" and message.was_cancelled
-        if last.state in NOT_DELIVERED and not (is_refused or is_cancelled):
+        if last.state in NOT_DELIVERED and not is_cancelled:
             yield "A4", f"is reported as {last.state} ({last.reason}), although a member has had it"
         self._counts["repeated-task-answered"] += last.is_answered and len(copies) > 1
         if last.is_ended and last.reason in FAILURES and not last.is_answered:
             self._counts["attempts-used-up"] += len(copies) == task.message.attempts
-            if len(copies) < task.message.attempts and (able := self._able_members(task, copies)):
+            must_repeat = self._world.tier is Tier.C and len(copies) < task.message.attempts
+            if must_repeat and (able := self._able_members(task, copies)):
                 yield "A5", f"ended as {last.reason}, although {able[0].address} could have done it"
 
     def _able_members(self, task, copies):
@@ -134,7 +139,6 @@ class Attempts:
             "attempts are used",
             cancelled=message.was_cancelled or (message.sender.gid, message.msg_id) in history.interrupts,
             short_lifetime=message.expires_at < history.settled_at,
-            large_skew=history.has_large_skew,
             revoked_host=history.cut_off,
             spoiled_file=any(
                 host == message.sender.host and file in message.files for host, file, _ in history.spoiled

@@ -33,6 +33,7 @@ from tests.sim.checker import LEDGER_LOST, NOT_DELIVERED
 from tests.sim.silent_waits import TASK_S, requests_of
 from tests.sim.tasks.records import DONE, DOUBT_S, ERROR, INTERRUPT, SCREEN, TRANSIENT
 from tests.sim.tasks.transcript import BEGINNING
+from tests.sim.tiers import Tier
 
 _DETAIL_CHARS = 60
 _HOWS = {text[:_DETAIL_CHARS]: how for how, text in END_DETAILS.items()}
@@ -57,13 +58,14 @@ class Checker:
         for status in {
             (one.msg_id, one.state, one.detail): one for one in reversed(self._history.statuses) if one.is_ended
         }.values():
-            if status.gid in self._models and not status.is_answered:
+            if self._world.tier is Tier.C and status.gid in self._models and not status.is_answered:
                 self._check_reason(self._models[status.gid], status)
-        for model in self._models.values():
+        for model in self._models.values() if self._world.tier >= Tier.B else ():
             for task in model.tasks.values():
                 row = sent.get(task.row.key)
                 self._check_task(model, task, row if row and row.has_leaf(task.row.leaf) else None)
-            for row in (row for row in sent.values() if row.sender == model.party.gid):
+        for row in sent.values() if self._world.tier is Tier.C else ():
+            if model := self._models.get(row.sender):
                 self._check_told(model, row)
         return self.violations
 
@@ -86,7 +88,7 @@ class Checker:
             problem = "which failed, or was the operator's"
         elif BEGINNING + prefix + name not in arrival.text and not has_omission(arrival.text.encode()):
             problem = "without its beginning or a mark"
-        elif pending := self._pending(model, task, turn.ended_at):
+        elif self._world.tier >= Tier.B and (pending := self._pending(model, task, turn.ended_at)):
             problem = f"although {pending[0]} was pending"
         else:
             return
@@ -125,11 +127,9 @@ class Checker:
             self.violations.append(f"T4 {task.name} was read {task.reads} times")
         if sent is None or sent.answered_by or self._is_cut_off(task) or self._has_lost_store(model, task.at):
             return
-        if sent.reason == REPLY_FAILED and self._history.has_large_skew:  # refused for its time, as T3 has checked
-            return
         if task.is_replied:
             self.violations.append(f"T2 the reply to {task.name} never reached its sender")
-        elif not (
+        elif self._world.tier is Tier.C and not (
             any(self._causes(model, task, math.inf).values()) or self._may_be_withdrawn(model, task, sent.reason)
         ):
             self.violations.append(f"T2 {task.name} was finished, but is {sent.state} ({sent.reason or sent.detail})")

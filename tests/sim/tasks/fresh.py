@@ -5,6 +5,7 @@ task ends for a false reason, which `tests.sim.tasks.checker` reports.
 """
 
 from tests.sim.tasks.records import STREAM
+from tests.sim.tiers import Tier
 
 FRESH = "fresh"
 CASES = ("conversation-renewed", "fresh-task-read")
@@ -32,7 +33,7 @@ class Fresh:
 
     def check_expired(self):
         violations = []
-        for model in self._models:
+        for model in self._models if self._world.tier >= Tier.B else ():
             for task in (task for task in model.attempts if task.row.msg_id in self._sent):
                 self._world.faults.fault_counts["fresh-task-read"] += 1
                 began_at = max((at for at in model.renewals if at <= task.at), default=0.0)
@@ -41,7 +42,9 @@ class Fresh:
                     violations.append(f"N1 {task.name} was given to a conversation that was not new")
             statuses = self._world.history.statuses
             refused = (one for one in statuses if (one.gid, one.reason) == (model.party.gid, "not-fresh"))
-            needless = (one.msg_id for one in refused if not self._may_deadlock(model, one))
+            needless = (
+                one.msg_id for one in refused if self._world.tier is Tier.C and not self._may_deadlock(model, one)
+            )
             violations += [f"N2 {one} was refused, although its agent waited for no reply" for one in needless]
         return violations
 

@@ -26,10 +26,7 @@ class Losses:
         async def restore():
             if host.store_number != store_number or not world.faults.fires_scheduled(RESTORE):
                 return
-            if host.process:
-                host.process.die()
-            make_safe(copy, host.clock.now().wall)
-            host.replace_store(copy)
+            restore_store(host, copy)
             self._restored_at[host.name] = world.now
             for model in host.models:
                 model.client.gaps.append((copied_at, world.now))
@@ -41,11 +38,11 @@ class Losses:
         world = self._world
         if not world.faults.fires_scheduled(REBUILD):
             return
-        _disconnect(host)
+        disconnect(host)
 
         async def stop():
             for each in () if world.faults.is_healed else world.hosts:
-                _disconnect(each)
+                disconnect(each)
             world.after(0.5, rebuild)
 
         async def rebuild():
@@ -70,7 +67,14 @@ class Losses:
                 history.exempt[message.key] = "sender replaced"
 
 
-def _disconnect(host):
+def restore_store(host, copy):
+    if host.process:
+        host.process.die()
+    make_safe(copy, host.clock.now().wall)
+    host.replace_store(copy)
+
+
+def disconnect(host):
     host.is_partitioned = True
     if host.process:
         host.process.lose("closed by the broker")

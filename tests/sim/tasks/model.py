@@ -38,8 +38,6 @@ OPERATOR_S = (6.0, 30.0)
 """The range of the pauses between two actions of its operator."""
 PATIENCE = 3
 """After this many reminders, it gives up on its requests and replies."""
-LAST_REMINDERS_S = 80.0
-"""From then on one reminder is enough, since earlier ones may have been lost and the next would come after the run."""
 
 
 class Model(Agent):
@@ -112,7 +110,6 @@ class Model(Agent):
     def _read_result(self, turn, msg_id):
         is_first, request = msg_id not in self.heard, self.requests.get(msg_id)
         self.heard.setdefault(msg_id, self._world.now)
-        turn.sharers += request.turn.sharers if request else ()
         if request and request.is_acknowledged and request.is_needed and is_first:
             self._resume(turn, request.tasks)
             turn.concerns += request.turn.tasks  # one may have joined that turn before the call returned
@@ -122,7 +119,7 @@ class Model(Agent):
     def _read_notice(self, turn, text):
         tasks = [task for msg_id, task in self.tasks.items() if short_id(msg_id) in text]
         for task in tasks:
-            task.reminders += PATIENCE if self._world.now > LAST_REMINDERS_S else 1
+            task.reminders += 1
             self._counts["task-woken"] += 1
         self._resume(turn, tasks)
 
@@ -211,7 +208,6 @@ class Model(Agent):
             turn, finished = self._begin(), self._take_finished(1)
             self._counts["woke-itself"] += 1
             turn.finished += finished
-            turn.sharers += dict.fromkeys(finished[0].possible_tasks)
             self._resume(turn, [task for work in finished for task in work.tasks])
             self.client.notified(turn, finished)
         else:

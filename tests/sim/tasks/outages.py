@@ -24,6 +24,7 @@ from fleettrio.core.tasks import availability
 from fleettrio.ids import short_id
 from tests.sim.tasks.provider import ENDS_TURN, RESUMES, RETRIES
 from tests.sim.tasks.records import DONE, SCREEN, TRANSIENT
+from tests.sim.tiers import Tier
 
 OUTAGE = "outage"
 TIMES_S = {"FIRST_WAIT_S": 0.5, "MAX_WAIT_S": 3.0, "RESUME_S": 5.0, "MIN_OUTAGE_S": 1.0}
@@ -63,22 +64,18 @@ class Outages:
         if process := host.process:
             await process.enter(functools.partial(process.executor.handle, OutageSeen(gid, Outage(LOGIN))))
 
-    async def recover(self):
-        """Wait for a reset that a host with a slow clock expects later."""
-        if self._counts[OUTAGE] and self._history.has_large_skew:
-            await self._world.pass_time(180.0)
-
     def check_settled(self):
         history, violations = self._history, []
         for model, viewer in itertools.product(self._models, self._world.hosts):
-            may_be_stale = history.has_lost_control or history.has_large_skew or history.cut_off
+            may_be_stale = history.has_lost_control or history.cut_off
             listed = viewer.process.executor.gateway.roster.find(model.party.gid)
             if listed and listed.unavailable and (viewer is model.host or not may_be_stale):
                 violations.append(f"U4 {viewer.name} still lists {model.party.address} as unavailable")
         return violations
 
     def check_expired(self):
-        checks = (self._check_tasks, self._check_withdrawals, self._check_probes)
+        tiers = {self._check_withdrawals: Tier.B, self._check_tasks: Tier.C, self._check_probes: Tier.C}
+        checks = [check for check, tier in tiers.items() if self._world.tier >= tier]
         return [violation for model in self._models for check in checks for violation in check(model)]
 
     def _arrivals(self, model):

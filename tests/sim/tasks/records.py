@@ -47,8 +47,6 @@ class Turn:
     """The tasks that it works for."""
     concerns: list = dataclasses.field(default_factory=list)
     """The further tasks of whose requests it has had news."""
-    sharers: list = dataclasses.field(default_factory=list)
-    """The tasks that shared the turn whose work or request has started this one."""
     finished: list = dataclasses.field(default_factory=list)
     """The work of whose end it was told."""
     arrivals: list = dataclasses.field(default_factory=list)
@@ -68,12 +66,7 @@ class Turn:
     @property
     def related(self):
         """The tasks that it works for or has had news of."""
-        return [
-            *self.tasks,
-            *self.concerns,
-            *self.sharers,
-            *(task for work in self.finished for task in work.possible_tasks),
-        ]
+        return [*self.tasks, *self.concerns, *(task for work in self.finished for task in work.possible_tasks)]
 
     @property
     def has_new_task(self):
@@ -99,7 +92,7 @@ class Work:
     def possible_tasks(self):
         earlier = (work for turn in self.listed_in for work in turn.finished)
         return [
-            *(task for turn in (self.turn, *self.listed_in) for task in (*turn.tasks, *turn.concerns, *turn.sharers)),
+            *(task for turn in (self.turn, *self.listed_in) for task in (*turn.tasks, *turn.concerns)),
             *(task for work in earlier for task in work.possible_tasks),
         ]
 

@@ -24,6 +24,7 @@ from tests.sim.tasks.host import BATCH, ModelHost
 from tests.sim.tasks.losses import REBUILD, RESTORE, Losses
 from tests.sim.tasks.outages import OUTAGE, Outages
 from tests.sim.tasks.records import HOOKS, REWAKE, SCREEN, STREAM
+from tests.sim.tiers import Tier
 from tests.sim.world import QUIET_S, World
 from tests.support.core.builders import TRACE, gid_of
 
@@ -63,8 +64,8 @@ def run_tasks(seed, faults=None):
 
 
 def run_outages(seed, faults=None):
-    """Run the preset with outages, and in every third seed with pauses."""
-    return _run(seed, faults, (OUTAGE,), *([Pauses] if seed % 3 == 0 else []))
+    """Run the preset with outages, and in every other seed with pauses."""
+    return _run(seed, faults, (OUTAGE,), *([Pauses] if seed % 2 == 0 else []))
 
 
 def run_attempts(seed, faults=None):
@@ -126,11 +127,8 @@ class Tasks(Feature):
     async def heal(self):
         self.world.after(QUIET_S + 5.0, self._watch_announcement)
 
-    async def recover(self):
-        await self._outages.recover()
-
     async def check_settled(self):
-        return self._outages.check_settled()
+        return self._outages.check_settled() if self.world.tier is Tier.C else []
 
     def check_expired(self):
         self._losses.exempt_forgotten()
@@ -190,7 +188,7 @@ class Tasks(Feature):
         history = self.world.history
 
         async def check(model):
-            if not (history.has_lost_control or history.has_large_skew):
+            if self.world.tier is Tier.C and not history.has_lost_control:
                 self._checker.check_announcement(model)
 
         hosts = (host for host in self.world.hosts if host.name not in history.cut_off)

@@ -249,6 +249,17 @@ def test_another_hosts_turn_stays_private_after_a_restart(name, wants_reply):
     assert replies(turn.guest, own) == [b"private"]
 
 
+def test_a_now_task_gets_no_answer_while_another_hosts_task_is_unreported():
+    turn = Turn("t0")
+    turn.beta.run(ev.TurnSeen(WORKER, "t0"))
+    turn.name = ""
+    turn.receive(turn.desk)  # no hook reports it, or the end of its turn
+    turn.name = "t1"
+    task = turn.receive(turn.guest)
+    turn.end()
+    assert (replies(turn.guest, task), turn.guest.sent(task).detail) == ([], END_DETAILS["joined"])
+
+
 def test_a_guess_that_its_unreported_task_began_a_turn_does_not_give_a_host_that_turn():
     turn = Turn("t0")
     turn.beta.run(ev.TurnSeen(WORKER, "t0"))
