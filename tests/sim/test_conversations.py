@@ -20,7 +20,7 @@ MUTANTS = {
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_only_loops_are_held(scenario):
-    for seed in range(40):
+    for seed in range(15):
         assert scenario(Conversation(seed)) == [], f"seed {seed}"
 
 

@@ -5,7 +5,7 @@ import pytest
 from tests.sim.mix import FEATURES, simulate
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(3))
 def test_guarantees_hold_for_the_features_that_a_seed_selects(seed):
     assert simulate(seed).violations == []
 

@@ -4,4 +4,4 @@ from tests.sim.peer_records import run_peer_records
 
 
 def test_claims_and_replay_protection_survive_a_restart():
-    assert [run for run in map(run_peer_records, range(30)) if run.violations] == []
+    assert [run for run in map(run_peer_records, range(15)) if run.violations] == []

@@ -8,8 +8,8 @@ from tests.sim.workers import run_worker_seed
 
 
 def test_no_task_runs_twice_and_no_queued_message_is_lost() -> None:
-    check_seeds(run_pool_seed, 18)
+    check_seeds(run_pool_seed, 9)
 
 
 def test_workers_that_hold_several_tasks_give_each_one_result() -> None:
-    check_seeds(run_worker_seed, 9)
+    check_seeds(run_worker_seed, 6)

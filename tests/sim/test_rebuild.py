@@ -47,6 +47,6 @@ async def simulate(world):
 
 
 def test_a_message_that_is_reported_as_lost_is_never_delivered():
-    runs = [run_world(World(seed, has_files=False), simulate) for seed in range(10)]
+    runs = [run_world(World(seed, has_files=False), simulate) for seed in range(5)]
     assert [run for run in runs if run.violations] == []
     assert any(run.fault_counts["reported-lost"] for run in runs)

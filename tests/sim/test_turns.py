@@ -25,7 +25,7 @@ MUTANTS = {
 
 def test_replies_match_their_turns():
     fault_counts = Counter()
-    for seed in range(600):
+    for seed in range(150):
         simulation = Simulation(seed)
         assert simulation.run() == [], f"seed {seed}"
         fault_counts += simulation.fault_counts

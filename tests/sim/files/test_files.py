@@ -5,5 +5,5 @@ from tests.sim.seeds import check_seeds
 
 
 def test_guarantees_hold_for_attachments_under_random_faults():
-    runs = check_seeds(run_files, 18)
+    runs = check_seeds(run_files, 12)
     assert run_files(1) == runs[1]

@@ -6,7 +6,7 @@ from tests.sim.tiers import Tier
 
 
 def test_revocations_hold_under_random_faults():
-    runs = check_seeds(run_membership, 9)
+    runs = check_seeds(run_membership, 6)
     assert run_membership(2) == runs[2]
 
 

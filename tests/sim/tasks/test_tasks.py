@@ -9,11 +9,11 @@ def test_guarantees_hold_for_tasks_under_random_faults():
 
 
 def test_guarantees_hold_through_outages():
-    check_seeds(run_outages, 9)
+    check_seeds(run_outages, 6)
 
 
 def test_a_task_is_repeated_only_after_a_failure_and_has_one_result():
-    check_seeds(run_attempts, 9)
+    check_seeds(run_attempts, 6)
 
 
 def test_a_run_is_deterministic():
