@@ -9,7 +9,18 @@ import pytest
 
 from tests.architecture.sources import ROOT
 
-BUDGETS = {}
+BUDGETS = {
+    "api": 600,
+    "architecture": 90,
+    "bench": 140,
+    "compat": 140,
+    "demo": 50,
+    "e2e": 650,
+    "faults": 75,
+    "integration": 2_000,
+    "sim": 175,
+    "unit": 10_000,
+}
 """The most cases that CI may run from each folder. To make room, merge, delete or move older cases."""
 PROGRAM = """
 import pytest, sys
