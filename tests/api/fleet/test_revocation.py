@@ -37,9 +37,12 @@ def test_sends_to_and_from_a_revoked_host_fail_at_once(fleet):
         wait_until("the worker is listed", lambda: other.agent(f"worker@{host.name}"))  # noqa: B023
     waiting = box.popen("send", "worker@lap", "task", "--wait", "--json")
     wait_until("lap has the task", lambda: lap.status().waiting)
+    desk.stop()
     desk.ok("host", "revoke", "lap", "--yes")
+    fleet.carry(box)  # before lap, which could otherwise still report that it has dropped the task
     waiting.communicate(timeout=60)
     assert waiting.returncode == UNKNOWN
+    desk.up()
     wait_until("it is applied", lambda: status_of(box, "lap") == status_of(lap, "lap") == "revoked")
     assert outcome(box.cli("send", "worker@lap", "task", "--json")) == (FAILED, "failed", "host-revoked")
     assert outcome(lap.cli("send", "worker@box", "task", "--json")) == (FAILED, "failed", "revoked")
