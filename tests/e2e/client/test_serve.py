@@ -19,12 +19,15 @@ from tests.support.e2e.clients import open_client, room_of
 
 _GROUPS = itertools.count()
 WORKER = """
-import os, sys, fleettrio
+import os, select, sys, fleettrio
 def handle(task):
     print(task.text, flush=True)
     if task.text == "poison":
         os._exit(9)
     if task.text == "block":
+        # Python handles a signal that arrives just before a blocking call only once that call returns.
+        while not select.select([sys.stdin], [], [], 0.05)[0]:
+            pass
         sys.stdin.readline()
     return task.text + "?" * task.redelivered
 async def main():
