@@ -96,7 +96,8 @@ def test_expiry_in_the_inbox(hosts):
     ("reason", "expected"),
     [
         ("recipient-gone", ("failed", "recipient-gone")),
-        ("refused: signature at beta", ("failed", "refused")),
+        ("refused: key-generation at beta", ("failed", "refused")),
+        ("refused: signature at beta", ("unknown", "")),
         ("refused: expired at beta", ("expired", "in-transit")),
         ("invented", ("failed", "other")),
         ('"} 1 # évil', ("failed", "other")),
