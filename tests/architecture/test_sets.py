@@ -49,7 +49,7 @@ def test_each_folder_is_within_its_budget(sets):
 
 
 def test_ci_runs_every_case_of_a_cited_test(sets):
-    cited = set(re.findall(r"`(tests/[^`]+::\w+)", (ROOT / "docs/guarantees.md").read_text(encoding="utf-8")))
+    cited = set(re.findall(r"`(tests/[\w/]+\.py(?:::\w+)?)", (ROOT / "docs/guarantees.md").read_text(encoding="utf-8")))
     assert cited
     assert cited - set(sets["ci"]) == set()
     assert cited & set(sets["release"]) == set()
