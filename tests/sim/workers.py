@@ -30,7 +30,7 @@ CASES = (
     *("several-held", "task-returned", "task-moved", "lease-outlived"),
     *("worker-stopped", "worker-crashed", "result-repeated", "work-refused"),
 )
-"""What the seeds must cover."""
+"""The cases that `tests.sim.coverage` requires."""
 _UNANSWERED = (
     "SELECT 1 FROM ledger WHERE msg_id = ?1 AND gid = ?2 AND kind = 'SEND' AND state = 'drained'"
     " AND reason <> 'worker-failed' AND NOT EXISTS (SELECT 1 FROM outbox WHERE re = ?1 AND sender = ?2)"

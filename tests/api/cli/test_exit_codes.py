@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from fleettrio.testing.hosts import Host
-from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach
 from tests.support.in_process import InProcessFleet
 
@@ -15,9 +14,7 @@ from tests.support.in_process import InProcessFleet
 @pytest.fixture(scope="module")
 def beta_reader(fleet: InProcessFleet) -> str:
     """Attach a pull agent on beta, wait until alpha sees it, and return its token."""
-    token = attach(fleet["beta"], "reader")
-    wait_until("alpha sees the reader", lambda: fleet["alpha"].agent("reader@beta"))
-    return str(token)
+    return attach(fleet["beta"], "reader", seen_from=fleet["alpha"])
 
 
 def test_success_exits_0_and_usage_error_exits_2(fleet: InProcessFleet, beta_reader: str) -> None:

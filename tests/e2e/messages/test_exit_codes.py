@@ -14,9 +14,7 @@ from tests.support.e2e.workers import attach_fake_agent
 @pytest.fixture(scope="module")
 def beta_reader(fleet: Fleet) -> str:
     """Attach a pull agent on beta, wait until alpha sees it, and return its token."""
-    token = attach(fleet["beta"], "reader")
-    wait_until("alpha sees the reader", lambda: fleet["alpha"].agent("reader@beta"))
-    return str(token)
+    return attach(fleet["beta"], "reader", seen_from=fleet["alpha"])
 
 
 def test_expiry_exits_4_and_wait_timeout_exits_6(fleet: Fleet, room: TmuxRoom, beta_reader: str) -> None:

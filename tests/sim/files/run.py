@@ -18,7 +18,7 @@ CASES = (
     *("empty-file", "small-file", "large-file", "shared-file", "files-quota", "file-missing", "file-corrupt"),
     *("failed-write", "store-failure", "awaited-reply", "trickle", "no-faults"),
 )
-"""What the seeds must cover."""
+"""The cases that `tests.sim.coverage` requires."""
 
 
 def run_files(seed):

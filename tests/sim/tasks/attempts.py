@@ -28,7 +28,7 @@ CASES = (
     *(f"repeated-after-{reason}" for reason in ("error", "session-ended", "worker-failed", "login", "usage-limit")),
     *("repeated-task-answered", "attempts-used-up", "returned-to-a-member", "task-given-up"),
 )
-"""What the seeds must cover."""
+"""The cases that `tests.sim.coverage` requires."""
 
 
 @dataclasses.dataclass

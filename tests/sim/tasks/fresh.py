@@ -9,7 +9,7 @@ from tests.sim.tiers import Tier
 
 FRESH = "fresh"
 CASES = ("conversation-renewed", "fresh-task-read")
-"""What the seeds must cover."""
+"""The cases that `tests.sim.coverage` requires."""
 
 
 class Fresh:

@@ -38,7 +38,7 @@ CASES = (
     *("resumed-itself", "stalled-task-answered", "task-ended-login"),
     *("task-held-by-an-outage", "withdrawal-checked", "probe", "probe-paused"),
 )
-"""What the seeds must cover."""
+"""The cases that `tests.sim.coverage` requires."""
 
 
 class Outages:
