@@ -217,7 +217,7 @@ def _error_hint(problem: FleetTrioError) -> str:
 
 def _context_of(group: click.Command, program: str, arguments: list[str]) -> click.Context:
     """Return a context for the command that `arguments` name. Click reports a missing value without one."""
-    ctx = click.Context(group, info_name=program)
+    ctx = click.Context(group, info_name=program, **group.context_settings)
     for word in arguments:
         if not isinstance(ctx.command, click.Group) or not (command := ctx.command.get_command(ctx, word)):
             break

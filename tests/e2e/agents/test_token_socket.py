@@ -197,7 +197,7 @@ def test_commands_that_need_the_host_are_refused(outside, monkeypatch, tmp_path)
     assert {"up", "attach", "connect", *HARNESSES} <= others
     for command in others:
         with pytest.raises(FleetTrioError):
-            cli.resolve_command(click.Context(cli), [command])
+            cli.resolve_command(click.Context(cli, **cli.context_settings), [command])
     assert (run(["config", "path"]), run(["up", "--help"])) == (3, 0)
     assert list(tmp_path.iterdir()) == []
 

@@ -176,7 +176,8 @@ def test_settings_are_written_through_a_symlink_but_keys_are_not(home):
 
 def test_prefix_read_from_a_windows_file(monkeypatch):
     monkeypatch.setenv("FLEETTRIO_RENDEZVOUS_PREFIX", "\ufeffsecret\r")
-    assert rendezvous.make_context("rendezvous", ["--store", "unused"]).params["prefix"] == "secret"
+    context = rendezvous.make_context("rendezvous", ["--store", "unused"], help_option_names=["-h", "--help"])
+    assert context.params["prefix"] == "secret"
 
 
 def test_no_command_prints_a_secret(home):

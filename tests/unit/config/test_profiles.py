@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from fleettrio.cli.admin.config import show
+from fleettrio.cli.main import cli
 from fleettrio.config.profiles import Profile
 from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError
@@ -48,7 +48,7 @@ def test_config_show_hides_environment_values(home: Path, monkeypatch: pytest.Mo
     load(home, profile(env='{ API_KEY = "hunter2" }'))
     monkeypatch.setenv("FLEETTRIO_HOME", str(home))
     for arguments in ([], ["--json"]):
-        shown = CliRunner().invoke(show, arguments).output
+        shown = CliRunner().invoke(cli, ["config", "show", *arguments]).output
         assert "worker" in shown
         assert "API_KEY" in shown
         assert "hunter2" not in shown

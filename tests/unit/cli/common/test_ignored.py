@@ -186,7 +186,8 @@ def test_ignored_option_is_named_and_the_command_succeeds(cli, answering, line, 
     ],
 )
 def test_rules_of_commands_that_act_on_the_host(capsys, path, arguments, ignored):
-    warn_about_ignored_options(find(path).make_context(f"fleettrio {path}", arguments.split()))
+    context = find(path).make_context(f"fleettrio {path}", arguments.split(), **root.context_settings)
+    warn_about_ignored_options(context)
     warnings = capsys.readouterr().err
     assert warnings.count("warning: ") == bool(ignored)
     assert ignored in warnings

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from fleettrio import __version__, schema
+from fleettrio.cli.main import cli as root
 from fleettrio.cli.messages import send
 from fleettrio.daemon.api.server.listener import CallError
 from tests.support.cli.canned import answered, sent
@@ -38,7 +39,7 @@ def test_default_timeout_starts_when_a_scheduled_message_is_due(monkeypatch, opt
     monkeypatch.setattr(send, "connect", lambda: contextlib.nullcontext(Mock(welcome=Mock(version=__version__))))
     monkeypatch.setattr(send, "send_message", lambda *_, **__: sent())
     monkeypatch.setattr(send, "conclude", lambda *_, timeout, **__: timeouts.append(timeout))
-    send.send.main(["a", "text", "--after", "1h", "--wait=answer", *options], standalone_mode=False)
+    root.main(["send", "a", "text", "--after", "1h", "--wait=answer", *options], standalone_mode=False)
     assert least_s <= timeouts[0] <= most_s
 
 
