@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import attach, inbox, send, take
+from tests.support.e2e.calls import attach, inbox, outcome, send, take
 
 REVIEWER = """
 grep -o 'turn [0-9]* of [0-9]*' | {
@@ -36,9 +36,12 @@ def held_turn(host, token):
 
 def test_review_of_30_turns_finishes_unattended(fleet, reviewers):
     alpha = fleet["alpha"]
-    send(alpha, reviewers[0][0], "turn 0 of 30")
-    wait_until("the review reports back", lambda: inbox(alpha), 240)
-    assert [message.body for message in take(alpha, None)] == [b"turn 31 of 30"]
+    request = send(alpha, reviewers[0][0], "turn 0 of 30")
+    # The reviewers never reply, so the operator also gets the notice that the first turn has no answer.
+    wait_until("the review reports back", lambda: len(inbox(alpha)) > 1, 240)
+    bodies = [message.body for message in take(alpha, None)]
+    assert [body for body in bodies if request.short.encode() not in body] == [b"turn 31 of 30"]
+    assert (len(bodies), outcome(alpha, request.msg_id)) == (2, ("ended", "no answer"))
 
 
 def test_endless_review_is_held_at_each_budget(fleet, reviewers):
