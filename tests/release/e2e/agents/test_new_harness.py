@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from fleettrio.bench.patches import patched
-from fleettrio.testing.waiting import wait_until
 from tests.support.e2e import calls
 from tests.support.e2e.user_terminal import Workstation
 
@@ -28,6 +27,7 @@ PROGRAM = """#!/bin/sh
 echo "started with $3"
 while read -r line; do
   echo '{"chat": "chat-1", "said": "'"$line"'", "log": "'"$HOME"'/events.jsonl"}' | sh -c "$2"
+  echo "the hook has exited"
 done
 """
 PLUGIN = """\
@@ -104,7 +104,8 @@ def test_record_supplies_the_parser_of_its_transcript_and_a_fallback_transport(s
     station.start(pane, "murmur --name m -- --quiet")
     station.wait_screen(pane, "started with --quiet")
     station.type(pane, "hello")
-    wait_until("the turn has begun", lambda: station.agents()["m"].status == "working")
+    station.wait_screen(pane, "the hook has exited")  # until then, the hook could take the message
+    assert station.agents()["m"].status == "working"
     sent = calls.send(host, "m", "a message for you")
 
     (station.home / "events.jsonl").write_text(f"quiet since {time.time_ns() // 1_000_000}")  # Copilot's file name
