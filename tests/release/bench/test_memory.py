@@ -38,6 +38,6 @@ BrokerLink.opened, cache.WriteCache.add = leak_descriptors, leak_objects
 @pytest.mark.parametrize(("leaks", "met"), [("", True), (LEAKS, False)], ids=["real", "leaking"])
 def test_only_a_daemon_that_leaks_one_object_per_message_misses_the_goals(monkeypatch, context, leaks, met):
     monkeypatch.setattr(memory, "NO_BACKOFF", memory.NO_BACKOFF + SMALL_CACHES + leaks)
-    # So few rounds cannot resolve one object per cut. Each has 120 messages.
-    _, resident, blocks, handles = memory.measure(context, rounds=16, blocks_per_round=60)
+    # So few rounds cannot resolve one object per cut. Each has 120 messages, and its count varies by about 130 blocks.
+    _, resident, blocks, handles = memory.measure(context, rounds=32, blocks_per_round=60)
     assert (resident.goal, blocks.met, handles.met) == ("", met, met), blocks.notes
