@@ -9,7 +9,7 @@ import trio
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.uris import parse_uri
 from fleettrio.core.model.topology import CONTROL
-from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.amqp import open_adapter, open_session, open_topology_channel
 from fleettrio.daemon.broker.login import tls_fix
 from fleettrio.daemon.broker.port import (
     CONTENT_TYPE,
@@ -27,6 +27,9 @@ from fleettrio.wire.invitation import Invitation, JoinRefused
 __all__ = ("request_join",)
 
 ANSWER_LIMIT_S = 45
+_LOGIN_CHECK_S = 10
+"""The longest extra wait for a broker that cannot be reached."""
+_USED = "the invitation has already been used, or a newer one has replaced it"
 _RUN_AGAIN = "run the same command again"
 
 
@@ -48,8 +51,25 @@ async def request_join(
                         if response := read_response(delivery.body, invitation.owner, request):
                             return response
     except (ExceptionGroup, SessionLost, ConsumerLocked, trio.TooSlowError) as error:
-        raise _explain(first_of(error), invitation, is_sent) from None
+        cause = first_of(error)
+        if isinstance(cause, SessionLost) and not invitation.user and await _is_login_deleted(settings, cause):
+            hint = f"run `{invitation.command}` on the owner's host"
+            raise JoinRefused("used", _USED, hint) from None
+        raise _explain(cause, invitation, is_sent) from None
     raise _explain(trio.TooSlowError(), invitation, is_sent)
+
+
+async def _is_login_deleted(settings: BrokerSettings, error: SessionLost) -> bool:
+    """Return whether the broker refuses the temporary login. Deleting a login also ends its open sessions."""
+    if is_login_refused(error):
+        return True
+    try:
+        with trio.move_on_after(_LOGIN_CHECK_S):
+            async with open_adapter(), open_topology_channel(settings):
+                pass
+    except (ExceptionGroup, SessionLost) as again:
+        return is_login_refused(first_of(again))
+    return False
 
 
 async def _publish(broker: BrokerSession, body: bytes) -> None:
@@ -74,12 +94,6 @@ def _explain(error: BaseException, invitation: Invitation, is_sent: bool) -> Bas
     if isinstance(error, CertificateRejected):
         hint = f"{_certificate_fix(error.verify_code, invitation)}; no secret was sent"
         return JoinRefused("certificate", f"the broker's certificate does not match the invitation: {error}", hint)
-    if is_login_refused(error) and not invitation.user:
-        return JoinRefused(
-            "used",
-            "the invitation has already been used, or a newer one has replaced it",
-            f"run `{invitation.command}` on the owner's host",
-        )
     if is_login_refused(error) or isinstance(error, ConsumerLocked):
         hint = f"check the password, and the permissions that `fleettrio broker permissions {invitation.host}` prints"
         return JoinRefused("refused-login", str(error), hint)
