@@ -23,6 +23,7 @@ from pathlib import Path
 
 import psutil
 
+from fleettrio._util.logfile import log_tail
 from fleettrio._util.process_list import all_processes
 from fleettrio.testing.agents.room import SOURCE
 from fleettrio.testing.hosts import Outcome, clean_environment
@@ -160,7 +161,13 @@ class Network:
 def network(*names: str) -> Iterator[Network]:
     with tempfile.TemporaryDirectory(prefix="ft-", dir="/tmp") as temporary, contextlib.ExitStack() as stack:
         Path(temporary).chmod(0o711)
-        yield Network(names, Path(temporary), stack)
+        try:
+            yield Network(names, Path(temporary), stack)
+        except HostTrouble as trouble:  # the logs are about to be deleted
+            for name in ("daemon.log", "broker.log"):
+                for log in Path(temporary).rglob(name):
+                    trouble.add_note(f"the end of {log}:\n{log_tail(log)}")
+            raise
 
 
 @contextlib.contextmanager

@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 
 from fleettrio.testing.hosts import COMMAND
-from fleettrio.testing.waiting import wait_until
+from fleettrio.testing.waiting import HostTrouble, wait_until
 from tests.e2e.network import IS_ROOT, Node, login_variables, network
 from tests.support.plugins.forks import IS_ENABLED
 
@@ -65,7 +65,11 @@ class SshMachine(Node):
         wait_until(f"the link to {host} is {state}", lambda: self.link(host)["state"] == state, limit_s)
 
     def wait_ping(self, host, limit_s=120):
-        wait_until(f"{host} answers", lambda: self.cli("ping", host).code == 0, limit_s)
+        try:
+            wait_until(f"{host} answers", lambda: self.cli("ping", host).code == 0, limit_s)
+        except HostTrouble as trouble:
+            trouble.add_note(self.cli("ping", host).err)
+            raise
 
     @property
     def log(self):
