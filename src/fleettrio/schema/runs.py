@@ -5,7 +5,7 @@ Another host requires the `manage` grant. Every call is safe to repeat. Long tex
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta
@@ -23,6 +23,8 @@ __all__ = (
     "Changes",
     "Combined",
     "DownloadRun",
+    "ExtraOptions",
+    "GitRules",
     "ListRuns",
     "NewTask",
     "OneRun",
@@ -83,6 +85,8 @@ class PreparedRun(msgspec.Struct):
     """The size of the largest piece."""
     survives_reboot: bool
     """Whether the host's daemon starts by itself."""
+    features: list[str] = []
+    """The fields of `RunRequest` and `ExtraOptions` that the host honours. A host of 0.5.0 lists none."""
 
 
 class NewTask(msgspec.Struct, forbid_unknown_fields=True):
@@ -106,7 +110,23 @@ class RunOptions(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     attempts: Annotated[int, Meta(ge=1, le=10)] = 2
 
 
-class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class ExtraOptions(msgspec.Struct, kw_only=True):
+    """The options that were added after 0.5.0, which refuses unknown fields in `RunOptions`."""
+
+    teardown: Path = ""
+    warm: bool = False
+    parallel_checks: Annotated[int, Meta(ge=1, le=64)] = 1
+
+
+class GitRules(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """What the caller's git applies to the project, beyond the files in its commits."""
+
+    ignore: bytes = b""
+    attributes: bytes = b""
+    settings: dict[Line, Line] = {}
+
+
+class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
     """What `run.upload` carries, as MessagePack."""
 
     name: Annotated[str, Meta(pattern=r"^\w[\w-]{0,59}\Z")]
@@ -137,6 +157,11 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Names that a new run must avoid, because the caller has branches or runs with them."""
     new: bool = False
     rerun_failed: bool = False
+    extra: dict[str, Any] = {}
+    """The fields of `ExtraOptions` that were given. An update leaves the others as they are."""
+    source: Line = ""
+    """Identifies the caller's clone and task file. Only the same source can update the run."""
+    rules: GitRules | None = None
 
 
 class RunTransfer(msgspec.Struct, forbid_unknown_fields=True):
@@ -191,7 +216,10 @@ class RunSummary(msgspec.Struct, kw_only=True):
     state: str
     """`starting`, `refused` (it could not start), `running`, `stalled` or `finished`."""
     reason: str
-    """While `starting`: `setup`, `check` or `agents`. While `running`: `combining`, or empty. Otherwise the cause."""
+    """While `starting`: `other-check` (it waits for one), `broken-sources`, `setup`, `check` or `agents`.
+
+    While `running`: `combining`, or empty. Otherwise the cause.
+    """
     created_at: int
     since: int
     """When it entered that state."""
@@ -269,6 +297,14 @@ class RunTask(msgspec.Struct, kw_only=True):
     changes: Changes
     kept: list[str]
     """The refs of unfinished attempts, side branches, stashes and ignored files."""
+    original_check: str | None = None
+    """`passed` or `failed`, with the tests as the task found them; null if that check did not run."""
+    notes: list[str] = []
+    """Any of `needs-own-tests`, `check-changed`, `tests-changed` and `flaky`."""
+    stale_files: list[str] = []
+    """The tracked files that set-up or the check changes on its commit, but not on the base."""
+    large_files: dict[str, int] = {}
+    """The size of each large file that it adds."""
 
 
 class RunView(msgspec.Struct, kw_only=True):
@@ -282,6 +318,13 @@ class RunView(msgspec.Struct, kw_only=True):
     tasks: list[RunTask]
     next: int
     """The `first` of the next page, or 0."""
+    extra: ExtraOptions = msgspec.field(default_factory=ExtraOptions)
+    shell: str = "/bin/sh"
+    """The program that runs set-up and the check."""
+    check_can_fail: bool | None = None
+    """Whether set-up or the check failed on broken source files; null if that is not known."""
+    warnings: list[str] = []
+    """What the start has found out about the commands."""
 
 
 class OneTask(msgspec.Struct, forbid_unknown_fields=True):
@@ -321,6 +364,8 @@ class TaskDetail(msgspec.Struct, kw_only=True):
     output: str
     """The end of the output of its last check or, if it breaks the combined branch, of that one."""
     files: list[str]
+    changed_lines: str = ""
+    """Its changes to existing tests and to what defines the check, as a patch."""
 
 
 class TaskDiff(msgspec.Struct):

@@ -10,7 +10,6 @@ import pytest
 from fleettrio.attachments.base import FileError
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.repository import Repository
-from fleettrio.schema.runs import Changes
 from tests.support.run_repository import RunRepository, make_source, sh
 
 
@@ -86,16 +85,6 @@ def test_invalid_included_files_change_nothing(run, names):
 def test_an_invalid_ref_is_refused(tmp_path, source, ref):
     with pytest.raises(FleetTrioError):
         RunRepository(tmp_path / "run", source, refs={ref: sh(source, "git rev-parse HEAD")}, annotated=[ref])
-
-
-def test_a_comparison_names_existing_tests_and_the_files_of_the_check(run):
-    script = r"""echo two | tee a image src/b tests/test_new.py "$(printf '\377')"; rm tests/test_a.py"""
-    commit = run.attempt(script).commit
-    comparison = run.repository.compare(run.base, commit, "true&&sh './b'", "src")
-    assert comparison.changes == Changes(6, 4, 3)
-    assert comparison.tests_changed == ["src/b", "tests/test_a.py"]
-    assert len("\n".join(comparison.files).encode().split()) == 6
-    assert run.repository.compare(commit, commit, "'", "").changes == Changes()
 
 
 def test_diffs_and_packs_are_bounded(run):

@@ -7,14 +7,11 @@ import fnmatch
 import io
 import os
 import re
-import shlex
 import shutil
 import tempfile
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import IO
-
-import msgspec
 
 from fleettrio._util.files import locked, make_folder, sync_files, sync_folder, write_atomic
 from fleettrio._util.git import CACHES
@@ -26,27 +23,14 @@ from fleettrio.runs.git.checkout import Checkout, begin_merge
 from fleettrio.runs.git.command import Git, GitError, lines
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.worktree_files import delete, files_below
-from fleettrio.schema.runs import Changes, RunRequest
+from fleettrio.schema.runs import RunRequest
 from fleettrio.wire.causal import is_tree_path
 
-__all__ = ("Comparison", "Repository")
+__all__ = ("Repository",)
 
 _REF = re.compile(r"refs/(heads|tags|remotes)/[^\0- \x7f]+")
 _OBJECT_FILE = re.compile(r"[0-9a-f]{2}/[0-9a-f]+|pack/\w+-[0-9a-f]+\.(pack|idx)")
-_TEST = re.compile(
-    r"(^|/)((?i:tests?|specs?)|__tests__|__snapshots__|testdata|e2e)/"
-    r"|(^|/)(tests?[_.-]|conftest\.)[^/]*$|([_.-](tests?|spec)|Tests?|Spec)\.\w+$"
-)
 _CUT = "\n[the rest of the diff was cut]\n"
-
-
-class Comparison(msgspec.Struct):
-    """What a commit changes."""
-
-    changes: Changes
-    files: list[str]
-    tests_changed: list[str]
-    """The existing tests, and the files that the check names."""
 
 
 class Repository:
@@ -54,12 +38,12 @@ class Repository:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._objects = Objects(folder / "repo.git")
-        self._git = self._objects.git
+        self.objects = Objects(folder / "repo.git")
+        self._git = self.objects.git
 
     def create(self, source: Path, request: RunRequest) -> None:
         """Create it from the worktree `source`, which has the base and is not needed afterwards."""
-        if not self._objects.path.exists():
+        if not self.objects.path.exists():
             draft = Objects(self._folder / "repo.new")
             delete(draft.path)
             make_folder(draft.path)
@@ -67,7 +51,7 @@ class Repository:
             _describe(draft, request)
             sync_files(draft.path.rglob("*"))
             sync_folder(draft.path)
-            draft.path.rename(self._objects.path)
+            draft.path.rename(self.objects.path)
             sync_folder(self._folder)
         self.include(request.files)
 
@@ -92,23 +76,7 @@ class Repository:
                 sync_folder(path.parent)
 
     def checkout(self, name: str) -> Checkout:
-        return Checkout(self._folder, name, self._objects)
-
-    def compare(self, origin: str, commit: str, check: str, folder: str) -> Comparison:
-        """Describe the changes from `origin`. `check` is a command line that runs in `folder`."""
-        counts = [line.split("\t") for line in self._git("diff-tree", "--numstat", "-M", origin, commit).split("\n")]
-        insertions, deletions = (sum(int(row[at]) for row in counts if row[0].isdigit()) for at in (0, 1))
-        words = re.split(r"""[\s;&|<>()=:'"]+""", check)
-        with contextlib.suppress(ValueError):
-            words += shlex.split(check)
-        named = {os.path.normpath(os.path.join(folder, word)) for word in words}
-        changes = self._git.changes("diff-tree", origin, commit)
-        tests = (one for one in changes if one.path in named or (one.status != "A" and _TEST.search(one.path)))
-        return Comparison(
-            Changes(len(counts) if changes else 0, insertions, deletions),
-            [escaped(one.path) for one in changes],
-            [escaped(one.path) for one in tests],
-        )
+        return Checkout(self._folder, name, self.objects)
 
     def diff(self, origin: str, commit: str, limit: int) -> str:
         """Return a patch of at most `limit` bytes."""
@@ -127,20 +95,20 @@ class Repository:
             tree = self._git("merge-tree", "--write-tree", ours, theirs)
         except GitError:  # that command needs git 2.38, and overlooks attributes such as `merge=union`
             tree = self._merge_in_worktree(ours, theirs)
-        return self._objects.commit(tree, [ours, theirs], message) if tree else None
+        return self.objects.commit(tree, [ours, theirs], message) if tree else None
 
     def pack(self, commits: Iterable[str], have: Iterable[str], file: IO[bytes], limit: int, *, thin: bool) -> None:
         """Append what the owner of `have` lacks of `commits`, unless the file would be longer than `limit`."""
         revisions = lines([*commits, *(f"^{commit}" for commit in self._git.commits(have))])
         command = ("pack-objects", "-q", "--revs", "--stdout", "--delta-base-offset", *["--thin"] * thin)
         if not self._git.copy(*command, data=revisions, into=file, limit=limit):
-            raise Limit(limit, f"fetch them from {self._objects.path} with git").error("the results exceed", {})
+            raise Limit(limit, f"fetch them from {self.objects.path} with git").error("the results exceed", {})
 
     def _merge_in_worktree(self, ours: str, theirs: str) -> str:
         make_folder(self._folder / "indexes")
         with tempfile.TemporaryDirectory(dir=self._folder / "indexes") as name:
             tree = Path(name)
-            self._objects.lend(tree, ours)
+            self.objects.lend(tree, ours)
             git = self._git.using(GIT_DIR=tree / ".git", GIT_WORK_TREE=tree)
             git("config", "core.sparseCheckout", "true")
             (tree / ".git/info/sparse-checkout").write_text(".gitattributes\n")

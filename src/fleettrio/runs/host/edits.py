@@ -116,6 +116,7 @@ def _update(store: RunStore, request: RunRequest) -> StartedRun:
         unchanged = {"setup", "check", "base_check", *request.omitted}
         kept = {name: value for name, value in msgspec.structs.asdict(run.options).items() if name in unchanged}
         run.options = msgspec.structs.replace(request.options, **kept)
+        store.forget_verdicts()
         for task in store.tasks():
             if task.key in texts:
                 _update_task(task, texts[task.key], result, rerun_failed=request.rerun_failed)
@@ -156,6 +157,7 @@ def follow_up(store: RunStore, n: int, text: str, key: str) -> None:
         if not text.strip() or sum(map(len, (text, *task.follow_ups.values()))) > MAX_TEXT:
             problem = f"a follow-up needs a text, and those of a task can have {MAX_TEXT} characters in all"
             raise RunError("usage", problem, "say briefly what to change", USAGE)
+        store.forget_verdicts()
         task.follow_ups[key or secrets.token_hex(8)] = text
         task.earlier_answer = task.answer or task.earlier_answer
         task.start = task.commit
@@ -164,7 +166,9 @@ def follow_up(store: RunStore, n: int, text: str, key: str) -> None:
         if any(other.dropped_by or not other.commit for other in map(store.task, task.contains)):
             task.start = ""  # its commit has work that is no longer wanted
             task.merge = ""
+        failure = task.reason if task.state == "failed" else ""
         states.requeue(task)
+        task.earlier_failure = failure
 
 
 def drop(store: RunStore, n: int) -> None:
@@ -190,6 +194,7 @@ def erase(store: RunStore, n: int) -> None:
     """Remove a task's texts, without which it cannot continue."""
     with store.editing_run() as run, store.editing(n) as task:
         run.combined_output = run.combined_output and ERASED_TEXT
+        store.forget_verdicts()  # their output may quote it
         task.is_erased = True
         _cancel(task)
 

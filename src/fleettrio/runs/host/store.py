@@ -28,6 +28,8 @@ _SCHEMA = (
     "CREATE INDEX tasks_by_state ON tasks (state, combined)",
     f"PRAGMA user_version = {_VERSION}",
 )
+_VERDICTS = "CREATE TABLE IF NOT EXISTS verdicts (tree TEXT PRIMARY KEY, outcome TEXT NOT NULL, output TEXT NOT NULL)"
+"""A cache, which is not part of the format."""
 # EXTRA also flushes the journal's deletion, which is the commit.
 _PRAGMAS = (*SQLITE_DURABILITY, "PRAGMA synchronous = EXTRA", "PRAGMA secure_delete = ON")
 _MIN_FREE_BYTES = 16 * 2**20
@@ -122,6 +124,21 @@ class RunStore:
             self._query(
                 "REPLACE INTO tasks VALUES (?, ?, ?, ?)", task.n, task.state, task.combined, msgspec.json.encode(task)
             )
+
+    def verdict(self, tree: str) -> tuple[str, str] | None:
+        """Return the outcome and the output that were stored for a tree."""
+        with self.transaction():
+            self._query(_VERDICTS)
+            return next(iter(self._query("SELECT outcome, output FROM verdicts WHERE tree = ?", tree)), None)
+
+    def put_verdict(self, tree: str, outcome: str, output: str) -> None:
+        with self.transaction():
+            self._query(_VERDICTS)
+            self._query("REPLACE INTO verdicts VALUES (?, ?, ?)", tree, outcome, output)
+
+    def forget_verdicts(self) -> None:
+        with self.transaction():
+            self._query("DROP TABLE IF EXISTS verdicts")
 
     @contextlib.contextmanager
     def editing_run(self) -> Iterator[Run]:

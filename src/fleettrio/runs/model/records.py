@@ -8,7 +8,7 @@ from typing import Literal
 import msgspec
 
 from fleettrio.errors import FAILED, FleetTrioError
-from fleettrio.schema.runs import AttemptView, Changes, Combined, RunAgent, RunOptions
+from fleettrio.schema.runs import AttemptView, Changes, Combined, ExtraOptions, RunAgent, RunOptions
 from fleettrio.states import ERASED_TEXT
 
 __all__ = ("SUCCEEDED", "UNFINISHED", "Attempt", "Run", "RunError", "Step", "Task", "now_ms")
@@ -72,6 +72,8 @@ class Task(msgspec.Struct, kw_only=True):
     follow_ups: dict[str, str] = {}
     """By idempotency key."""
     earlier_answer: str = ""
+    earlier_failure: str = ""
+    """The reason for which it had failed before a follow-up, and still fails unless that changes something."""
     start: str = ""
     """The commit that a follow-up continues from."""
     needs_merge: str = ""
@@ -131,6 +133,9 @@ class Run(msgspec.Struct, kw_only=True):
     stateless: list[str] = []
     """The profiles whose agents remember no earlier turn."""
     folder: str = ""
+    extra: ExtraOptions = msgspec.field(default_factory=ExtraOptions)
+    source: str = ""
+    """As in `RunRequest`. Empty if the run came from 0.5.0."""
     created_at: int = msgspec.field(default_factory=now_ms)
     since: int = msgspec.field(default_factory=now_ms)
     fetched_at: int = 0

@@ -194,6 +194,7 @@ def requeue(task: Task) -> None:
     task.state = "queued"
     task.reason = ""
     task.failures = []
+    task.earlier_failure = ""
     task.is_cancelled = False
     task.is_erased = False
     task.dropped_by = ""

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from fleettrio._util.answers import shorten
 from fleettrio._util.processes import boot_id
 from fleettrio.config.paths import Paths
+from fleettrio.runs.git.comparison import compare
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore, is_disk_full
 from fleettrio.runs.host.views import bounded
@@ -214,7 +215,7 @@ class Slot:
             states.answered(stored, snapshot.commit, snapshot.unclean, has_changes=has_changes, has_check=has_check)
 
     def _changed(self, origin: str, commit: str) -> set[str]:
-        return set(self._repository.compare(origin, commit, "", "").files)
+        return set(compare(self._repository.objects.git, origin, commit, "", "").files)
 
     def _check(self, task: Task) -> None:
         verdict = self.checker.verify(task.attempt.commit, lambda: self._store.task(task.n).is_cancelled)
@@ -232,7 +233,7 @@ class Slot:
         origin = task.merge or self._run.base
         has_result = states.has_result(attempt)
         commit = attempt.commit if has_result else origin
-        comparison = self._repository.compare(origin, commit, self._run.options.check, self._run.folder)
+        comparison = compare(self._repository.objects.git, origin, commit, self._run.options.check, self._run.folder)
         with self._store.editing_run() as run, self._store.editing(task.n) as stored:
             stored.history[-1] = attempt
             if states.replaces_result(attempt):

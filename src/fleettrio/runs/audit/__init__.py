@@ -1,0 +1,1 @@
+"""Find out whether the check can fail, and whether a task has weakened it."""
