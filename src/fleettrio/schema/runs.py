@@ -15,6 +15,7 @@ from fleettrio.schema.files import PIECE_BYTES, Downloaded
 from fleettrio.schema.projects import UploadProject
 
 __all__ = (
+    "FEATURES",
     "MAX_REQUEST_BYTES",
     "MAX_TASKS",
     "MAX_TEXT",
@@ -116,6 +117,10 @@ class ExtraOptions(msgspec.Struct, kw_only=True):
     teardown: Path = ""
     warm: bool = False
     parallel_checks: Annotated[int, Meta(ge=1, le=64)] = 1
+
+
+FEATURES = (*ExtraOptions.__struct_fields__, "source", "rules")
+"""This release's `PreparedRun.features`."""
 
 
 class GitRules(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

@@ -43,7 +43,10 @@ _MAX_AGENTS = 64
 _REFUSALS = {
     "setup-error": (
         "set-up failed on your HEAD",
-        "correct --setup; it runs in a new checkout, with only the ignored files that .worktreeinclude names",
+        (
+            "correct --setup; it runs in each new checkout, with only the ignored files that .worktreeinclude names; "
+            "if it starts containers, stop them with --teardown"
+        ),
     ),
     "check-failed": (
         "the check failed on your HEAD",
@@ -80,7 +83,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     cls=SectionedCommand,
     sections={
         "Agents": "--on --with --skip-permissions --cwd",
-        "Checks": "--setup --check --no-base-check",
+        "Checks": "--setup --check --teardown --no-base-check --warm --parallel-checks",
         "Limits": "--idle-timeout --task-timeout --attempts",
         "Running again": "--name --new --rerun-failed",
     },
@@ -101,7 +104,19 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
 )
 @click.option("--setup", metavar="CMD", callback=not_blank, help="Prepare a checkout, before each task and check.")
 @click.option("--check", metavar="CMD", callback=not_blank, help="A command that must exit with 0 for a task to pass.")
+@click.option(
+    "--teardown", metavar="CMD", callback=not_blank, help="Stop what set-up has started elsewhere, such as containers."
+)
 @click.option("--no-base-check", is_flag=True, help="Start even if the check fails on HEAD.")
+@click.option("--warm/--no-warm", help="Keep ignored files, such as build output, between tasks and between checks.")
+@click.option(
+    "--parallel-checks",
+    type=click.IntRange(1, 64),
+    default=1,
+    show_default=True,
+    metavar="N",
+    help="How many set-ups and checks may run on the host at once.",
+)
 @click.option("--skip-permissions/--no-skip-permissions", help="Start built-in profiles in the mode that never asks.")
 @click.option(
     "--idle-timeout",
@@ -139,7 +154,10 @@ def run(
     profiles: list[str],
     setup: str,
     check: str,
+    teardown: str,
     no_base_check: bool,
+    warm: bool,
+    parallel_checks: int,
     skip_permissions: bool,
     idle_timeout_s: float,
     task_timeout_s: float,
@@ -177,12 +195,14 @@ def run(
         task_timeout_s=task_timeout_s,
         attempts=attempts,
     )
+    extra = {"teardown": teardown, "warm": warm, "parallel_checks": parallel_checks}
     source_of = click.get_current_context().get_parameter_source
     plan = RunPlan(
         name=name or run_name(Path(file).stem if Path(file).is_file() else "stdin"),
         tasks=tasks,
         options=options,
         omitted=[field for field in options.__struct_fields__ if source_of(field) is ParameterSource.DEFAULT],
+        extra={field: value for field, value in extra.items() if source_of(field) is not ParameterSource.DEFAULT},
         directory=Path(working_directory()).resolve(),
         file=Path(file).resolve(),
         host=host,
@@ -205,6 +225,9 @@ def run(
             warn(f"{agent.name} ({agent.profile}) is left out: {agent.detail}")
     for line in _describe(started, view, prepared, is_local=prepared.host == session.host):
         advise(line, indent="  ", file=sys.stderr if as_json else None)
+    sys.stdout.flush()
+    for warning in view.warnings:
+        warn(warning)
     if wait:
         with contextlib.closing(Session()) as session:
             return show_review(session, view.summary, wait=True, as_json=as_json)
@@ -317,7 +340,7 @@ def _describe(started: StartedRun, view: RunView, prepared: PreparedRun, *, is_l
     if view.options.setup or view.options.check:
         is_confined = agents.keys() <= {profile.name for profile in prepared.profiles if profile.has_sandbox}
         rights = "in the profile's sandbox" if is_confined else f"with your full rights on {host}"
-        yield f"set-up and checks run code that agents wrote, {rights}"
+        yield f"set-up and checks run code that agents wrote, in {view.shell}, {rights}"
     if not view.options.check:
         yield "without --check, nothing verifies the agents' work"
     yield "this machine must stay awake" if is_local else f"{host} must stay awake; this machine may sleep"

@@ -19,7 +19,16 @@ from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore, stored_runs
 from fleettrio.runs.model import states
 from fleettrio.runs.model.records import UNFINISHED, Run, RunError, Task
-from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, Combined, RunAgent, RunProfile, RunRequest, StartedRun
+from fleettrio.schema.runs import (
+    MAX_TASKS,
+    MAX_TEXT,
+    Combined,
+    ExtraOptions,
+    RunAgent,
+    RunProfile,
+    RunRequest,
+    StartedRun,
+)
 from fleettrio.states import ERASED_TEXT
 
 __all__ = ("drop", "erase", "follow_up", "start", "stop")
@@ -57,8 +66,21 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         check_profile=max(profiles, key=lambda each: each.has_sandbox).name,
         stateless=[each.name for each in profiles if each.is_stateless],
         folder=request.folder,
+        extra=_extra(ExtraOptions(), request),
     )
     return _create(runs_dir, source, request, run)
+
+
+def _extra(stored: ExtraOptions, request: RunRequest) -> ExtraOptions:
+    """Apply the options that were given."""
+    values = msgspec.structs.asdict(stored)
+    if unknown := sorted(request.extra.keys() - values.keys()):
+        text = f"the host's release lacks the option {unknown[0][:100]!r}"
+        raise RunError("unknown-option", text, "omit it, or update fleettrio on the host")
+    try:
+        return msgspec.convert(values | request.extra, ExtraOptions)
+    except msgspec.ValidationError as error:
+        raise RunError("usage", f"an option of the run is invalid: {error}", "correct it", USAGE) from None
 
 
 def _check_successor(store: RunStore, request: RunRequest) -> None:
@@ -116,6 +138,7 @@ def _update(store: RunStore, request: RunRequest) -> StartedRun:
         unchanged = {"setup", "check", "base_check", *request.omitted}
         kept = {name: value for name, value in msgspec.structs.asdict(run.options).items() if name in unchanged}
         run.options = msgspec.structs.replace(request.options, **kept)
+        run.extra = _extra(run.extra, request)
         store.forget_verdicts()
         for task in store.tasks():
             if task.key in texts:

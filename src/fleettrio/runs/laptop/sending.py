@@ -17,6 +17,7 @@ from fleettrio.attachments.projects.pieces import persist
 from fleettrio.attachments.projects.sending import folder_in, limit_of, offer_project, upload
 from fleettrio.attachments.scope import project_scope
 from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.errors import FAILED
 from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
 from fleettrio.runs.laptop.project import check_size, notes, with_local_state
 from fleettrio.runs.reading.task_file import TaskFile
@@ -42,6 +43,8 @@ class RunPlan(msgspec.Struct, kw_only=True):
     tasks: TaskFile
     options: RunOptions
     omitted: list[str] = []
+    extra: dict[str, object] = {}
+    """The fields of `ExtraOptions` that were given."""
     directory: Path
     """The caller's folder, without symlinks."""
     file: Path | None = None
@@ -66,6 +69,7 @@ def send_run(
     scope = project_scope(repo, plan.directory, (), ())
     prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(plan.host, plan.profiles))
     host = prepared.host
+    _check_options(plan, prepared)
     _check_host(repo, plan, host)
     branch = default_branch(repo)
     tips = [*dict.fromkeys((repo.head, *branch.values()))]
@@ -90,6 +94,7 @@ def send_run(
         taken=_taken(repo, plan.name),
         new=plan.new,
         rerun_failed=plan.rerun_failed,
+        extra=plan.extra,
     )
     request = with_local_state(repo, request, prepared.features)
     encoded = repo.folder / "request"
@@ -114,6 +119,15 @@ def start_run(call: Call, repo: ScratchRepository, prepared: PreparedRun) -> Sta
     started: StartedRun = persist(call, "run.start", RunTransfer(prepared.host, prepared.transfer))
     remember(repo, KnownRun(started.id, started.name, prepared.host, repo.head))
     return started
+
+
+def _check_options(plan: RunPlan, prepared: PreparedRun) -> None:
+    for name, value in plan.extra.items():
+        if name not in prepared.features:
+            option = "--" + "no-" * (value is False) + name.replace("_", "-")
+            text = f"the release on {prepared.host} cannot honour {option}"
+            hint = f"omit it, or update fleettrio on {prepared.host}"
+            raise FileError(text, reason="unknown-option", hint=hint, exit_code=FAILED)
 
 
 def _check_host(repo: ScratchRepository, plan: RunPlan, host: str) -> None:

@@ -105,7 +105,8 @@ class RunMethods:
         with disk_errors(self._me):
             self._transfers.begin(origin, name := secrets.token_hex(16), _Results())
         piece = min(self._calls.room(self._me) - _FIELDS, PIECE_BYTES)
-        return runs.PreparedRun(self._me, profiles, name, piece, await self._on_disk(self._starts_at_boot))
+        survives_reboot = await self._on_disk(self._starts_at_boot)
+        return runs.PreparedRun(self._me, profiles, name, piece, survives_reboot, [*runs.FEATURES])
 
     def _starts_at_boot(self) -> bool:
         try:
