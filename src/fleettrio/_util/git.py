@@ -24,7 +24,9 @@ __all__ = (
     "OTHER_OWNER",
     "find_worktree_root",
     "git_environment",
+    "git_version",
     "is_owner_refused",
+    "version_problem",
     "without_programs",
 )
 
@@ -41,6 +43,7 @@ GIT_OPTIONS = (
     *("-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null", "-c", "log.showSignature=false"),
     *(word for event in _HOOK_EVENTS for word in ("-c", f"hook.{event}.enabled=false")),
 )
+_OLDEST_GIT = (2, 25)
 OTHER_OWNER = "another user owns the repository; if you trust them, run `git config --global --add safe.directory PATH`"
 _ENV = {
     "GIT_TERMINAL_PROMPT": "0",
@@ -84,6 +87,20 @@ def without_programs(env: Mapping[str, str], keys: Iterable[str], *, filters: bo
 def is_owner_refused(code: int, errors: bytes) -> bool:
     """Return whether git failed because of the repository's owner. Its wording varies, but names the setting."""
     return code == 128 and b"--add safe.directory" in errors
+
+
+def git_version(output: str) -> tuple[int, ...]:
+    """Return the first two numbers in the output of `git --version`."""
+    parts = output.removeprefix("git version ").split(".")[:2]
+    return tuple(int(part) for part in parts if part.isdecimal())
+
+
+def version_problem(output: str) -> str:
+    """Return what is wrong with the git that printed this for `--version`, or "" unless it is known to be too old."""
+    version = git_version(output)
+    if len(version) == 2 and version < _OLDEST_GIT:
+        return "git {}.{} is too old; runs need git {}.{} or newer".format(*version, *_OLDEST_GIT)
+    return ""
 
 
 def find_worktree_root(folder: str) -> str | None:

@@ -108,6 +108,18 @@ def test_merges_follow_renames_and_are_repeatable(run, intercept, is_old_git):
     assert run.repository.merge(edit, clash, "Merge") is None
 
 
+@pytest.mark.parametrize("attribute", ["-merge", "merge=binary", "merge=custom"])
+def test_a_file_that_git_would_not_merge_as_text_conflicts(tmp_path, attribute):
+    files = f"seq 20 > lock; echo 'lock {attribute}' > src/.gitattributes; cp lock src; git add -A"
+    run = RunRepository(tmp_path / "run", make_source(tmp_path / "source", files))
+    ours = run.attempt("echo last | tee -a lock >> src/lock").commit
+    text, other = (run.attempt(f"(echo first; seq 20) > {name}").commit for name in ("lock", "src/lock"))
+    assert run.repository.merge(ours, text, "Merge")
+    assert run.repository.merge(ours, other, "Merge") is None
+    run.checkout.reset(ours, other)
+    assert sh(run.path, "git diff --name-only --diff-filter=U") == "src/lock"
+
+
 @pytest.mark.parametrize("command", ["unpack-objects", "--add"])
 def test_a_killed_git_is_not_taken_for_damaged_work(run, intercept, command):
     intercept(command, "kill -9 $$")

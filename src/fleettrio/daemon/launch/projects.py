@@ -17,6 +17,7 @@ from pathlib import Path
 import trio
 
 from fleettrio._util.files import read_regular, remove_tree
+from fleettrio._util.git import git_version, version_problem
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.omissions import name_list
 from fleettrio.attachments.projects.names import SENT
@@ -101,7 +102,12 @@ class Projects:
         try:
             hashing = "sha1" if len(project) == 40 else "sha256"
             env = await disable_programs(draft, self._env, filters=False)
-            await run_git(draft, env, "init", "--quiet", "--template=", f"--object-format={hashing}")
+            version = await run_git(draft, env, "version")
+            if problem := version_problem(version):
+                raise LaunchError("worktree", problem)
+            is_implied = hashing == "sha1" and git_version(version) < (2, 28)  # that git has no such option
+            option = [] if is_implied else [f"--object-format={hashing}"]
+            await run_git(draft, env, "init", "--quiet", "--template=", *option)
             return Path(await trio.Path(draft).rename(self._folder / f"{name}-{project[:PROJECT_CHARS]}"))
         finally:
             shutil.rmtree(draft, ignore_errors=True)

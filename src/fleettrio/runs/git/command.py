@@ -21,9 +21,11 @@ __all__ = ("Change", "Git", "GitError", "lines", "terminated")
 _LIMIT_S = 1_800
 _SETTINGS = (
     *("core.fsync=objects", "core.fsyncMethod=fsync", "core.fsyncObjectFiles=true"),  # the last is for git before 2.36
-    *("core.attributesFile=/dev/null", "core.bigFileThreshold=32m", "core.quotePath=false", "core.safecrlf=false"),
+    *("core.bigFileThreshold=32m", "core.quotePath=false", "core.safecrlf=false"),
     *("gc.auto=0", "maintenance.auto=false"),
 )
+_NO_HOME = {"HOME": os.devnull, "XDG_CONFIG_HOME": os.devnull}
+"""Hides the user's ignore and attributes files, and before git 2.32 also their configuration."""
 _HOST_FAULTS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EROFS, errno.ENOMEM, errno.EMFILE)
 
 
@@ -123,7 +125,7 @@ class Git:
         self, command: tuple[str, ...], given: int | IO[bytes], errors: int | IO[bytes]
     ) -> Iterator[subprocess.Popen[bytes]]:
         argv = ["git", *GIT_OPTIONS, *(word for setting in _SETTINGS for word in ("-c", setting)), *command]
-        env = {**git_environment(str(self.cwd)), **self.env}
+        env = {**git_environment(str(self.cwd)), **_NO_HOME, **self.env}
         with subprocess.Popen(
             argv, stdin=given, stdout=subprocess.PIPE, stderr=errors, cwd=self.cwd, env=env, pass_fds=self.locks
         ) as process:

@@ -14,14 +14,21 @@ from pathlib import Path
 
 from fleettrio._util.files import make_folder, sync_folder, write_atomic
 from fleettrio._util.usertext import escaped
-from fleettrio.runs.git.command import Git
+from fleettrio.runs.git.command import Git, lines
 
-__all__ = ("BRANCH", "Objects", "write_durably")
+__all__ = ("BRANCH", "ORIGIN_HEAD", "USER_ATTRIBUTES", "Objects", "write_durably")
 
 BRANCH = "refs/heads/fleettrio-task"
 """The branch on which an attempt starts."""
-_SETTINGS = """\
+ORIGIN_HEAD = "refs/remotes/origin/HEAD"
+USER_ATTRIBUTES = "git/attributes"
+"""The caller's `core.attributesFile` in a git directory. git finds it there if that is its `XDG_CONFIG_HOME`."""
+_DEFAULTS = b"[core]\nautocrlf = false\neol = native\n"
+"""Overrides the configuration of the host's user, unless the caller's has these too."""
+_SETTINGS = f"""\
 [core]
+attributesFile = .git/{USER_ATTRIBUTES}
+excludesFile = {os.devnull}
 bare = false
 logAllRefUpdates = true
 [gc]
@@ -51,7 +58,7 @@ class Objects:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.git = Git(path, {"GIT_DIR": str(path), "GIT_OBJECT_DIRECTORY": str(path / "objects")})
+        self.git = Git(path, {}).using(GIT_DIR=path, GIT_OBJECT_DIRECTORY=path / "objects", XDG_CONFIG_HOME=path)
         self.shared_refs = path / "shared-refs"
         """The `packed-refs` of each checkout."""
         self._synced_at = 0.0
@@ -84,12 +91,14 @@ class Objects:
         git_dir = tree / ".git"
         for name in ("objects/info", "objects/pack", "refs/heads", "refs/tags", "info", "hooks"):
             (git_dir / name).mkdir(parents=True)
-        borrowed = os.path.relpath(self.path / "objects", git_dir / "objects")
-        (git_dir / "objects/info/alternates").write_text(f"{borrowed}\n")
-        (git_dir / "config").write_bytes((self.path / "config").read_bytes() + _SETTINGS.encode())
+        # The relative path survives a move of the home. Git LFS follows only the absolute one.
+        borrowed = (os.path.relpath(self.path / "objects", git_dir / "objects"), str(self.path.resolve() / "objects"))
+        (git_dir / "objects/info/alternates").write_bytes(os.fsencode(lines(borrowed)))
+        (git_dir / "config").write_bytes(_DEFAULTS + (self.path / "config").read_bytes() + _SETTINGS.encode())
         (git_dir / BRANCH).write_text(f"{commit}\n")
         (git_dir / "HEAD").write_text(f"ref: {BRANCH}\n")
         shutil.copyfile(self.shared_refs, git_dir / "packed-refs")
-        for name in ("shallow", "info/exclude"):
+        for name in ("shallow", "info/exclude", "info/attributes", USER_ATTRIBUTES, ORIGIN_HEAD):
             if (self.path / name).exists():
+                (git_dir / name).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copyfile(self.path / name, git_dir / name)

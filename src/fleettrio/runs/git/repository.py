@@ -14,16 +14,17 @@ from pathlib import Path
 from typing import IO
 
 from fleettrio._util.files import locked, make_folder, sync_files, sync_folder, write_atomic
-from fleettrio._util.git import CACHES
+from fleettrio._util.git import CACHES, version_problem
 from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.packing import Limit
 from fleettrio.attachments.scratch_repository import UNFILTER, ScratchRepository
 from fleettrio.runs.git.checkout import Checkout, begin_merge
-from fleettrio.runs.git.command import Git, GitError, lines
-from fleettrio.runs.git.objects import Objects
+from fleettrio.runs.git.command import Git, GitError, lines, terminated
+from fleettrio.runs.git.objects import ORIGIN_HEAD, Objects
+from fleettrio.runs.git.rules import apply_rules, refuse_drivers
 from fleettrio.runs.git.worktree_files import delete, files_below
-from fleettrio.schema.runs import RunRequest
+from fleettrio.schema.runs import GitRules, RunRequest
 from fleettrio.wire.causal import is_tree_path
 
 __all__ = ("Repository",)
@@ -47,6 +48,8 @@ class Repository:
             draft = Objects(self._folder / "repo.new")
             delete(draft.path)
             make_folder(draft.path)
+            if problem := version_problem(draft.git("--version")):
+                raise FileError(f"on the host, {problem}", reason="old-git", hint="update git there")
             _copy_repository(source, draft)
             _describe(draft, request)
             sync_files(draft.path.rglob("*"))
@@ -91,10 +94,14 @@ class Repository:
         """Return a commit that has both, or None if they conflict."""
         if self._git.contains(ours, theirs):
             return ours
-        try:
-            tree = self._git("merge-tree", "--write-tree", ours, theirs)
-        except GitError:  # that command needs git 2.38, and overlooks attributes such as `merge=union`
-            tree = self._merge_in_worktree(ours, theirs)
+        make_folder(self._folder / "indexes")
+        with tempfile.TemporaryDirectory(dir=self._folder / "indexes") as scratch:
+            drivers = self._merge_attributes(Path(scratch), ours, theirs)
+            tree = ""
+            if not drivers:  # `merge-tree` overlooks attributes
+                with contextlib.suppress(GitError):  # it also needs git 2.38
+                    tree = self._git("merge-tree", "--write-tree", ours, theirs)
+            tree = tree or self._merge_in_worktree(Path(scratch, "tree"), ours, theirs, drivers)
         return self.objects.commit(tree, [ours, theirs], message) if tree else None
 
     def pack(self, commits: Iterable[str], have: Iterable[str], file: IO[bytes], limit: int, *, thin: bool) -> None:
@@ -104,23 +111,34 @@ class Repository:
         if not self._git.copy(*command, data=revisions, into=file, limit=limit):
             raise Limit(limit, f"fetch them from {self.objects.path} with git").error("the results exceed", {})
 
-    def _merge_in_worktree(self, ours: str, theirs: str) -> str:
-        make_folder(self._folder / "indexes")
-        with tempfile.TemporaryDirectory(dir=self._folder / "indexes") as name:
-            tree = Path(name)
-            self.objects.lend(tree, ours)
-            git = self._git.using(GIT_DIR=tree / ".git", GIT_WORK_TREE=tree)
-            git("config", "core.sparseCheckout", "true")
-            (tree / ".git/info/sparse-checkout").write_text(".gitattributes\n")
-            git("read-tree", "--reset", "-u", ours)
-            return "" if begin_merge(git, theirs) else git("write-tree")
+    def _merge_attributes(self, scratch: Path, ours: str, theirs: str) -> set[str]:
+        """Return the values of the attribute `merge` for the files whose contents git may have to merge."""
+        spans = (f"{theirs}...{ours}", f"{ours}...{theirs}")
+        our, their = (self._git.changes("diff", "--no-renames", span, "--") for span in spans)
+        shared = {one.path for one in our} & {one.path for one in their}
+        if not shared:
+            return set()
+        paths = shared.union(one.path for one in (*our, *their) if one.status == "A")  # any may be a new name
+        git = self._git.using(GIT_INDEX_FILE=scratch / "index", GIT_WORK_TREE=scratch)
+        git("read-tree", ours)
+        found = git.fields("check-attr", "--cached", "--stdin", "merge", data=terminated(paths))
+        return set(found[2::3]) - {"unspecified"}
+
+    def _merge_in_worktree(self, tree: Path, ours: str, theirs: str, drivers: set[str]) -> str:
+        self.objects.lend(tree, ours)
+        git = self._git.using(GIT_DIR=tree / ".git", GIT_WORK_TREE=tree)
+        refuse_drivers(git, drivers)  # a task may have named a new one
+        git("config", "core.sparseCheckout", "true")
+        (tree / ".git/info/sparse-checkout").write_text(".gitattributes\n")
+        git("read-tree", "--reset", "-u", ours)
+        return "" if begin_merge(git, theirs) else git("write-tree")
 
 
 def _copy_repository(source: Path, draft: Objects) -> None:
     with tempfile.TemporaryDirectory(dir=draft.path) as scratch:
         original = ScratchRepository(source, Path(scratch), confined=False)
-    git = draft.git.using(GIT_DEFAULT_REF_FORMAT="files")
-    git("init", "-q", "--bare", "--template=", f"--object-format={original.object_format}")
+    git = draft.git.using(GIT_DEFAULT_REF_FORMAT="files", GIT_DEFAULT_HASH=original.object_format)
+    git("init", "-q", "--bare", "--template=")
     if original.is_shallow:
         shutil.copy(original.common_dir / "shallow", draft.path)
     stores = [(original.common_dir / "objects").resolve()]
@@ -154,6 +172,7 @@ def _describe(draft: Objects, request: RunRequest) -> None:
     caches = (pattern for pattern in (*CACHES, ".venv", ".coverage") if not fnmatch.filter(tracked, pattern))
     (draft.path / "info").mkdir(exist_ok=True)
     (draft.path / "info/exclude").write_text(lines(caches))
+    apply_rules(draft, request.rules or GitRules(), request.base)
     draft.keep(request.base, "base")
 
 
@@ -171,3 +190,6 @@ def _create_refs(git: Git, request: RunRequest) -> None:
             script += [f"reset {ref}", f"from {commit}"]
     git("fast-import", "--quiet", "--date-format=now", data=lines(script))
     git("pack-refs", "--all")
+    for branch in (ref.removeprefix("refs/heads/") for ref in request.refs if ref.startswith("refs/heads/")):
+        if request.refs.get(target := f"refs/remotes/origin/{branch}") in present and ORIGIN_HEAD in request.refs:
+            git("symbolic-ref", ORIGIN_HEAD, target)

@@ -9,56 +9,61 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio._util.git import version_problem
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.omissions import describe, name_list
 from fleettrio.attachments.projects.branches import resolve
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.attachments.snapshot import Snapshot, omissions_of
+from fleettrio.runs.laptop.git_rules import changes_commits, rules_of
+from fleettrio.runs.laptop.included_files import INCLUDE, include_lists, select
 from fleettrio.schema.runs import MAX_REQUEST_BYTES, RunRequest
 
 __all__ = ("check_size", "notes", "with_local_state")
 
-_INCLUDE = ".worktreeinclude"
 
-
-def with_local_state(repo: ScratchRepository, request: RunRequest, _features: Collection[str]) -> RunRequest:
-    """Add the included files to a request."""
-    return msgspec.structs.replace(request, files=_included_files(repo))
+def with_local_state(repo: ScratchRepository, request: RunRequest, features: Collection[str]) -> RunRequest:
+    """Add the included files to a request, and the caller's rules if the host has that feature."""
+    if problem := version_problem(repo.query("--version")):
+        raise FileError(problem, reason="old-git", hint="update git on this machine")
+    rules = rules_of(repo, request.refs) if "rules" in features else None
+    return msgspec.structs.replace(request, files=_included_files(repo, request.folder), rules=rules)
 
 
 def check_size(size: int) -> None:
     if size > MAX_REQUEST_BYTES:
-        text = f"the tasks and the files that {_INCLUDE} names exceed {format_size(MAX_REQUEST_BYTES)}"
+        text = f"the tasks and the files that {INCLUDE} names exceed {format_size(MAX_REQUEST_BYTES)}"
         raise FileError(text, reason="files-oversize", hint="have --setup create large files, such as dependencies")
 
 
-def _included_files(repo: ScratchRepository) -> dict[str, tuple[int, bytes]]:
-    if not (repo.tree / _INCLUDE).is_file():
-        return {}
-    listing = ("ls-files", "-z", "--others", "--ignored")
-    named = set(repo.git(*listing, f"--exclude-from={_INCLUDE}").split("\0"))
-    ignored = named.intersection(repo.git(*listing, "--exclude-standard").split("\0"))
-    found = {name: (repo.tree / name).stat() for name in sorted(ignored) if (repo.tree / name).is_file()}
+def _included_files(repo: ScratchRepository, folder: str) -> dict[str, tuple[int, bytes]]:
+    found = {name: (repo.tree / name).stat() for name in select(repo, folder).files}
     check_size(sum(status.st_size for status in found.values()))
     return {name: (stat.S_IMODE(status.st_mode), (repo.tree / name).read_bytes()) for name, status in found.items()}
 
 
-def _uncommitted(repo: ScratchRepository, file: Path | None, *, has_untracked: bool) -> set[str]:
+def _uncommitted(repo: ScratchRepository, folder: str, file: Path | None, *, has_untracked: bool) -> set[str]:
     changed, untracked = repo.changes()
     staged = repo.diff("diff-index", "--cached", repo.head)
     paths = {*(change.path for change in (*changed, *staged)), *untracked * has_untracked}
-    return paths - {_INCLUDE, os.path.relpath(file, repo.tree) if file else ""}
+    return paths - {*map(str, include_lists(repo, folder)), os.path.relpath(file, repo.tree) if file else ""}
 
 
 def notes(repo: ScratchRepository, request: RunRequest, file: Path | None, *, has_untracked: bool) -> Iterator[str]:
     """Say what is included and omitted. `file` is the task file, which need not be committed."""
-    if changed := _uncommitted(repo, file, has_untracked=has_untracked):
+    if changed := _uncommitted(repo, request.folder, file, has_untracked=has_untracked):
         yield f"warning: uncommitted changes stay behind: {name_list(changed)}"
     if request.folder:
         yield f"the project is all of {repo.tree}; agents, set-up and checks start in {request.folder}"
     if request.files:
         yield f"each checkout gets these ignored files: {name_list(request.files)}"
+    if symlinks := select(repo, request.folder).symlinks:
+        yield f"warning: {INCLUDE} does not follow symlinks, so these stay behind: {name_list(symlinks)}"
+    if request.rules is None and changes_commits(rules_of(repo, {})):
+        yield "warning: the host's fleettrio is too old to apply your own ignore rules, attributes and line endings"
+    if repo.query("config", "--bool", "commit.gpgsign", empty_on=(1,)) == "true":
+        yield "you sign your commits, but those of the run are unsigned"
     everything = repo.diff("diff-tree", "-r", repo.git("mktree"), repo.head)
     omitted = omissions_of(repo, Snapshot(repo.head, [], {"submodule": ()}), everything)
     yield from (f"warning: the base {phrase}" for phrase in describe(omitted))
