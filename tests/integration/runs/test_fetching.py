@@ -1,6 +1,7 @@
 """`review` shows only what it has fetched, and a host cannot choose other refs than the run's."""
 
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 import pytest
@@ -60,6 +61,13 @@ def test_a_run_that_has_advanced_is_read_again(repo):
     old = repo.head
     new = repo.commit(0, "lead")
     assert fetch(repo, {f"refs/heads/{ALL}": new}, [old, new]).combined.commit == repo.git("rev-parse", ALL) == new
+
+
+def test_simultaneous_fetches_all_succeed(repo):
+    commits = [repo.commit(minute, "lead") for minute in range(4)]
+    with ThreadPoolExecutor(len(commits)) as pool:
+        runs = [*pool.map(lambda commit: fetch(repo, {f"refs/heads/{ALL}": commit}, [commit]), commits)]
+    assert [(run.exit_code, run.combined.branch) for run in runs] == [(0, ALL)] * len(commits)
 
 
 def test_a_result_that_stays_on_the_host_is_no_success(repo):

@@ -3,6 +3,7 @@
 Invariants:
 1. Each branch in a `Review` exists here, at exactly the commit beside it.
 2. The host can write only the run's own branches and refs, and learns of the fetch only once they all exist.
+3. Fetches of one run take turns, from the first question to the host on, so an older state never replaces a newer one.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from fleettrio._util.files import locked
 from fleettrio.attachments.base import Call, FileError, Progress, no_progress
 from fleettrio.attachments.projects.branches import SAVED, list_refs, place_all, update_refs, withdraw
 from fleettrio.attachments.projects.packs import import_pack, present, sample_history
@@ -37,6 +39,7 @@ __all__ = ("Review", "fetch_run", "read_run")
 
 _HEADS = "refs/heads/"
 _KEPT = "refs/fleettrio/runs/"
+_LOCKS = "fleettrio-fetching"
 _PART = r"[\w+-]+(?:\.[\w+-]+)*(?<!\.lock)"
 _MAX_TIPS = 1_800
 _READINGS = 5
@@ -64,7 +67,12 @@ def read_run(call: Call, host: str, run_id: str) -> RunView:
 
 def fetch_run(call: Call, repo: ScratchRepository, run: RunSummary, progress: Progress = no_progress) -> Review:
     """Fetch the run's branches, and return the state that they belong to."""
-    last = f"refs/fleettrio/fetched/run-{hashlib.sha256(run.id.encode()).hexdigest()[:16]}/"
+    name = f"run-{hashlib.sha256(run.id.encode()).hexdigest()[:16]}"
+    with locked(repo.common_dir / _LOCKS / name):
+        return _fetch(call, repo, run, f"refs/fleettrio/fetched/{name}/", progress)
+
+
+def _fetch(call: Call, repo: ScratchRepository, run: RunSummary, last: str, progress: Progress) -> Review:
     for _ in range(_READINGS):  # the run may advance between the two calls
         view = read_run(call, run.host, run.id)
         if view.summary.state in ("starting", "refused"):
