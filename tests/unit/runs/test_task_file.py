@@ -1,6 +1,7 @@
 """A task file gives exactly the intended tasks, or an error that names the line."""
 
 import json
+import tracemalloc
 
 import pytest
 
@@ -143,3 +144,21 @@ def test_a_long_title_is_marked_and_survives_a_preview():
     (task,) = read("Fix  it " * 40).tasks
     assert (len(task.title), task.title[-1]) == (200, "…")
     assert read(json.dumps({"title": task.title, "text": task.text})).tasks == [task]
+
+
+@pytest.mark.parametrize(
+    ("start", "item", "count"),
+    [(b"Some prose. " * 800 + b"\n\n", b"- a\n", 4_000), (b"", b"- a\n", 300_000), (b"[", b'{"text":"a"},', 200_000)],
+    ids=["context", "lines", "json"],
+)
+def test_a_file_past_the_limits_is_refused_in_bounded_memory(start, item, count):
+    data = start + item * count
+    tracemalloc.start()
+    try:
+        with pytest.raises(TaskFileError) as raised:
+            read_tasks(data)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert raised.value.line == 0
+    assert peak < 16 * 2**20

@@ -25,6 +25,7 @@ __all__ = ("Item", "Layout", "TaskFile", "TaskFileError", "is_record", "read_lay
 _LIST_FORM = 'start each task with "- ", as in "- Fix the parser.", and indent its other lines'
 _JSON_FORM = 'give each task as {"text": "..."}, or as {"title": "...", "body": "..."}'
 _MAX_TITLE = 200
+_MAX_LINES = 250_000
 _BOX = r"(?:\[\s?[xX✓✔-]?\s?\](?![(\[])|[☐☑☒✅]\ufe0f?)"
 _ITEM = re.compile(rf" *(?:(?:[-*+•◦▪–—]|\(?\d{{1,9}}[.)])(?:\s+|$|(?={_BOX}))|(?={_BOX}))({_BOX})?\s*")
 _HEADING = re.compile(r"(#+)(?:\s+|$)")
@@ -124,23 +125,25 @@ def read_tasks(data: bytes, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_T
 
     A key depends only on the words of its item, and on how many equal items precede it.
     """
+    if max(data.count(b"\n"), data.count(b"\r")) > _MAX_LINES:
+        raise TaskFileError(0, f"it has more than {_MAX_LINES:,} lines", "split it into several files")
     source = _decode(data)
     is_json = re.match(r'\s*(?:\{\s*["\'“}]|\[\s*(?:[{"]|\]\s*\Z))', source)
-    layout = Layout([*_json_items(source)]) if is_json else _layout(source)
+    found = TaskFile([], [], [])
+    items = _json_items(source) if is_json else _items(source, found.unused, has_ticked_context=False)[0]
     if _COLUMN_NAME.fullmatch(source.strip()):  # for `send`, one word may be a script's input
-        raise TaskFileError(layout.items[0].line, "looks like part of a table")
-    found = TaskFile([], [], [*layout.unused])
+        raise TaskFileError(next(items).line, "looks like part of a table")
     seen = Counter[str]()
-    for item in layout.items:
+    for item in items:
+        if not item.is_ticked and len(item.body) > max_text:
+            problem = f"starts a task of more than {max_text:,} characters, with its context"
+            raise TaskFileError(item.line, problem, "commit the details as a file, and name that in the task")
         digest = hashlib.sha256(item.words.encode()).hexdigest()[:24]
         seen[digest] += 1
         key = f"{digest}-{seen[digest]}"
         if item.is_ticked:
             found.ticked.append(key)
             continue
-        if len(item.body) > max_text:
-            problem = f"starts a task of more than {max_text:,} characters, with its context"
-            raise TaskFileError(item.line, problem, "commit the details as a file, and name that in the task")
         if len(found.tasks) == max_tasks:
             raise TaskFileError(0, f"it has more than {max_tasks:,} tasks", "split it into several files")
         title = shorten(" ".join(item.text.partition("\n")[0].split()), _MAX_TITLE)
@@ -150,16 +153,18 @@ def read_tasks(data: bytes, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_T
 
 def read_layout(text: str) -> Layout:
     """Return the items of a text that is not JSON. Raises `TaskFileError`."""
-    return _layout(_normalise(text))
+    unused: list[int] = []
+    items, is_list = _items(_normalise(text), unused, has_ticked_context=True)
+    return Layout([*items], is_list, unused)
 
 
-def _layout(text: str) -> Layout:
+def _items(text: str, unused: list[int], *, has_ticked_context: bool) -> tuple[Iterator[Item], bool]:
+    """Return the items, and whether they are a list. Each is built on demand, so a caller can stop at its limits."""
     lines = list(_lines(text))
     if not any(line.marker for line in lines):
-        return Layout([*_plain_items(lines)])
+        return _plain_items(lines), False
     _check_headings(lines)
-    unused: list[int] = []
-    return Layout([*_list_items(_blocks(lines), unused)], True, unused)
+    return _list_items(_blocks(lines), unused, has_ticked_context=has_ticked_context), True
 
 
 def read_line(number: int, text: str, above: str) -> bool:
@@ -196,7 +201,7 @@ def _normalise(text: str) -> str:
     if "\0" in text or text.startswith("{\\rtf"):
         raise TaskFileError(0, "it is not plain text", "save the file as UTF-8 text")
     text = re.sub(r"\x1b\[[0-9;]*[mK]", "", text)  # colours
-    return re.sub(r"(?m)^[\ufeff\u200b]+", "", re.sub(r"\r*\n|\r", "\n", text)).removesuffix("\x1a")
+    return re.sub(r"(?m)^[\ufeff\u200b]+", "", re.sub(r"(?<!\r)\r*\n|\r", "\n", text)).removesuffix("\x1a")
 
 
 def _without_marker(text: str) -> str:
@@ -229,7 +234,7 @@ def _lines(text: str) -> Iterator[_Line]:
         raise TaskFileError(opened_at, "opens a block that never ends", f"close it with {closer}")
 
 
-def _list_items(blocks: Iterator[list[_Line]], unused: list[int]) -> Iterator[Item]:
+def _list_items(blocks: Iterator[list[_Line]], unused: list[int], *, has_ticked_context: bool) -> Iterator[Item]:
     sections = [_Section(0, [])]
     pending: list[int] = []
     for first, *rest in blocks:
@@ -242,7 +247,8 @@ def _list_items(blocks: Iterator[list[_Line]], unused: list[int]) -> Iterator[It
                 section.has_items = True
             if text := f"{struck[1] if struck else title}\n{body}".strip():
                 pending.clear()
-                context = "\n".join(line for section in sections for line in section.lines)
+                wanted = sections if has_ticked_context or not is_ticked else []
+                context = "\n".join(line for section in wanted for line in section.lines)
                 yield Item(first.number, text, re.sub(r"\n{3,}", "\n\n", context).strip(), is_ticked)
         elif level := _level(first):
             if sections[-1].level >= level and sections[-1].has_items:
@@ -250,7 +256,8 @@ def _list_items(blocks: Iterator[list[_Line]], unused: list[int]) -> Iterator[It
                 pending.clear()
             _open_section(sections, _Section(level, [first.text]))
         elif first.is_code or not _RULE.fullmatch(first.text):
-            sections[-1].lines.append(first.text)
+            if first.text or sections[-1].lines[-1:] != [""]:
+                sections[-1].lines.append(first.text)
             pending += [first.number] * bool(first.text)
     unused += pending
 
@@ -383,16 +390,35 @@ def _json_items(text: str) -> Iterator[Item]:
     line = 1
     while start := re.compile(r"\S").search(text, position):
         line += text.count("\n", position, start.start())
+        position = start.end()
         try:
-            value, position = json.JSONDecoder().raw_decode(text, start.start())
+            for number, (entry, end) in enumerate(_json_entries(text, start.start()), 1):
+                if not (task := _json_text(entry)):
+                    subject = f"starts an array whose item {number} " * (start[0] == "[")
+                    raise TaskFileError(line, f"{subject}has no valid text or title", _JSON_FORM)
+                position = end
+                yield Item(line, task)
         except (ValueError, RecursionError) as error:
             raise TaskFileError(getattr(error, "lineno", line), "is not valid JSON", _JSON_FORM) from None
-        for number, entry in enumerate(value if isinstance(value, list) else [value], 1):
-            if not (task := _json_text(entry)):
-                subject = f"starts an array whose item {number} " * isinstance(value, list)
-                raise TaskFileError(line, f"{subject}has no valid text or title", _JSON_FORM)
-            yield Item(line, task)
+        if start[0] == "[":
+            position = text.index("]", position) + 1
         line += text.count("\n", start.start(), position)
+
+
+def _json_entries(text: str, position: int) -> Iterator[tuple[object, int]]:
+    """Yield the value at `position`, or each element if it is an array, with the position of its end."""
+    decode = json.JSONDecoder().raw_decode
+    if text[position] != "[":
+        yield decode(text, position)
+        return
+    position += 1
+    separator = re.compile(r"\s*")
+    while not re.compile(r"\s*\]").match(text, position):
+        if not (gap := separator.match(text, position)):
+            raise json.JSONDecodeError("no comma", text, len(text) - len(text[position:].lstrip()))
+        entry, position = decode(text, gap.end())
+        yield entry, position
+        separator = re.compile(r"\s*,\s*")
 
 
 def _json_text(entry: object) -> str:
