@@ -31,6 +31,7 @@ __all__ = (
 
 SQLITE_DURABILITY = ("PRAGMA synchronous = FULL", "PRAGMA fullfsync = ON")
 """Make each SQLite commit survive a power cut. `fullfsync` has an effect only on macOS."""
+_NO_LINK_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 
 
 def flush_to_disk(handle: int) -> None:
@@ -186,12 +187,39 @@ def locked(folder: Path) -> Iterator[None]:
 
 
 def remove_tree(folder: Path) -> None:
-    """Delete a folder, including read-only folders in it. No symlink is followed."""
-    import shutil  # not at start-up: it is slow to import
+    """Delete a folder of any depth, including read-only folders in it. No symlink is followed.
 
-    folder.chmod(0o700)
-    for parent, names, _ in os.walk(folder):
-        for child in (Path(parent, name) for name in names):
-            if not child.is_symlink() and not os.access(child, os.R_OK | os.W_OK | os.X_OK):
-                child.chmod(0o700)
-    shutil.rmtree(folder)
+    Only one folder is open at a time, and no path is built, because both are limited.
+    """
+    handle = os.open(folder.parent, os.O_RDONLY | os.O_DIRECTORY)
+    levels = [(os.fstat(handle), [folder.name])]
+    try:
+        while (pending := levels[-1][1]) or len(levels) > 1:
+            if pending and not os.access(pending[-1], os.R_OK | os.W_OK | os.X_OK, dir_fd=handle):
+                os.chmod(pending[-1], 0o700, dir_fd=handle)
+            previous = handle
+            handle = os.open(pending[-1] if pending else "..", _NO_LINK_FOLDER, dir_fd=previous)
+            os.close(previous)
+            if pending:
+                levels.append((os.fstat(handle), _unlink_files(handle)))
+                continue
+            levels.pop()
+            if not os.path.samestat(os.fstat(handle), levels[-1][0]):
+                raise OSError(errno.ESTALE, "a folder was moved while it was being deleted")
+            os.rmdir(levels[-1][1].pop(), dir_fd=handle)
+    except OSError as error:
+        error.filename = str(folder)  # the call knew only a name within it
+        raise
+    finally:
+        os.close(handle)
+
+
+def _unlink_files(folder: int) -> list[str]:
+    """Delete all but the subfolders of an open folder, and return their names."""
+    subfolders = []
+    for entry in list(os.scandir(folder)):
+        if entry.is_dir(follow_symlinks=False):
+            subfolders.append(entry.name)
+        else:
+            os.unlink(entry.name, dir_fd=folder)
+    return subfolders

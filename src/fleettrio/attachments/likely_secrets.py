@@ -24,7 +24,6 @@ __all__ = (
     "may_encrypt",
     "own_tokens",
     "secret_error",
-    "secret_values",
 )
 
 OVERLAP = 1024
@@ -79,11 +78,6 @@ _CONTENTS = {
     ),
 }
 _PATTERNS = [(re.compile(pattern), what) for what, patterns in _CONTENTS.items() for pattern in patterns]
-_SECRET_VALUE = re.compile(
-    r"""(?:(?:key|passw(?:or)?d|secret|token)["']?[ ]*[=:][ ]*["']? | ://[\w.-]*:(?=[^\s/]*@))
-    ((?=[\w+/=.~%!-]*\d)[\w+/=.~%!-]{12,})""",
-    re.ASCII | re.IGNORECASE | re.VERBOSE,
-)
 
 
 def by_name(path: PurePath) -> str:
@@ -106,11 +100,6 @@ def by_content(data: bytes, tokens: Iterable[bytes]) -> str:
     if any(token in data for token in tokens):
         return "it contains a fleettrio token"
     return next((f"it contains {what}" for pattern, what in _PATTERNS if pattern.search(data)), "")
-
-
-def secret_values(data: bytes) -> set[str]:
-    """Return the keys, tokens and passwords in a file of settings, except those that could be ordinary words."""
-    return set(_SECRET_VALUE.findall(data.decode("latin-1")))
 
 
 def may_encrypt(git_filter: str) -> bool:

@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from fleettrio.errors import FleetTrioError
 from tests.support.run_repository import RunRepository, make_source, sh
 
 COMMIT = "git add -A; git commit -qm own"
@@ -16,9 +17,14 @@ AUTHOR = "-c user.name=A -c user.email=a@b.test"
 NESTED = f"git init -q lib; echo WORK > lib/f; git -C lib add f; git -C lib {AUTHOR} commit -qm f"
 CONFLICT = f"git checkout -qb x; {WORK}; git checkout -q -; echo two > a; {COMMIT}; ! git merge x"
 STATE = r"""
-find . -path ./.git -prune -o -type f -exec cksum {} + -o -print | sort
+find . -path ./.git -prune -o -type f -exec cksum {} + -o -print | sort; ls ..
+find . -path ./.git -prune -o -exec ls -ld {} + | cut -c-10 | sort
 git status --porcelain; git for-each-ref; git stash list; git ls-files -v; cat .git/config .git/HEAD; ls .git .git/hooks
 """
+DEEP = (
+    f'{sys.executable} -c \'import os\nfor _ in range(1100): os.mkdir("deep"); os.chdir("deep")\n'
+    """open("f", "w").close()'"""
+)
 CLEAN = {
     "nothing": ("touch a", []),
     "edits": ("echo two > a; rm src/b; echo x > new; chmod +x log", ["a", "log", "new", "src/b"]),
@@ -37,6 +43,7 @@ CLEAN = {
     "damaged .git": (f"{WORK}; echo [ | tee .git/config .git/index .git/index.lock .git/refs/heads/x", ["a"]),
     "damaged objects": (f"{WORK}; for f in .git/objects/??/*; do rm -f $f; echo x > $f; done", ["a"]),
     "caches": (f"mkdir src/__pycache__; echo x > src/__pycache__/b.pyc; {WORK}", ["a"]),
+    "leftovers": ("mkdir -p deps/in empty/in; echo x > deps/in/f; chmod 600 a; chmod 700 src .", []),
     "new ignore rule": ("echo out >> .gitignore; echo x > out", [".gitignore"]),
     "ignored .gitignore": ("mkdir -p src/o/p; echo '*' | tee src/.gitignore src/o/.gitignore src/o/p/f", []),
     "no ignore rules": (f"rm .gitignore; {COMMIT}", [".gitignore"]),
@@ -175,7 +182,58 @@ def test_set_up_is_not_the_tasks_work_unless_the_agent_changes_it(run):
     assert run.changed(run.go_on("echo three | tee a lock").commit) == ["a", "lock"]
     snapshot = run.attempt(f"git checkout log; {WORK}", setup=setup)
     assert (run.changed(snapshot.commit), snapshot.unclean) == (["a"], "")
-    assert (run.path / "deps/count").read_text() == "x\nx\n"
+    assert (run.path / "deps/count").read_text() == "x\n"
+
+
+def test_a_warm_reset_keeps_only_ignored_files_and_the_times_of_untouched_ones(run):
+    run.attempt("mkdir deps empty; echo x | tee a .env new deps/f")
+    written = (run.path / ".gitignore").stat().st_mtime_ns
+    run.checkout.reset(run.base, warm=True)
+    assert sh(run.path, "test ! -e new; test ! -e empty; cat a .env deps/f").split() == ["one", "SECRET=1", "x"]
+    assert (run.path / ".gitignore").stat().st_mtime_ns == written
+
+
+def test_unchanged_files_follow_the_attributes_of_each_commit(run):
+    commit = run.attempt("echo 'b eol=crlf' > src/.gitattributes").commit
+    for start, contents in ((commit, b"one\r\n"), (run.base, b"one\n")):
+        run.checkout.reset(start)
+        assert (run.path / "src/b").read_bytes() == contents
+
+
+def test_modified_names_the_tracked_files_whose_contents_differ(run):
+    run.checkout.reset(run.base)
+    sh(run.path, "touch log new; echo x > .env")
+    assert run.checkout.modified() == []
+    sh(run.path, "echo two > a; git commit -qam own; rm src/b")
+    assert run.checkout.modified() == ["a", "src/b"]
+
+
+def test_shed_deletes_only_large_files_that_nobody_tracks(run):
+    run.checkout.reset(run.base)
+    sh(run.path, "mkdir deps; head -c 99999 /dev/urandom | tee a added new deps/log >/dev/null; git add added")
+    sh(run.path, "echo x > small; truncate -s 1M sparse")
+    assert run.checkout.shed(50_000) == {"new": 99_999, "deps/log": 99_999}
+    assert sh(run.path, "git ls-files --others; cat a added | wc -c").split()[-3:] == ["small", "sparse", "199998"]
+
+
+@pytest.mark.parametrize("damage", [": > start.json", "echo '[1]' > start.json", ": > index", "rm -r ../one"])
+def test_work_with_a_damaged_record_is_an_error_and_can_be_set_aside(run, damage):
+    def spoil():
+        sh(run.path, f"echo WORK > a; cd ../../indexes/one; {damage}")
+
+    run.checkout.reset(run.base)
+    spoil()
+    with pytest.raises(FleetTrioError):
+        run.checkout.snapshot("x")
+    folder = run.checkout.set_aside()
+    assert (folder.parent.name, sh(folder, "git diff --name-only")) == ("set-aside", "a")
+    assert run.checkout.set_aside() is None
+    run.checkout.reset(run.base)
+    spoil()
+    assert run.attempt("").commit == run.base
+    spoil()
+    run.checkout.remove()
+    assert not run.path.exists()
 
 
 def test_included_files_are_restored_without_following_symlinks(run, tmp_path):
@@ -187,28 +245,34 @@ def test_included_files_are_restored_without_following_symlinks(run, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("setting", "is_secret"),
+    "leak",
     [
-        ("API_KEY={}", True),
-        ("export DB_PASSWORD='{}'", True),
-        ('"authToken": "{}",', True),
-        ("URL=postgres://app:{}@db/shop", True),
-        ("BUCKET={}", False),
+        "echo \"key = '$V'\" > example",
+        f"head -c 65530 /dev/zero > example; echo $V >> example; {COMMIT}; rm example; {COMMIT}",
+        "touch cache-$V; ln -s $V link",
+        'git commit -q --allow-empty -m "Use it" -m "It is $V."',
     ],
+    ids=["file", "earlier commit", "name", "message"],
 )
-def test_a_secret_of_an_included_file_enters_no_result(run, setting, is_secret):
-    value = "q8Zr-41xWm0pLk"
-    run.repository.include({".env": (0o600, f"DEBUG=1\n{setting.format(value)}\n".encode())})
-    snapshot = run.attempt("sed s/DEBUG=1/DEBUG=0/ .env > example; echo WORK > a")
-    assert bool(snapshot.unclean) == is_secret
-    assert run.changed(snapshot.commit) == (["a"] if is_secret else ["a", "example"])
+def test_a_secret_of_an_included_file_enters_no_result(run, leak):
+    value = "Xk9#mQ2$vL7@pR4!wZ"
+    run.repository.include({".env": (0o600, f"DEBUG=1\nDB_PASS='{value}'\n".encode())})
+    run.attempt(f". ./.env; V=$DB_PASS; {leak}; echo WORK > a")
+    snapshot = run.checkout.snapshot(f"Use {value}")
+    assert snapshot.unclean
+    assert run.changed(snapshot.commit) == ["a"]
+    assert value not in snapshot.unclean + run.git(f"log -p --text {snapshot.commit}")
 
 
 def test_a_value_that_the_project_already_has_is_no_secret(run):
     start = run.attempt("echo KEY=placeholder-123 > example").commit
-    run.repository.include({".env": (0o600, b"KEY=placeholder-123\n")})
+    run.repository.include(
+        {".env": (0o600, b"A=placeholder-123\nB=filter=git-crypt\nC=tests/test_a.py\nD=q8Zr-41xWm0p")}
+    )
     run.checkout.reset(start)
-    assert not run.go_on("echo use placeholder-123 > a").unclean
+    public = "filter=git-crypt tests/test_a.py"
+    assert not run.go_on(f"echo placeholder-123 {public} > a").unclean
+    assert run.checkout.mask(f"{public} é:q8Zr-41xWm0p") == f"{public} é:[secret]"
 
 
 @pytest.mark.parametrize("tracked", [":", WORK])

@@ -20,19 +20,33 @@ from pathlib import Path
 import msgspec
 
 from fleettrio._util.files import locked, make_folder, sync_files
-from fleettrio.attachments.likely_secrets import secret_values
+from fleettrio.errors import FleetTrioError
+from fleettrio.runs.git.cleaning import Layout, check_out
 from fleettrio.runs.git.command import Git, GitError, lines
 from fleettrio.runs.git.history import linked_worktrees
 from fleettrio.runs.git.ignored_files import IgnoredFiles
 from fleettrio.runs.git.objects import Objects, write_durably
+from fleettrio.runs.git.secrets import BASE, Secrets, load_secrets
 from fleettrio.runs.git.snapshots import Snapshot, Snapshotter, Start, folders_of
-from fleettrio.runs.git.worktree_files import Listing, delete, digest, files_below, mode_of, permit, stage
+from fleettrio.runs.git.worktree_files import (
+    Listing,
+    changed_files,
+    delete,
+    digest,
+    files_below,
+    large_files,
+    mode_of,
+    permit,
+    stage,
+)
 
-__all__ = ("Checkout", "Snapshot", "begin_merge")
+__all__ = ("Checkout", "DamagedCheckout", "Snapshot", "begin_merge")
 
 _MISSING = "The working directory has been deleted or replaced, so none of your work can be found."
-_NEVER_KEPT = (".gitignore", "__pycache__", "*.pyc")
-"""An untracked `.gitignore` would protect a task's files. Python uses stale bytecode if the size and second match."""
+
+
+class DamagedCheckout(FleetTrioError):
+    """The runner's record of a checkout is unusable, so its work cannot be told from its start."""
 
 
 def begin_merge(git: Git, commit: str) -> set[str]:
@@ -44,6 +58,10 @@ def begin_merge(git: Git, commit: str) -> set[str]:
     return conflicts or ({"."} if code else set())  # a conflict of renamed folders has no path
 
 
+def _encoded(start: Start) -> bytes:
+    return json.dumps(msgspec.structs.asdict(start)).encode()  # paths need not be UTF-8
+
+
 class Checkout:
     """One checkout of the run in `folder`. Each method can be repeated after a failure or a kill."""
 
@@ -52,23 +70,24 @@ class Checkout:
         self._objects = objects
         self._ignored = IgnoredFiles(folder, objects)
         self._include = folder / "include"
+        self._aside = folder / "set-aside"
         self._private = folder / "indexes" / name
         self._index = self._private / "index"
         self._record = self._private / "start.json"
 
-    def reset(self, commit: str, merge: str = "") -> None:
-        """Create the checkout, or discard all but its ignored files. With `merge`, leave that merge in progress."""
+    def reset(self, commit: str, merge: str = "", *, warm: bool = False) -> None:
+        """Make it a fresh clone of `commit` with the included files. With `warm`, keep its ignored files.
+
+        With `merge`, leave that merge in progress. Nothing is durable before `prepared`.
+        """
         with self._locked() as git:
             start = Start(commit, merge if merge and not self._objects.git.contains(commit, merge) else "")
-            start.included = self._load().included
-            self._save(start)
             try:
-                self._fill(git, start)
-            except (GitError, PermissionError):
+                self._fill(git, start, self._forget(), warm=warm)
+            except (GitError, DamagedCheckout, PermissionError):
                 self._discard()
-                self._fill(git, start)
-            sync_files([self._index])
-            self._save(start)
+                self._fill(git, start, Start(""), warm=False)
+            self._record.write_bytes(_encoded(start))
 
     def prepared(self) -> None:
         """Record that the changes so far are those of set-up, and not the task's work."""
@@ -80,7 +99,7 @@ class Checkout:
                 start.prepared = {name: digest(self.path, name) for name in names}
                 self._exclude({*listing.changed, *listing.nested.values()})
                 sync_files([self._index])
-                self._save(start)
+                write_durably(self._record, _encoded(start))
 
     def snapshot(self, message: str) -> Snapshot:
         """Store the agent's work durably. This changes nothing in the checkout, except to make files readable."""
@@ -109,6 +128,51 @@ class Checkout:
             if self._is_usable(self._load()):
                 self._ignored.note_check(git, self._record.stat().st_mtime_ns)
 
+    def modified(self) -> list[str]:
+        """Return the tracked files that differ from those of the last reset."""
+        with self._locked() as git:
+            start = self._load()
+            if not self._is_usable(start):
+                return sorted(Layout(self._objects.git, start.commit).files)
+            return changed_files(git)
+
+    def mask(self, text: str) -> str:
+        """Replace each secret of the included files with a mark."""
+        return self._secrets().mask(text)
+
+    def shed(self, min_bytes: int) -> dict[str, int]:
+        """Delete the untracked and ignored files that occupy at least `min_bytes`, and return their sizes by name."""
+        if not (sizes := large_files(self.path, min_bytes)):
+            return {}
+        with self._locked() as git:
+            tracked = set(Layout(git, BASE).files)
+            for index in (self._index, self.path / ".git/index"):
+                with contextlib.suppress(GitError):
+                    if stat.S_ISREG(mode_of(index)):
+                        tracked.update(git.using(GIT_INDEX_FILE=index).fields("ls-files"))
+            sizes = {name: size for name, size in sizes.items() if name not in tracked}
+            for name in sizes:
+                delete(self.path / name)
+            return sizes
+
+    def set_aside(self) -> Path | None:
+        """Move it, in any state, to a new folder that is never reused. Return that, or None if there is no checkout.
+
+        This takes no lock, because a git command that hangs may hold it.
+        """
+        target = self._aside / f"{self.path.name}-{os.urandom(4).hex()}" if mode_of(self.path) else None
+        if target:
+            try:
+                self._aside.mkdir(mode=0o700, exist_ok=True)
+            except OSError:  # on a full disk, only an existing folder can be had
+                for path in self._private.iterdir():
+                    delete(path)
+                self._private.rename(self._aside)
+            permit(self.path)
+            self.path.rename(target)
+        delete(self._private)
+        return target
+
     def remove(self) -> None:
         if mode_of(self.path) or mode_of(self._private):
             with self._locked():
@@ -129,34 +193,59 @@ class Checkout:
         finally:
             os.close(handle)
 
-    def _secrets(self) -> set[str]:
-        with locked(self._include):
-            files = (self._include / name for name in files_below(self._include))
-            return {value for file in files for value in secret_values(file.read_bytes())}
-
-    def _save(self, start: Start) -> None:
-        write_durably(self._record, json.dumps(msgspec.structs.asdict(start)).encode())  # paths need not be UTF-8
+    def _secrets(self) -> Secrets:
+        return load_secrets(self._include, self._objects.git)
 
     def _load(self) -> Start:
-        if self._record.exists():
-            return Start(**json.loads(self._record.read_bytes()))
-        return Start(self._objects.git("rev-parse", "refs/kept/base"))
+        if not stat.S_ISDIR(mode_of(self.path)) and not self._record.exists():
+            return Start(self._objects.git("rev-parse", BASE))
+        try:
+            start = msgspec.convert(json.loads(self._record.read_bytes()), Start)
+            if stat.S_ISDIR(mode_of(self.path)):
+                self._index.stat()
+        except (ValueError, msgspec.ValidationError, FileNotFoundError, IsADirectoryError) as error:
+            message = f"the record of the checkout {self.path} in {self._private} is damaged: {error}"
+            raise DamagedCheckout(message, hint="copy any work that you need from that checkout") from None
+        return start
+
+    def _forget(self) -> Start:
+        """Delete the record, so that a partial reset cannot be taken for work. Return what it said."""
+        previous = self._load()
+        delete(self._record)
+        return previous
 
     def _is_usable(self, start: Start) -> bool:
-        return bool(start.tree) and self._index.exists() and stat.S_ISDIR(mode_of(self.path)) and permit(self.path)
+        return bool(start.tree) and stat.S_ISDIR(mode_of(self.path)) and permit(self.path)
 
     def _discard(self) -> None:
-        delete(self._index)
+        self._delete_worktrees()
+        for path in self._private.iterdir():
+            delete(path)
         try:
             delete(self.path)
         except PermissionError:  # files of another user, such as a container's
             self.path.rename(self.path.with_name(f".left-{os.urandom(4).hex()}"))
 
-    def _fill(self, git: Git, start: Start) -> None:
-        for name in (*start.included, *linked_worktrees(self.path)):  # although git ignores them
-            if name != "." and mode_of(self.path, name):
+    def _delete_worktrees(self) -> None:
+        for name in linked_worktrees(self.path):
+            with contextlib.suppress(PermissionError):
+                delete(Path(os.path.normpath(self.path.resolve() / name)))
+
+    def _fill(self, git: Git, start: Start, previous: Start, *, warm: bool) -> None:
+        if not previous.mode or not self._is_usable(previous):
+            self._discard()
+            make_folder(self.path.parent)
+            self.path.mkdir()
+        self._delete_worktrees()
+        start.mode = previous.mode if self._index.exists() else self.path.stat().st_mode
+        self.path.chmod(start.mode)
+        for name in previous.included:  # although git ignores them
+            if mode_of(self.path, name):
                 delete(self.path / name)
-        self._check_out(git, start.commit)
+        layout = Layout(git, start.commit)
+        start.attributes = layout.attributes | ({"": start.merge} if start.merge else {})
+        start.submodules = layout.submodules
+        check_out(git, layout, previous.reset_ns if previous.attributes == start.attributes else 0, warm=warm)
         self._objects.lend(self.path, start.commit)
         index = shutil.copy2(self._index, self.path / ".git/index")  # git compares its time with those of the files
         if start.merge:
@@ -165,7 +254,8 @@ class Checkout:
             stage(git, conflicts)
             present = (name for name in conflicts if mode_of(self.path, name))
             start.conflicts = {name: (self.path / name).lstat().st_mtime_ns for name in present}
-        start.tree = git("write-tree")
+        start.reset_ns = os.stat(index).st_ctime_ns
+        start.tree = git("write-tree") if start.merge else git("rev-parse", f"{start.commit}^{{tree}}")
         with locked(self._include):
             names = files_below(self._include)
             for name in names:
@@ -175,20 +265,6 @@ class Checkout:
         blobs = git("hash-object", "--no-filters", "--stdin-paths", data=paths).split() if files else []
         start.included = dict.fromkeys(names, "") | dict(zip(files, blobs, strict=True))
         self._exclude(names)
-
-    def _check_out(self, git: Git, commit: str) -> None:
-        if not stat.S_ISDIR(mode_of(self.path)) or not self._index.exists():
-            self._discard()
-            make_folder(self.path)
-        folders, submodules = folders_of(self._objects.git, commit)
-        for name in ("", *folders):
-            if stat.S_ISDIR(mode_of(self.path, name)):  # `git clean` would leave these
-                permit(self.path / name)
-                delete(self.path / name if name in submodules else self.path / name / ".git")
-                delete(self.path / name / ".gitattributes")  # it would apply to the files that are restored
-        git("read-tree", "--reset", "-u", commit)
-        while ".gitignore" in git("clean", "-ffd", *(f"--exclude=!{pattern}" for pattern in _NEVER_KEPT)):
-            pass
 
     def _copy_included(self, name: str) -> None:
         for parent in reversed(Path(name).parents):

@@ -26,19 +26,31 @@ _ID = r"(?:[0-9a-f]{64}|[0-9a-f]{40})\b"
 
 def _text(path: Path) -> str:
     try:
-        return os.fsdecode(read_regular(path, 2**24)).strip()
+        return os.fsdecode(read_regular(path, 2**24)).replace("\0", "").strip()
     except OSError:
         return ""
 
 
-def linked_worktrees(top: Path) -> list[str]:
-    """Return the folders that `git worktree add` has created, relative to the checkout."""
-    records = top.resolve() / ".git/worktrees"
-    links = (records / name for name in files_below(records) if name.endswith("/gitdir"))
-    found = (link.parent / _text(link) for link in links)
-    return [
-        os.path.relpath(path.parent, top.resolve()) for path in found if path.name == ".git" and os.path.isfile(path)
-    ]
+def git_folder(top: Path) -> Path:
+    """Return the git directory of a worktree, to which its `.git` may be only a pointer."""
+    pointer = _text(top / ".git")
+    return Path(os.path.realpath(top / pointer.removeprefix("gitdir: "))) if pointer else top / ".git"
+
+
+def linked_worktrees(top: Path) -> dict[str, Path]:
+    """Map the folders that `git worktree add` has created, relative to the checkout, to their git directories.
+
+    A folder must point back to its record, which otherwise could name any folder of the host.
+    """
+    if not stat.S_ISDIR(mode_of(top, ".git/worktrees")):
+        return {}
+    top = top.resolve()
+    found = {}
+    for record in (top / ".git/worktrees").glob("*"):
+        folder = Path(os.path.realpath(record / _text(record / "gitdir"))).parent
+        if git_folder(folder) == record and not top.is_relative_to(folder):
+            found[os.path.relpath(folder, top)] = record
+    return found
 
 
 class History:

@@ -27,6 +27,7 @@ from fleettrio.attachments.likely_secrets import OVERLAP, by_content, by_name
 from fleettrio.attachments.omissions import name_list
 from fleettrio.runs.git.command import Git
 from fleettrio.runs.git.objects import Objects, write_durably
+from fleettrio.runs.git.secrets import Secrets
 from fleettrio.runs.git.worktree_files import digest, mode_of, permit, stage
 
 __all__ = ("IgnoredFiles",)
@@ -85,7 +86,7 @@ class IgnoredFiles:
                         writers[name] = (_CHECK, digest(git.cwd, name))
 
     def save(
-        self, git: Git, since_ns: int, n: int, parent: str, secrets: set[str], *, has_changes: bool
+        self, git: Git, since_ns: int, n: int, parent: str, secrets: Secrets, *, has_changes: bool
     ) -> dict[str, str]:
         """Commit the files of task `n` on top of `parent`, and return the commits by label. This replaces the index."""
         git("read-tree", parent)
@@ -123,13 +124,12 @@ class IgnoredFiles:
             write_durably(self._record, json.dumps(writers).encode())
 
 
-def _has_secret(top: Path, name: str, secrets: set[str]) -> bool:
-    values = [value.encode("latin-1") for value in secrets]
+def _has_secret(top: Path, name: str, secrets: Secrets) -> bool:
     with contextlib.suppress(OSError), (top / name).open("rb") as file:
         data = b""
         while piece := file.read(2**20):
-            data = data[-OVERLAP:] + piece
-            if by_content(data, values):
+            data = data[-max(OVERLAP, secrets.overlap) :] + piece
+            if by_content(data, ()) or secrets.find(data):
                 return True
     return bool(by_name(Path(name)))
 

@@ -6,10 +6,11 @@ no nested repository, even if the work is unclean: those go to side work.
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import stat
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection
 
 import msgspec
 
@@ -18,6 +19,7 @@ from fleettrio.attachments.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Change, Git, lines, terminated
 from fleettrio.runs.git.history import History, linked_worktrees
 from fleettrio.runs.git.objects import Objects
+from fleettrio.runs.git.secrets import Secrets
 from fleettrio.runs.git.worktree_files import Listing, digest, mode_of, stage
 
 __all__ = ("Snapshot", "Snapshotter", "Start", "folders_of")
@@ -29,6 +31,10 @@ _NESTED = (
     "its files, or delete the folder. Leave a submodule's folder as you found it."
 )
 _INCLUDED = "These are private files from .worktreeinclude, or contain their secrets: {}. No commit may have those."
+_IN_MESSAGE = (
+    "These commits have a secret from .worktreeinclude in their messages: {}. Reword them, or undo them with "
+    "`git reset --soft`."
+)
 _FILTERED = (
     "These files need a git filter, such as Git LFS or git-crypt, which does not run here: {}. Undo your changes to "
     "them, also in your commits, or report that the task cannot be done."
@@ -55,6 +61,14 @@ class Start(msgspec.Struct):
     """The blob id of each included file, or "" for an empty one."""
     prepared: dict[str, str] = {}
     """The digest of each path that set-up changed."""
+    submodules: dict[str, str] = {}
+    """The commit of each submodule."""
+    attributes: dict[str, str] = {}
+    """The versions of the `.gitattributes` with which the files were written."""
+    mode: int = 0
+    """The mode of a new folder."""
+    reset_ns: int = 0
+    """A time of the file system at which no tracked file had been touched yet."""
 
 
 class Snapshot(msgspec.Struct):
@@ -76,7 +90,7 @@ def folders_of(git: Git, tree: str) -> tuple[list[str], list[str]]:
 class Snapshotter:
     """Takes one snapshot of the worktree of `git`, whose index holds `start.tree` and stays unchanged."""
 
-    def __init__(self, objects: Objects, git: Git, start: Start, secrets: set[str]) -> None:
+    def __init__(self, objects: Objects, git: Git, start: Start, secrets: Secrets) -> None:
         index = git.env["GIT_INDEX_FILE"]
         self._objects = objects
         self._original = git
@@ -90,17 +104,21 @@ class Snapshotter:
         """The name of each commit that is kept beside the result."""
 
     def take(self, message: str) -> Snapshot:
+        message = self._secrets.mask(message)
         parents = self._parents()
         nested = self._stage(self._start.tree if parents == self._given else parents[0])
         tree = self._git("write-tree")
         commit = self._commit(tree, parents, message)
 
         changes = self._git.changes("diff-tree", self._start.tree, tree, "--")
-        withheld = self._private(commit) | self._links(changes, set(nested.values()))
+        messages = self._messages(commit)
+        withheld = self._private(messages) | self._links(changes, set(nested.values()))
+        leaking = [name for name, text in messages.items() if self._has_secret(text)]
+        self._report(_IN_MESSAGE, leaking)
         lost = self._lost(commit, parents)
         if nested:
             self._set_nested_aside(nested, commit, message)
-        if withheld or self._start.commit in lost:
+        if withheld or leaking or self._start.commit in lost:
             self._side[commit] = "unclean"
             commit = self._rebuild(tree, [one for one in changes if one.path in withheld], lost, message)
 
@@ -110,7 +128,8 @@ class Snapshotter:
             commit = self._without_empty_history(commit)
         self._side |= elsewhere
         self._keep_side_work()
-        return Snapshot(commit, " ".join(self._problems), _labelled(self._side))
+        side = {tip: self._secrets.mask(name) for tip, name in self._side.items()}
+        return Snapshot(commit, " ".join(self._problems), _labelled(side))
 
     def _parents(self) -> list[str]:
         """Return the parents that the agent's next commit would have."""
@@ -152,7 +171,7 @@ class Snapshotter:
 
     def _report(self, problem: str, names: Collection[str]) -> None:
         if names:
-            self._problems.append(problem.format(name_list(names)))
+            self._problems.append(problem.format(name_list([self._secrets.mask(name) for name in names])))
 
     def _commit(self, tree: str, parents: list[str], message: str) -> str:
         if len(parents) == 1 and self._git("rev-parse", f"{parents[0]}^{{tree}}") == tree:
@@ -209,36 +228,36 @@ class Snapshotter:
         self._report(_NESTED, nested | {f"{name}/" for name in links})
         return links
 
-    def _private(self, commit: str) -> set[str]:
-        """Return the paths at which any new commit has an included file, or contents that a filter should replace."""
+    def _messages(self, commit: str) -> dict[str, str]:
+        """Return the message of each commit that is new in the history of `commit`."""
+        given = (f"^{one}" for one in self._given)
+        fields = self._git("rev-list", "--format=%x00%B%x00", commit, *given, "--").split("\0")
+        return {header.split()[-1]: text for header, text in zip(fields[::2], fields[1::2], strict=False)}
+
+    def _has_secret(self, text: str) -> bool:
+        return bool(self._secrets.find(os.fsencode(text), self._start.tree))
+
+    def _private(self, commits: Collection[str]) -> set[str]:
+        """Return the paths at which any of `commits` has a secret, or contents that a filter should replace."""
         git = self._git
-        commits = git("rev-list", commit, *(f"^{given}" for given in self._given), "--").split()
         changes = git.changes("diff-tree", "--stdin", "-c", "--root", "--no-commit-id", data=lines(commits))
-        files = [one for one in changes if stat.S_ISREG(int(one.mode, 8))]
+        written = [one for one in changes if one.status != "D"]
+        files = [one for one in written if stat.S_ISREG(int(one.mode, 8))]
         names = {one.path for one in files}
         filtered = set()
         for version in (self._original, git) if names else ():
             found = version.fields("check-attr", "--cached", "--stdin", "filter", data=terminated(names))
             filtered |= {found[at] for at in range(0, len(found), 3) if _NEEDED_FILTER.fullmatch(found[at + 2])}
-        secrets = {*self._start.included.values(), *self._with_secrets([one.new for one in files])}
-        suspects = [one for one in files if one.path in filtered or one.new in secrets]
+        blobs = [one for one in written if one.mode != SUBMODULE and int(one.new, 16)]
+        secrets = self._secrets.blobs_with([one.new for one in blobs], self._start.tree)
+        secrets.update(self._start.included.values())
+        suspects = [one for one in blobs if one.path in filtered or one.new in secrets]
         committed = git("ls-tree", "-r", self._start.tree) if suspects else ""
         private = {one.path for one in suspects if one.new not in committed} | names.intersection(self._start.included)
+        private.update(one.path for one in written if self._has_secret(one.path))
         self._report(_FILTERED, private & filtered)
         self._report(_INCLUDED, private - filtered)
         return private
-
-    def _with_secrets(self, blobs: list[str]) -> Iterator[str]:
-        """Yield the blobs that contain a secret of an included file which the project does not have already."""
-
-        def search(values: Iterable[str], objects: list[str]) -> list[str]:
-            return self._git("grep", "-alF", "-f", "-", *objects, "--", data=lines(values), codes=(0, 1)).split()
-
-        for at in range(0, len(blobs) if self._secrets else 0, 1_000):
-            if found := search(self._secrets, blobs[at : at + 1_000]):
-                for value in self._secrets:
-                    if not search([value], [self._start.tree]):
-                        yield from search([value], found)
 
 
 def _labelled(names: dict[str, str]) -> dict[str, str]:

@@ -13,7 +13,7 @@ from pathlib import Path
 from fleettrio._util.files import remove_tree
 from fleettrio.runs.git.command import Git, GitError, terminated
 
-__all__ = ("Listing", "delete", "digest", "files_below", "mode_of", "permit", "stage")
+__all__ = ("Listing", "changed_files", "delete", "digest", "files_below", "large_files", "mode_of", "permit", "stage")
 
 
 def mode_of(top: Path, name: str = "") -> int:
@@ -54,6 +54,31 @@ def files_below(folder: Path) -> list[str]:
     return sorted(os.path.relpath(path, folder) for path in paths)
 
 
+def large_files(top: Path, min_bytes: int) -> dict[str, int]:
+    """Return the size of each regular file outside `.git` that occupies at least `min_bytes` of the disk."""
+    sizes = {}
+    pending = [""] if stat.S_ISDIR(mode_of(top)) else []
+    while pending:
+        prefix = pending.pop()
+        permit(top / prefix)
+        with contextlib.suppress(OSError):
+            for entry in list(os.scandir(top / prefix)):
+                if entry.is_dir(follow_symlinks=False):
+                    pending += [f"{prefix}{entry.name}/"] * (entry.name != ".git")
+                    continue
+                with contextlib.suppress(OSError):
+                    status = entry.stat(follow_symlinks=False)
+                    if stat.S_ISREG(status.st_mode) and status.st_blocks * 512 >= min_bytes:
+                        sizes[prefix + entry.name] = status.st_size
+    return sizes
+
+
+def changed_files(git: Git) -> list[str]:
+    """Return the files of the index whose contents or mode differ in the worktree."""
+    git("update-index", "-q", "--ignore-submodules", "--refresh")
+    return git.fields("diff-files", "--name-only", "--ignore-submodules=all")
+
+
 def digest(top: Path, name: str) -> str:
     """Return a value that changes with what git would store for a path."""
     mode = mode_of(top, name)
@@ -71,9 +96,8 @@ class Listing:
     def __init__(self, git: Git, submodules: Collection[str], linked: Iterable[str]) -> None:
         self.unreadable: set[str] = set()
         others = self._untracked(git, "")
-        git("update-index", "-q", "--ignore-submodules", "--refresh")
         self.changed = {name for name in others if not name.endswith("/")}
-        self.changed.update(git.fields("diff-files", "--name-only", "--ignore-submodules=all"))
+        self.changed.update(changed_files(git))
         present = [name for name in (*submodules, *linked) if stat.S_ISDIR(mode_of(git.cwd, name))]
         self.changed.update(set(submodules).difference(present))
         folders = [*(name for name in others if name.endswith("/")), *(f"{name}/" for name in present)]

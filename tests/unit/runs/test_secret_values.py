@@ -1,0 +1,57 @@
+"""Which parts of an included file count as secrets."""
+
+from __future__ import annotations
+
+import json
+
+from fleettrio.runs.git.secret_values import secret_values
+
+A = "q8Zr-41xWm0pLk"
+ODD = "Xk9#mQ2$vL7@pR4!wZ"
+KEY = "MIIEvQIBADANBgkqhkiG9w0BAQEFAASC"
+END = "c2VjcmV0IGtleSBsaW5lcw=="
+PEM = f"-----BEGIN PRIVATE KEY-----\n{KEY}\n{END}\n-----END PRIVATE KEY-----\n"
+EXACT = {
+    f"SECRET_KEY_BASE={A}": {A},
+    f"\ufeffDB_PASS={ODD}\r\n": {ODD},
+    f"export DB_PASSWORD='{ODD}' # see 'the-other-file'": {ODD},
+    f"MYSQL_PWD={A} # for the staging-2 host": {A},
+    f'A="{A}"\n# OLD={ODD}': {A, ODD},
+    f'KEY="{PEM}"': {KEY, END},
+    f'{{"a-long-name-1":"{A}","list":["{ODD}"],"n":1}}': {A, ODD},
+    f"production_database:\n  password: {A}\n  list:\n    - {ODD}\n  key: |\n    {KEY}": {A, ODD, KEY},
+    f"database: {{user_name_long: app, pw: {A}}}": {A},
+    f'[tool.service-1]\ntokens = [\n  "{A}",\n]\nkey = """\n{KEY}\n"""': {A, KEY},
+    f"[default-profile]\nkey = {A} ; old\n; not-a-secret-1": {A},
+    f"//registry.npmjs.org/:_authToken={A}": {A},
+    f"machine api.example.test login ann password {ODD}": {ODD},
+    f"<settings-file>\n<password>{A}</password>\n</settings-file>": {A},
+    PEM: {KEY, END},
+    f"{ODD}\n": {ODD},
+    f"URL=postgres://app:{A}@db/shop": {A, f"postgres://app:{A}@db/shop"},
+    f"https://{A}@example.test/x?token={KEY}": {A, KEY},
+    "URL=https://example.test:8443/a/b\nhttps://example.test/path": set(),
+    "A_LONG_VARIABLE_NAME=\nANOTHER_NAME_2=short-1\nMODE=developmentmode\nCOPY=${ANOTHER_NAME_2}": set(),
+    "# Note: copy this-file-1 to the server\n#!/usr/bin/env-bash": set(),
+    f"\0\n{A}\n": set(),
+}
+AMONG = {
+    f"db.example.test:5432:shop:app:{A}": {A},
+    json.dumps({"private_key": PEM}, indent=2): {KEY, END},
+    json.dumps({"a": 'quote"back\\slash'}): {'quote"back\\slash'},
+    "URL=amqp://app:p%40ss-word-1234@broker": {"p@ss-word-1234"},
+    f'DB="Server=db;Password={A};Pooling=true"': {A},
+    f"Authorization: Bearer {A}": {A},
+}
+
+
+def values(text):
+    return {value.decode() for value in secret_values(text.encode())}
+
+
+def test_values_and_key_lines_are_secrets_and_names_are_not():
+    assert {text: values(text) for text in EXACT} == EXACT
+
+
+def test_a_secret_within_a_value_counts_by_itself():
+    assert {text: values(text) & parts for text, parts in AMONG.items()} == AMONG
