@@ -3,11 +3,12 @@
 import pytest
 
 from fleettrio.errors import FAILED
+from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import before, mixed_fleet, since
 from tests.support.e2e.attention import items, wait_item
 from tests.support.e2e.teams import grant, new_project
-from tests.support.runs import CHECK, PROFILE, changed, review, run
+from tests.support.runs import CHECK, PROFILE, changed, review, run, shown
 from tests.support.stored_runs import stored_run
 
 
@@ -46,6 +47,18 @@ def test_run_is_started_and_reviewed_from_the_other_host(fleet, tmp_path, near, 
     repo = new_project(tmp_path)
     started = run(fleet[near], repo, ["DO: touch a"], "--on", far, "--check", CHECK)
     assert started.code == 0, started.err
+    other = ("run", "-", "--name", "tasks", "--on", far, "--with", "scripted")
+    assert fleet[near].cli(*other, given=b"- DO: touch b", cwd=repo.folder).code == FAILED
+    if near == "alpha":
+        assert run(fleet[near], repo, ["DO: touch b"], "--on", far, "--warm").code == FAILED
+        assert run(fleet[near], repo, ["DO: touch a"], "--on", far).code == 0
+        fleet[near].ok("run", str(tmp_path / "tasks.md"), "--on", far, cwd=repo.folder)
+    else:
+        with RunStore(*run_folders(fleet[far].paths.runs_dir)).editing_run() as stored:
+            stored.extra.warm = True
+        assert run(fleet[near], repo, ["DO: touch a"], "--on", far, "--attempts", "3").code == 0
+        view = shown(fleet[far], repo)
+        assert (view.options.attempts, view.extra.warm) == (3, True)
     code, report = review(fleet[near], repo, "--wait")
     assert (code, [task["state"] for task in report["tasks"]]) == (0, ["passed"])
     assert changed(repo, "main", "run/tasks/all") == ["a"]

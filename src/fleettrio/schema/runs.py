@@ -88,6 +88,8 @@ class PreparedRun(msgspec.Struct):
     """Whether the host's daemon starts by itself."""
     features: list[str] = []
     """The fields of `RunRequest` and `ExtraOptions` that the host honours. A host of 0.5.0 lists none."""
+    logout_fix: str = ""
+    """The command that the host needs, if a logout there would stop its daemon."""
 
 
 class NewTask(msgspec.Struct, forbid_unknown_fields=True):
@@ -165,7 +167,7 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     extra: dict[str, Any] = {}
     """The fields of `ExtraOptions` that were given. An update leaves the others as they are."""
     source: Line = ""
-    """Identifies the caller's clone and task file. Only the same source can update the run."""
+    """Identifies the caller's clone and task file. It is `CLONE/FILE`, and only that list can update the run."""
     rules: GitRules | None = None
 
 
@@ -189,7 +191,8 @@ class StartedRun(msgspec.Struct, kw_only=True):
     added: list[int] = []
     dropped: list[int] = []
     repeated: list[int] = []
-    """The last three are numbers of tasks."""
+    cancelled: list[int] = []
+    """The listed tasks that stay cancelled. The last four are numbers of tasks."""
 
 
 class ListRuns(msgspec.Struct, forbid_unknown_fields=True):

@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from fleettrio.errors import FAILED, STOPPED, USAGE, WAITING
-from fleettrio.schema.runs import MAX_TASKS, ListRuns, RunOptions
+from fleettrio.schema.runs import MAX_TASKS, ExtraOptions, ListRuns, RunOptions
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach
 from tests.support.e2e.teams import new_project, team_fleet
@@ -38,12 +38,17 @@ def runs_of(host, repo):
 
 def test_the_same_name_adds_and_drops_tasks_and_repeats_none(fleet, repo, tmp_path):
     a, b, c = (f"DO: touch {name}; echo {name} >> {tmp_path}/log" for name in "abc")
-    night(fleet, repo, [a, b], "--skip-permissions", "--idle-timeout", "1h", "--task-timeout", "2h", "--attempts", "5")
+    extra = ("--attempts", "5", "--warm", "--teardown", "true", "--parallel-checks", "3")
+    night(fleet, repo, [a, b], "--skip-permissions", "--idle-timeout", "1h", "--task-timeout", "2h", *extra)
     assert run(fleet["laptop"], repo, [a, b]).code == USAGE  # without --on
     assert run(fleet["laptop"], repo, [a, b], "--on", "box", "--check", "true").code == FAILED
-    report = night(fleet, repo, [c, f"[x] {a}"], "--attempts", "2")
+    report = night(fleet, repo, [c, f"[x] {a}"], "--attempts", "2", "--no-warm")
     options = RunOptions(skip_permissions=True, idle_timeout_s=3_600, task_timeout_s=7_200, attempts=2)
     assert shown(fleet["box"], repo).options == options
+    assert shown(fleet["box"], repo).extra == ExtraOptions(teardown="true", parallel_checks=3)
+    other = ("run", "-", "--name", "tasks", "--on", "box", "--with", "scripted")
+    assert fleet["laptop"].cli(*other, given=f"- {c}".encode(), cwd=repo.folder).code == FAILED
+    fleet["laptop"].ok("run", str(tmp_path / "tasks.md"), "--on", "box", cwd=repo.folder)  # without --with
     assert [(task["n"], task["combined"]) for task in report["tasks"]] == [(1, "yes"), (2, "dropped"), (3, "yes")]
     assert changed(repo, "HEAD", "run/tasks/all") == ["a", "c"]
     assert (tmp_path / "log").read_text().split() == ["a", "b", "c"]
@@ -102,10 +107,12 @@ def test_a_dropped_task_is_in_no_branch_that_review_offers(fleet, repo):
 
 def test_stop_cancels_the_unfinished_tasks_and_keeps_the_results(fleet, repo):
     laptop = fleet["laptop"]
-    assert run(laptop, repo, ["DO: touch a", "DO: sleep 900", "DO: touch c"], "--on", "box").code == 0
+    tasks = ["DO: touch a", "DO: sleep 900", "DO: touch c"]
+    assert run(laptop, repo, tasks, "--on", "box").code == 0
     await_run(fleet["box"], repo, lambda view: view.tasks[1].state == "working")
     assert review(laptop, repo)[0] == WAITING
     assert laptop.cli("stop", "run:tasks", cwd=repo.folder, limit_s=300).code == 0
+    assert run(laptop, repo, tasks, "--on", "box").code == FAILED
     code, report = review(laptop, repo)
     assert (code, [task["state"] for task in report["tasks"]]) == (FAILED, ["unchecked", "cancelled", "cancelled"])
     assert changed(repo, "HEAD", "run/tasks/all") == ["a"]

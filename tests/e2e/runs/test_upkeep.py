@@ -62,6 +62,14 @@ def test_erased_task_is_cancelled(host, repo, server):
     assert (is_running(server), b"hunter2" in (folder / "run.db").read_bytes()) == (False, False)
 
 
+def test_a_damaged_run_ends_its_agents_and_can_be_stopped(host, repo, server):
+    (folder,) = run_folders(host.paths.runs_dir)
+    (folder / "run.db").write_bytes(b"")
+    wait_until("its agent has been ended", lambda: not is_running(server), 300)
+    host.ok("stop", "run:tasks", cwd=repo.folder)
+    assert any(folder.glob("checkouts/*/half"))
+
+
 def test_purge_ends_the_agents_and_keeps_what_was_not_fetched(host, repo, server):
     (folder,) = run_folders(host.paths.runs_dir)
     stored_run(host.paths, repo, name="fetched", fetched_at=2**50)

@@ -1,18 +1,25 @@
-"""Stored runs under "needs you" and in notifications, `prune` and `erase`. The daemons run in the test's process."""
+"""Stored runs under "needs you" and in notifications, `prune`, `erase` and `review`. The daemons run in-process."""
 
+import errno
+import re
 import shlex
+from unittest import mock
 
 import pytest
+import trio
 
 from fleettrio.daemon.api.attention import methods
+from fleettrio.daemon.api.runs import runners
 from fleettrio.errors import FAILED
+from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import run_folders
-from fleettrio.runs.model.records import Task
+from fleettrio.runs.model.records import Attempt, Task
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.attention import NOTIFYING, items, manage, notified, wait_item
 from tests.support.e2e.calls import attach, call, send, take
 from tests.support.e2e.teams import new_project
 from tests.support.in_process import InProcessFleet, shared_process
+from tests.support.runs import review
 from tests.support.stored_runs import stored_run
 
 SECRET = "hunter2"
@@ -37,6 +44,10 @@ def alone():
 @pytest.fixture
 def repo(tmp_path):
     return new_project(tmp_path)
+
+
+async def idle_runner(*_):
+    await trio.sleep_forever()
 
 
 def await_notified(host, name):
@@ -98,10 +109,73 @@ def test_prune_removes_only_the_runs_with_nothing_to_fetch(alone, repo):
     kept.add(damaged := stored_run(alone.paths, repo, name="damaged").folder)
     (damaged / "run.db").write_text("damaged" * 100)
     stored_run(alone.paths, repo, "refused", name="refused")
+    kept.add(unsaved := stored_run(alone.paths, repo, name="unsaved", fetched_at=1).folder)
+    (unsaved / "set-aside/agent").mkdir(parents=True)
     stored_run(alone.paths, repo, fetched_at=2**50)
-    assert [(orphan.kind, orphan.gone) for orphan in call(alone, "prune").orphans] == [("run", False)] * 5
-    assert alone.cli("prune", "--yes").code == FAILED
+    with mock.patch.object(runners.Runners, "_run_once", idle_runner):
+        orphans = {orphan.what: orphan for orphan in call(alone, "prune").orphans}
+        assert alone.cli("prune", "--yes").code == FAILED
+    assert sorted((each.kind, each.gone) for each in orphans.values()) == [
+        ("damaged-run", False),
+        *[("run", False)] * 5,
+    ]
     assert set(run_folders(alone.paths.runs_dir)) == kept
+    assert str(unsaved / "set-aside") in orphans[str(unsaved)].detail
+    repo.git(*shlex.split(re.search(r"`git (.*?)`", orphans[str(damaged)].detail)[1]))
+    assert "new.txt" in repo.git("log", "--name-only", "--glob=refs/fleettrio/recovered")
+
+
+def test_a_run_whose_runner_always_fails_is_stopped_without_it(alone, repo, monkeypatch):
+    monkeypatch.setattr(runners.Runners, "_run_once", mock.AsyncMock(return_value="a bug"))
+    monkeypatch.setattr(runners, "_MIN_RETRY_S", 0.01)
+    store = stored_run(alone.paths, repo, "running")
+    attempt = Attempt(agent="busy", started_at=1, step="work")
+    store.put(Task(n=2, key="", title="", text="", state="working", history=[attempt]))
+    (checkout := Repository(store.folder).checkout("busy")).reset(repo.head)
+    (checkout.path / "half").touch()
+    alone.ok("stop", "run:tasks", cwd=repo.folder)
+    code, report = review(alone, repo)
+    assert (code, report["state"], report["reason"]) == (FAILED, "finished", "runner-error")
+    assert [(task["state"], bool(task["branch"])) for task in report["tasks"]] == [
+        ("passed", True),
+        ("cancelled", False),
+    ]
+    assert any(store.folder.glob("set-aside/*/half"))
+
+
+def test_review_shows_the_tasks_of_a_host_that_cannot_pack_them(alone, repo):
+    store = stored_run(alone.paths, repo)
+    with mock.patch.object(Repository, "pack", side_effect=OSError(errno.ENOSPC, "No space left on device")):
+        code, report = review(alone, repo)
+    assert (code, [(task["state"], task["branch"]) for task in report["tasks"]]) == (FAILED, [("passed", None)])
+    assert (store.run().fetched_at, [*alone.paths.packs_dir.glob("runs/*")]) == (0, [])
+
+
+def test_only_a_branch_of_the_callers_without_dropped_tasks_counts_as_merged(alone, repo):
+    def is_merged():
+        return "git merge run/" not in alone.ok("review", cwd=repo.folder).text
+
+    store = stored_run(alone.paths, repo)
+    assert not is_merged()
+    for target in (["run/tasks/all"], ["--detach"]):
+        repo.git("switch", *target)
+        assert not is_merged()
+    repo.git("switch", "-c", "own")
+    assert is_merged()
+    with store.editing_run() as run, store.editing(1) as task:
+        task.combined = "dropped"
+        run.combined.commit = run.base
+    assert not is_merged()
+
+
+def test_a_run_whose_profile_has_gone_gets_no_more_work_but_can_be_changed(alone, repo):
+    store = stored_run(alone.paths, repo)
+    assert alone.cli("review", "1", "--again", "More.", cwd=repo.folder).code == FAILED
+    assert store.task(1).state == "passed"
+    with mock.patch.object(runners.Runners, "wake"):
+        call(alone, "run.change", host="", run=store.folder.name, n=1, action="drop")
+        call(alone, "run.stop", host="", run=store.folder.name)
+    assert store.task(1).combined == "dropped"
 
 
 @pytest.mark.parametrize(("erased", "state"), [("request", "working"), ("reply", "passed")])

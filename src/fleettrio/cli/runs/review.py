@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import secrets
 import sys
 
 import click
 
+from fleettrio.attachments.base import Progress
 from fleettrio.attachments.projects.branches import is_merged
 from fleettrio.attachments.projects.packs import opened
-from fleettrio.attachments.projects.pieces import persist
+from fleettrio.attachments.projects.pieces import is_transient, persist
+from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.cli.common.options import json_option, not_blank
 from fleettrio.cli.common.output import note, print_json, warn
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.common.transfer import progress_bar
 from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.view import as_document, print_run, print_task, status_of
-from fleettrio.runs.laptop.fetching import fetch_run
-from fleettrio.schema.runs import ChangeTask, OneTask, RunSummary, TaskDetail
+from fleettrio.client.errors import CallFailed
+from fleettrio.errors import FAILED
+from fleettrio.runs.laptop.fetching import Review, fetch_run, read_run
+from fleettrio.schema.runs import ChangeTask, Combined, OneTask, RunSummary, RunTask, RunView, TaskDetail
 
 __all__ = ("review", "show_review")
 
@@ -71,10 +76,11 @@ def show_review(
     if wait:
         _wait(session, run)
     with opened(working_directory()) as repo, progress_bar("fetching the branches") as progress:
-        view, warnings = fetch_run(session.call, repo, run, progress)
-        combined = view.summary.combined
-        commit = combined.commit if combined.branch and repo.head else None
-        has_merged = bool(commit and is_merged(repo, commit))
+        view, warnings = _fetch(session, repo, run, progress)
+        merged = [each for each in _mergeable(repo, view) if each.commit and is_merged(repo, each.commit)]
+    has_merged = merged == [view.summary.combined]
+    dropped = (each.n for each in merged if isinstance(each, RunTask))
+    warnings += (f"your branch has task {n}, which was dropped; merging again does not remove it" for n in dropped)
     detail: TaskDetail | None = persist(session.call, "run.task", OneTask(run.host, run.id, task)) if task else None
     if detail:
         fetched = (each.branch for each in view.tasks if (each.n, each.commit) == (task, detail.task.commit))
@@ -89,6 +95,32 @@ def show_review(
     else:
         print_run(view, name, is_merged=has_merged)
     return view.summary.exit_code
+
+
+def _fetch(session: Session, repo: ScratchRepository, run: RunSummary, progress: Progress) -> Review:
+    """Fetch a run. If the host cannot pack its branches, as on a full disk, return it without them."""
+    try:
+        return fetch_run(session.call, repo, run, progress)
+    except CallFailed as error:
+        if is_transient(error):
+            raise
+        warning = "; ".join(filter(None, (f"the branches could not be fetched: {error}", error.hint)))
+    view = read_run(session.call, run.host, run.id)
+    view.summary.exit_code = view.summary.exit_code or FAILED
+    view.summary.combined.branch = None
+    for task in view.tasks:
+        task.branch = None
+    return Review(view, [warning])
+
+
+def _mergeable(repo: ScratchRepository, view: RunView) -> list[Combined | RunTask]:
+    """Return the combined branch and the dropped tasks, if they are here and HEAD is a branch of the caller's own."""
+    head = repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,))
+    if not (repo.head and head) or re.match(rf"refs/heads/run[/-]{re.escape(view.summary.name)}[/-]", head):
+        return []
+    results: list[Combined | RunTask] = [view.summary.combined]
+    results += (task for task in view.tasks if task.combined == "dropped")
+    return [each for each in results if each.branch]
 
 
 def _wait(session: Session, run: RunSummary) -> None:

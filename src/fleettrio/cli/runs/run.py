@@ -5,8 +5,6 @@ from __future__ import annotations
 import contextlib
 import re
 import sys
-from collections import Counter
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -14,50 +12,25 @@ from click.core import ParameterSource
 
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.projects.packs import opened
-from fleettrio.attachments.projects.pieces import persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
-from fleettrio.cli.agents.peek_view import quote
 from fleettrio.cli.agents.spawn import resolve_cwd
 from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.group import SectionedCommand
-from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.options import DURATION, json_option, not_blank
-from fleettrio.cli.common.output import advise, echo, note, print_json, warn
+from fleettrio.cli.common.output import echo, note, print_json, warn
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.common.transfer import progress_bar
-from fleettrio.cli.runs.questions import Questions
 from fleettrio.cli.runs.review import show_review
 from fleettrio.cli.runs.session import Session
-from fleettrio.cli.runs.view import as_document, counted, print_quoted, status_of
+from fleettrio.cli.runs.starting import report, start
+from fleettrio.cli.runs.view import as_document, counted, print_quoted
 from fleettrio.deploy.downloads.tmux import ensure_tmux
-from fleettrio.errors import FleetTrioError
-from fleettrio.runs.laptop.fetching import read_run
-from fleettrio.runs.laptop.finding import forget
-from fleettrio.runs.laptop.sending import RunPlan, run_name, send_run, start_run
+from fleettrio.runs.laptop.sending import RunPlan, run_name, send_run
 from fleettrio.runs.reading.task_file import TaskFile, TaskFileError, read_tasks
-from fleettrio.schema.runs import MAX_REQUEST_BYTES, OneRun, PreparedRun, RunOptions, RunView, StartedRun
+from fleettrio.schema.runs import MAX_REQUEST_BYTES, RunOptions
 
 __all__ = ("run",)
 
 _MAX_AGENTS = 64
-_REFUSALS = {
-    "setup-error": (
-        "set-up failed on your HEAD",
-        (
-            "correct --setup; it runs in each new checkout, with only the ignored files that .worktreeinclude names; "
-            "if it starts containers, stop them with --teardown"
-        ),
-    ),
-    "check-failed": (
-        "the check failed on your HEAD",
-        (
-            "correct --check, install dependencies with --setup, or name ignored files (.env) in .worktreeinclude; "
-            "if the tasks are meant to repair the check, add --no-base-check"
-        ),
-    ),
-    "check-error": ("the check did not finish on your HEAD", "correct --check, or raise --idle-timeout"),
-    "no-agent": ("no agent is ready", "correct that, or choose other agents with --with"),
-}
 
 
 def _profiles(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> list[str]:
@@ -143,7 +116,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     "--name", metavar="NAME", callback=not_blank, help="The run's name (default: the file's, without its suffix)."
 )
 @click.option("--new", is_flag=True, help="Start a new run, even if one has this name.")
-@click.option("--rerun-failed", is_flag=True, help="Repeat the failed tasks of the run with this name.")
+@click.option("--rerun-failed", is_flag=True, help="Repeat the run's failed and cancelled tasks.")
 @click.option("--cwd", default="", metavar="DIR", help="A clone on the host that supplies the history.")
 @click.option("--dry-run", is_flag=True, help="Print the tasks, and send nothing.")
 @click.option("--wait", is_flag=True, help="Wait until the run has finished, and review it.")
@@ -197,14 +170,15 @@ def run(
     )
     extra = {"teardown": teardown, "warm": warm, "parallel_checks": parallel_checks}
     source_of = click.get_current_context().get_parameter_source
+    is_file = Path(file).is_file()
     plan = RunPlan(
-        name=name or run_name(Path(file).stem if Path(file).is_file() else "stdin"),
+        name=name or run_name(Path(file).stem if is_file else "stdin"),
         tasks=tasks,
         options=options,
         omitted=[field for field in options.__struct_fields__ if source_of(field) is ParameterSource.DEFAULT],
         extra={field: value for field, value in extra.items() if source_of(field) is not ParameterSource.DEFAULT},
         directory=Path(working_directory()).resolve(),
-        file=Path(file).resolve(),
+        file=Path(file).resolve() if is_file else None,
         host=host,
         profiles=profiles,
         cwd=resolve_cwd(cwd, is_local=not host),
@@ -219,15 +193,8 @@ def run(
         if prepared.host == session.host and any(profile.is_builtin for profile in prepared.profiles):
             with reporting() as reporter:
                 ensure_tmux(reporter)
-        started, view = _start(session, repo, prepared, may_ask=not as_json)
-    for agent in view.agents:
-        if agent.state == "left-out":
-            warn(f"{agent.name} ({agent.profile}) is left out: {agent.detail}")
-    for line in _describe(started, view, prepared, is_local=prepared.host == session.host):
-        advise(line, indent="  ", file=sys.stderr if as_json else None)
-    sys.stdout.flush()
-    for warning in view.warnings:
-        warn(warning)
+        started, view = start(session, repo, plan, prepared, may_ask=not as_json)
+    report(plan, prepared, started, view, is_local=prepared.host == session.host, as_json=as_json)
     if wait:
         with contextlib.closing(Session()) as session:
             return show_review(session, view.summary, wait=True, as_json=as_json)
@@ -272,79 +239,3 @@ def _print_tasks(found: TaskFile, *, as_json: bool) -> None:
         + f", and {len(found.ticked)} ticked" * bool(found.ticked)
         + "; nothing was sent"
     )
-
-
-def _start(
-    session: Session, repo: ScratchRepository, prepared: PreparedRun, *, may_ask: bool
-) -> tuple[StartedRun, RunView]:
-    """Start the run, and wait until it needs nobody. Remove one that is refused, or interrupted before then."""
-    host = prepared.host
-    questions = Questions(session, host, may_ask=may_ask)
-    started = None
-    try:
-        with deferred_interrupt():
-            started = start_run(session.call, repo, prepared)
-        for view in session.watch(host, started.id):
-            if view.summary.state != "starting":
-                break
-            blocked = [agent.name for agent in view.agents if agent.state == "blocked"]
-            for name in blocked:
-                questions.pass_on(name)
-            session.show(f"waiting at a question: {', '.join(blocked)}" if blocked else status_of(view))
-    except (KeyboardInterrupt, click.Abort):
-        if started and started.is_new:
-            session.reconnect()
-            _remove(session, repo, host, started)
-        raise
-    session.line.clear()
-    if view.summary.state == "refused":
-        for line in quote(view.detail):
-            print(line, file=sys.stderr)
-        _remove(session, repo, host, started)
-        cause, hint = _REFUSALS.get(view.summary.reason, (view.summary.reason, "correct that, and try again"))
-        raise FleetTrioError(f"the run did not start on {host}: {cause}", hint=hint)
-    if view.summary.state == "stalled":
-        warn(f"the run has stalled: {view.detail or view.summary.reason}")
-    return started, read_run(session.call, host, started.id)
-
-
-def _remove(session: Session, repo: ScratchRepository, host: str, started: StartedRun) -> None:
-    try:
-        persist(session.call, "run.stop", OneRun(host, started.id))
-    except FleetTrioError as error:
-        warn(f"the run is still on {host}: {error}; end it with `fleettrio stop run:{started.name}`")
-    else:
-        forget(repo, started.id)
-
-
-def _describe(started: StartedRun, view: RunView, prepared: PreparedRun, *, is_local: bool) -> Iterator[str]:
-    """Say what has started, what it may do, and which machine it needs."""
-    host = prepared.host
-    agents = Counter(agent.profile for agent in view.agents if agent.state != "left-out")
-    if started.is_new:
-        team = ", ".join(name + f":{count}" * (count > 1) for name, count in agents.items())
-        yield f"run {started.name} has started on {host}: {counted(len(view.tasks), 'task')} for {team}"
-    else:
-        changes = {"added": started.added, "dropped": started.dropped, "repeated": started.repeated}
-        parts = [f"{counted(len(numbers), 'task')} {verb}" for verb, numbers in changes.items() if numbers]
-        yield f"run {started.name} on {host}: {', '.join(parts) or 'it has these tasks already'}"
-        if view.summary.state == "finished":
-            return
-    builtin = {profile.name for profile in prepared.profiles if profile.is_builtin} & agents.keys()
-    if builtin and view.options.skip_permissions:
-        yield f"agents may do anything that your account on {host} can, without asking"
-    elif builtin:
-        yield "agents may edit their checkouts, and run what their clients allow; other requests are denied"
-    if configured := sorted(agents.keys() - builtin):
-        yield f"agents of {', '.join(configured)} may do what their profile allows; requests are denied"
-    if view.options.setup or view.options.check:
-        is_confined = agents.keys() <= {profile.name for profile in prepared.profiles if profile.has_sandbox}
-        rights = "in the profile's sandbox" if is_confined else f"with your full rights on {host}"
-        yield f"set-up and checks run code that agents wrote, in {view.shell}, {rights}"
-    if not view.options.check:
-        yield "without --check, nothing verifies the agents' work"
-    yield "this machine must stay awake" if is_local else f"{host} must stay awake; this machine may sleep"
-    if prepared.survives_reboot:
-        yield f"the run continues after a reboot of {host}"
-    else:
-        yield f"after a reboot of {host}, the run waits until its daemon is started"

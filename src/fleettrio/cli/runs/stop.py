@@ -46,6 +46,8 @@ def _outcome(session: Session, run: RunSummary, deadline: float) -> TeamResult:
                 return TeamResult(agent=address, outcome="stopped", detail=detail)
             session.line.show(status_of(view))
     except CallFailed as error:
+        if error.reason == "damaged":
+            return TeamResult(agent=address, outcome="stopped", detail=f"{error}; {error.hint}")
         if error.reason != "no-such-run":
             raise
         return TeamResult(agent=address, outcome="stopped", detail="it had not started, and was removed")

@@ -24,7 +24,7 @@ from fleettrio._util.files import make_folder, sync_files, sync_folder
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.worktree_files import delete
 from fleettrio.runs.host.store import DATABASE, RunStore, run_folders
-from fleettrio.runs.host.upkeep import describe, excuse_attempts
+from fleettrio.runs.host.upkeep import describe, excuse_attempts, unsaved_work
 from fleettrio.runs.model.records import RunError
 
 __all__ = ("restore_runs", "save_runs")
@@ -46,6 +46,8 @@ def save_runs(runs_dir: Path, warnings: list[str]) -> Iterator[bytes]:
     """Yield the pieces of every run, and add a warning for each that cannot be read. May raise `OSError`."""
     saved: dict[tuple[int, str], bytes] = {}
     for folder in run_folders(runs_dir):
+        if unsaved := unsaved_work(folder):
+            warnings.append(f"left out a part of a run: {unsaved}")
         try:
             yield from map(msgspec.msgpack.encode, _save(RunStore(folder), saved))
         except RunError as error:

@@ -16,6 +16,7 @@ import msgspec
 from fleettrio._util.files import make_folder, remove_tree, sync_folder
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.ownership import Listing, other_origin, refusal
 from fleettrio.runs.host.store import RunStore, stored_runs
 from fleettrio.runs.model import states
 from fleettrio.runs.model.records import UNFINISHED, Run, RunError, Task
@@ -31,23 +32,19 @@ from fleettrio.schema.runs import (
 )
 from fleettrio.states import ERASED_TEXT
 
-__all__ = ("drop", "erase", "follow_up", "start", "stop")
+__all__ = ("drop", "erase", "follow_up", "nothing_to_do", "run_to_update", "start", "stop")
 
 _NEW = "add --new to start another run"
 
 
 def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[RunProfile], host: str) -> StartedRun:
-    """Create a run for the operator of `host`, or update the newest with its name. Calls must not overlap."""
-    runs = [run for run in stored_runs(runs_dir) if run.project == request.project and not run.is_abandoned]
+    """Create a run for the operator of `host`, or update the one with its list. Calls must not overlap."""
+    runs = _runs_of(runs_dir, request.project)
     for run in [run for run in runs if run.state == "refused" and request.name in (run.stem, run.name)]:
         stop(RunStore(runs_dir / run.id))
         runs.remove(run)
-    earlier = next((run for run in runs if request.name in (run.stem, run.name)), None)
-    if earlier and not request.new:
-        store = RunStore(runs_dir / earlier.id)
-        if earlier.base == request.base:
-            return _update(store, request)
-        _check_successor(store, request)
+    if earlier := run_to_update(runs_dir, request, host):
+        return _update(RunStore(runs_dir / earlier.id), request)
     if not request.tasks:
         raise RunError("no-tasks", "the file has no open task", "write each task as an item of a list", USAGE)
     taken = {name.casefold() for name in (*request.taken, *(run.name for run in runs))}
@@ -67,8 +64,38 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         stateless=[each.name for each in profiles if each.is_stateless],
         folder=request.folder,
         extra=_extra(ExtraOptions(), request),
+        source=request.source,
     )
     return _create(runs_dir, source, request, run)
+
+
+def run_to_update(runs_dir: Path, request: RunRequest, host: str) -> Run | None:
+    """Return the newest run with the request's name and list, or None if the request starts a new run."""
+    found: list[tuple[Run, str]] = []
+    for run in () if request.new else _runs_of(runs_dir, request.project):
+        if request.name in (run.stem, run.name) and run.state != "refused":
+            with contextlib.suppress(RunError):  # it is damaged
+                found.append((run, _other_origin(RunStore(runs_dir / run.id), request, host)))
+    if not found:
+        return None
+    run, origin = min(found, key=lambda each: bool(each[1]))
+    if run.base != request.base:
+        _check_successor(RunStore(runs_dir / run.id), request)
+        return None
+    if origin:
+        raise refusal(run.name, origin)
+    return run
+
+
+def _runs_of(runs_dir: Path, project: str) -> list[Run]:
+    return [run for run in stored_runs(runs_dir) if run.project == project and not run.is_abandoned]
+
+
+def _other_origin(store: RunStore, request: RunRequest, host: str) -> str:
+    run = store.run()
+    stored = Listing(run.source, run.folder, {task.key for task in store.tasks() if not task.dropped_by})
+    given = Listing(request.source, request.folder, {*request.ticked, *(task.key for task in request.tasks)})
+    return other_origin(stored, given, is_known=host == run.operator_host and run.name in request.taken)
 
 
 def _extra(stored: ExtraOptions, request: RunRequest) -> ExtraOptions:
@@ -139,6 +166,7 @@ def _update(store: RunStore, request: RunRequest) -> StartedRun:
         kept = {name: value for name, value in msgspec.structs.asdict(run.options).items() if name in unchanged}
         run.options = msgspec.structs.replace(request.options, **kept)
         run.extra = _extra(run.extra, request)
+        run.source = request.source or run.source
         store.forget_verdicts()
         for task in store.tasks():
             if task.key in texts:
@@ -151,8 +179,16 @@ def _update(store: RunStore, request: RunRequest) -> StartedRun:
         result.added += _add(store, request)
         if result.added or result.dropped or result.repeated:
             _reopen(run)
+        elif any(not store.task(n).dropped_by for n in result.cancelled):
+            raise nothing_to_do(run.name)
         Repository(store.folder).include(request.files)
     return result
+
+
+def nothing_to_do(name: str) -> RunError:
+    """Return the error for an update that would seem to start tasks which stay cancelled."""
+    hint = f"add --rerun-failed to repeat its cancelled and failed tasks, tick them, or {_NEW}"
+    return RunError("cancelled", f"the run {name} was stopped, or has cancelled tasks; nothing was started", hint)
 
 
 def _update_task(task: Task, text: str, result: StartedRun, *, rerun_failed: bool) -> None:
@@ -166,6 +202,11 @@ def _update_task(task: Task, text: str, result: StartedRun, *, rerun_failed: boo
     if rerun_failed and not task.dropped_by and task.state in ("failed", "check-failed", "cancelled"):
         states.requeue(task)
         result.repeated.append(task.n)
+    elif rerun_failed and not (task.dropped_by or task.is_erased) and _is_being_cancelled(task):
+        task.is_cancelled = False
+        result.repeated.append(task.n)
+    if task.state == "cancelled" or _is_being_cancelled(task):
+        result.cancelled.append(task.n)
     if task.state == "queued":  # its context may have changed
         task.text = text
 
@@ -220,6 +261,10 @@ def erase(store: RunStore, n: int) -> None:
         store.forget_verdicts()  # their output may quote it
         task.is_erased = True
         _cancel(task)
+
+
+def _is_being_cancelled(task: Task) -> bool:
+    return task.is_cancelled and task.state in UNFINISHED
 
 
 def _cancel(task: Task) -> None:

@@ -39,7 +39,11 @@ def pack(store: RunStore, params: PackRun, path: Path, limit: int, piece: int) -
                 return False
         return True
 
-    chosen = next(filter(write, _choices(refs, write)))
+    try:
+        chosen = next(filter(write, _choices(refs, write)))
+    except BaseException:
+        path.unlink(missing_ok=True)  # it may have filled the disk
+        raise
     packed = PackedRun(path.stat().st_size, piece, len(msgspec.json.encode(chosen)))
     if omitted := [ref for ref in refs if ref not in chosen]:
         packed.omitted.append(

@@ -1,19 +1,32 @@
-"""What `erase`, `prune`, `restore` and `uninstall` do to runs. Functions block, and raise `FleetTrioError`."""
+"""What `prune`, `restore` and the like do to runs, without a runner. Functions block, and raise `FleetTrioError`."""
 
 from __future__ import annotations
 
 import contextlib
+import shlex
 from pathlib import Path
 
 from fleettrio._util.process_trees import end_tree
 from fleettrio._util.shell_commands import end_commands
 from fleettrio.runs.git.objects import write_durably
+from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import edits, views
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.runs.model import states
-from fleettrio.runs.model.records import Run, RunError
+from fleettrio.runs.model.records import Run, RunError, now_ms
+from fleettrio.schema.runs import Combined
 
-__all__ = ("describe", "end_agents", "erase_tasks", "excuse_attempts", "leave_behind")
+__all__ = (
+    "damage_of",
+    "describe",
+    "end_agents",
+    "end_processes",
+    "erase_tasks",
+    "excuse_attempts",
+    "force_stop",
+    "leave_behind",
+    "unsaved_work",
+)
 
 _OTHER_BOOT = "interrupted"
 
@@ -23,6 +36,32 @@ def describe(run: Run) -> str:
     finished = "was fetched" if run.fetched_at else "has results that `fleettrio review` has not fetched"
     fate = {"finished": finished, "refused": "could not start"}.get(run.state, "has not finished")
     return f"the run {run.name} of {run.project_name} {fate}"
+
+
+def unsaved_work(folder: Path) -> str:
+    """Say where a run has work that no fetch can get, if it has any."""
+    if not any((path := folder / "set-aside").glob("*")):
+        return ""
+    return f"checkouts that could not be saved are only in {path}; copy what you need, and delete that folder"
+
+
+def damage_of(store: RunStore) -> RunError | None:
+    """Return the error for a run whose records cannot all be read."""
+    try:
+        with store.transaction(writes=False):
+            store.run()
+            store.tally()
+            for n in store.numbers():
+                store.task(n)
+    except RunError as error:
+        folder = store.folder
+        fetch = ["git", "fetch", str(folder / "repo.git"), f"refs/kept/*:refs/fleettrio/recovered/{folder.name}/*"]
+        hint = (
+            f"to get its commits, run `{shlex.join(fetch)}` in a clone on its host; unfinished work is in "
+            f"{folder / 'checkouts'}; then remove it with `rm -rf {shlex.quote(str(folder))}`"
+        )
+        return RunError("damaged", f"the run cannot continue, and its agents were ended: {error}", hint)
+    return None
 
 
 def erase_tasks(runs_dir: Path, msg_ids: set[str]) -> list[Path]:
@@ -44,14 +83,44 @@ def erase_tasks(runs_dir: Path, msg_ids: set[str]) -> list[Path]:
 def end_agents(runs_dir: Path) -> None:
     """End the agents and commands of every run, with all that they have started. The daemon must have stopped."""
     for folder in run_folders(runs_dir):
-        checkouts = folder / "checkouts"
-        if not end_tree(str(checkouts)):
-            raise RunError("not-stopped", f"cannot end the processes that work in {checkouts}", "end them by hand")
+        store = RunStore(folder)
+        subfolder = ""
         with contextlib.suppress(RunError):
-            store = RunStore(folder)
-            for checkout in checkouts.glob("*"):
-                end_commands(checkout / store.run().folder)
+            subfolder = store.run().folder
+        end_processes(folder, subfolder)
+        with contextlib.suppress(RunError):
             excuse_attempts(store)
+
+
+def end_processes(folder: Path, subfolder: str) -> None:
+    """End the agents and commands of the run in `folder`, without its database. `subfolder` is `Run.folder`."""
+    checkouts = folder / "checkouts"
+    if not end_tree(str(checkouts)):
+        raise RunError("not-stopped", f"cannot end the processes that work in {checkouts}", "end them by hand")
+    for checkout in checkouts.glob("*"):
+        end_commands(checkout / subfolder)
+
+
+def force_stop(store: RunStore, problem: str) -> None:
+    """Take the next step of a stop for a runner that always fails. The run's processes must have ended.
+
+    First the cancelled tasks end, which lets the runner try to combine the others. Then the run ends.
+    """
+    with store.editing_run() as run:
+        if tasks := [*store.tasks("working", "checking")]:
+            for task in (task for task in tasks if task.is_cancelled):
+                Repository(store.folder).checkout(task.attempt.agent).set_aside()
+                states.end(task, "cancelled", f"the runner failed, so its checkout was set aside: {problem}")
+                states.close(task, run.options.attempts, now_ms(), has_other_profile=False)
+                store.put(task)
+            run.revision += 1
+        elif not store.numbers("queued"):
+            if run.combined_revision != run.revision:
+                run.combined = Combined()
+                for task in (task for task in store.tasks() if task.combined == "yes"):
+                    task.combined = None
+                    store.put(task)
+            run.enter("finished", "runner-error", problem)
 
 
 def excuse_attempts(store: RunStore) -> None:

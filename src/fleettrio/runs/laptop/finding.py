@@ -19,7 +19,9 @@ from fleettrio.attachments.projects.pieces import is_transient, persist
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED
-from fleettrio.schema.runs import ListRuns, RunSummary, RunView, ShowRun
+from fleettrio.runs.host.views import UNREADABLE
+from fleettrio.runs.model.records import now_ms
+from fleettrio.schema.runs import Combined, ListRuns, RunSummary, RunView, ShowRun
 
 __all__ = ("KnownRun", "find_run", "forget", "known_runs", "remember")
 
@@ -34,6 +36,9 @@ class KnownRun(msgspec.Struct):
     name: str
     host: str
     base: str
+    source: str = ""
+    folder: str = ""
+    """The last two are as in `RunRequest`, unless 0.5.0 wrote the record."""
 
 
 def known_runs(repo: ScratchRepository) -> list[KnownRun]:
@@ -102,6 +107,25 @@ def _list(call: Call, host: str, project: str) -> list[RunSummary]:
     return [msgspec.structs.replace(run, host=host) for run in call("run.list", ListRuns(host, project)).runs]
 
 
+def _unreadable(run: KnownRun) -> RunSummary:
+    return RunSummary(
+        id=run.id,
+        name=run.name,
+        host=run.host,
+        project="",
+        project_name="",
+        base=run.base,
+        state=UNREADABLE,
+        reason="store",
+        created_at=now_ms(),  # no older run may take its place
+        since=0,
+        fetched_at=0,
+        counts={},
+        combined=Combined(),
+        exit_code=FAILED,
+    )
+
+
 def _first_existing(
     call: Call, repo: ScratchRepository, runs: list[KnownRun], warn: Callable[[str], object]
 ) -> RunSummary | None:
@@ -109,6 +133,8 @@ def _first_existing(
         try:
             view: RunView = persist(call, "run.show", ShowRun(run.host, run.id, 0))
         except CallFailed as error:
+            if error.reason in ("store", "damaged"):  # it can still be stopped
+                return _unreadable(run)
             if error.reason not in ("no-such-run", "no-such-host"):
                 raise
             warn(f"the run {run.name} is no longer on {run.host}")

@@ -11,7 +11,7 @@ import msgspec
 
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.base import Call, FileError, Progress, no_progress
-from fleettrio.attachments.projects.names import default_branch, tags_of
+from fleettrio.attachments.projects.names import tags_of
 from fleettrio.attachments.projects.packs import write_pack
 from fleettrio.attachments.projects.pieces import persist
 from fleettrio.attachments.projects.sending import folder_in, limit_of, offer_project, upload
@@ -19,7 +19,10 @@ from fleettrio.attachments.scope import project_scope
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.errors import FAILED
 from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
+from fleettrio.runs.laptop.git_rules import branches_to_send
 from fleettrio.runs.laptop.project import check_size, notes, with_local_state
+from fleettrio.runs.laptop.source import source_of
+from fleettrio.runs.laptop.updating import check_ownership, earlier_profiles, namesakes
 from fleettrio.runs.reading.task_file import TaskFile
 from fleettrio.schema.projects import ImportProject
 from fleettrio.schema.runs import (
@@ -48,7 +51,7 @@ class RunPlan(msgspec.Struct, kw_only=True):
     directory: Path
     """The caller's folder, without symlinks."""
     file: Path | None = None
-    """The task file, which need not be committed."""
+    """The task file, which need not be committed. None for a stream."""
     host: str = ""
     profiles: list[str] = []
     cwd: str = ""
@@ -67,11 +70,13 @@ def send_run(
 ) -> PreparedRun:
     """Upload all that `start_run` needs. `note` receives the inclusions and omissions before any file is sent."""
     scope = project_scope(repo, plan.directory, (), ())
-    prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(plan.host, plan.profiles))
+    source = source_of(repo, plan.file)
+    profiles = plan.profiles or ([] if plan.new else earlier_profiles(call, repo, plan.host, plan.name, source))
+    prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(plan.host, profiles))
     host = prepared.host
     _check_options(plan, prepared)
     _check_host(repo, plan, host)
-    branch = default_branch(repo)
+    branch = branches_to_send(repo)
     tips = [*dict.fromkeys((repo.head, *branch.values()))]
     offer, offered = offer_project(call, repo, host, prepared.profiles[0].name if plan.cwd else "", plan.cwd, tips)
     tags, annotated = tags_of(repo)
@@ -83,7 +88,7 @@ def send_run(
         tasks=plan.tasks.tasks,
         options=plan.options,
         omitted=plan.omitted,
-        profiles=plan.profiles,
+        profiles=plan.profiles if "source" in prepared.features else profiles,
         ticked=plan.tasks.ticked,
         cwd=plan.cwd,
         folder=folder_in(repo, repo.head, plan.directory),
@@ -96,6 +101,10 @@ def send_run(
         rerun_failed=plan.rerun_failed,
         extra=plan.extra,
     )
+    if "source" in prepared.features:
+        request.source = source
+    else:
+        check_ownership(call, repo, host, request, source)
     request = with_local_state(repo, request, prepared.features)
     encoded = repo.folder / "request"
     check_size(encoded.write_bytes(msgspec.msgpack.encode(request)))
@@ -109,15 +118,16 @@ def send_run(
     if missing:
         upload(call, "project.upload", host, offered.transfer, offered.piece, pack, progress)
         persist(call, "project.import", ImportProject(host, offered.transfer, missing[0]))
-        prepared = persist(call, "run.prepare", PrepareRun(host, plan.profiles))  # the first may have expired
+        prepared = persist(call, "run.prepare", PrepareRun(host, profiles))  # the first may have expired
     upload(call, "run.upload", host, prepared.transfer, prepared.piece, encoded, progress)
     return prepared
 
 
-def start_run(call: Call, repo: ScratchRepository, prepared: PreparedRun) -> StartedRun:
+def start_run(call: Call, repo: ScratchRepository, plan: RunPlan, prepared: PreparedRun) -> StartedRun:
     """Start or update the run, and record it as this repository's newest."""
     started: StartedRun = persist(call, "run.start", RunTransfer(prepared.host, prepared.transfer))
-    remember(repo, KnownRun(started.id, started.name, prepared.host, repo.head))
+    folder = folder_in(repo, repo.head, plan.directory)
+    remember(repo, KnownRun(started.id, started.name, prepared.host, repo.head, source_of(repo, plan.file), folder))
     return started
 
 
@@ -132,8 +142,7 @@ def _check_options(plan: RunPlan, prepared: PreparedRun) -> None:
 
 def _check_host(repo: ScratchRepository, plan: RunPlan, host: str) -> None:
     """Refuse to repeat on `host` what another host has been given, as after a forgotten `--on`."""
-    name = re.compile(rf"{re.escape(plan.name)}(-\d+)?")
-    same = [run for run in known_runs(repo) if run.base == repo.head and name.fullmatch(run.name)]
+    same = namesakes(repo, plan.name)
     if same and not plan.new and all(run.host != host for run in same):
         hint = f"update it with --on {same[0].host}, or start another on {host} with --new"
         raise FileError(f"the run {same[0].name} is on {same[0].host}", reason="other-host", hint=hint)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import os
 import secrets
 from collections.abc import Awaitable, Callable
 from pathlib import Path, PurePosixPath
@@ -23,9 +24,11 @@ from fleettrio.daemon.launch.launcher import resolve_cwd
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.deploy.services.catalogue import platform_manager
+from fleettrio.deploy.services.logout import check_logout
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import edits, packing, views
+from fleettrio.runs.model.records import Run
 from fleettrio.schema import Done, runs
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
 from fleettrio.schema.projects import UploadProject
@@ -106,7 +109,11 @@ class RunMethods:
             self._transfers.begin(origin, name := secrets.token_hex(16), _Results())
         piece = min(self._calls.room(self._me) - _FIELDS, PIECE_BYTES)
         survives_reboot = await self._on_disk(self._starts_at_boot)
-        return runs.PreparedRun(self._me, profiles, name, piece, survives_reboot, [*runs.FEATURES])
+        logout_fix = await self._on_disk(self._logout_fix)
+        return runs.PreparedRun(self._me, profiles, name, piece, survives_reboot, [*runs.FEATURES], logout_fix)
+
+    def _logout_fix(self) -> str:
+        return next((check.fix for check in check_logout(self._paths, self._launches.env, os.getpid())), "")
 
     def _starts_at_boot(self) -> bool:
         try:
@@ -132,7 +139,8 @@ class RunMethods:
         return transfer.state.started
 
     async def _create(self, request: runs.RunRequest, origin: Origin) -> runs.StartedRun:
-        profiles = self._launches.profiles.for_run(request.profiles)
+        earlier = await self._on_disk(edits.run_to_update, self._runners.folder, request, origin.host)
+        profiles = self._launches.profiles.for_run(_profiles_of(earlier) if earlier else request.profiles)
         if request.cwd:
             source = await self._on_disk(resolve_cwd, request.cwd, self._launches.profiles.get(profiles[0].name).roots)
         else:
@@ -166,11 +174,15 @@ class RunMethods:
         if params.action == "drop":
             await self._edit(edits.drop, store, params.n)
         else:
+            self._launches.profiles.for_run(_profiles_of(await self._on_disk(store.run)))
             await self._edit(edits.follow_up, store, params.n, params.text, params.key)
         return Done()
 
     async def _stop(self, params: runs.OneRun, _: Origin) -> Done:
+        if await self._runners.halt_if_damaged(params.run):
+            return Done("ended its agents")
         count = await self._edit(edits.stop, self._runners.store(params.run))
+        self._runners.note_stop(params.run)
         return Done(f"cancelled {count} unfinished task{'s' * (count != 1)}")
 
     # --- fetching
@@ -199,6 +211,10 @@ class RunMethods:
         if transfer.state.revision is not None:
             await self._edit(packing.note_fetched, self._runners.store(transfer.state.run), transfer.state.revision)
         return Done()
+
+
+def _profiles_of(run: Run) -> list[str]:
+    return [agent.profile for agent in run.agents]
 
 
 def _read(path: Path) -> runs.RunRequest:

@@ -1,0 +1,158 @@
+"""Follow the start of a run, and say what came of it."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from collections.abc import Iterator
+
+import click
+
+from fleettrio.attachments.projects.pieces import persist
+from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.cli.agents.peek_view import quote
+from fleettrio.cli.common.interrupts import deferred_interrupt
+from fleettrio.cli.common.output import advise, warn
+from fleettrio.cli.runs.questions import Questions
+from fleettrio.cli.runs.session import Session
+from fleettrio.cli.runs.view import counted, status_of
+from fleettrio.errors import FleetTrioError
+from fleettrio.runs.host.edits import nothing_to_do
+from fleettrio.runs.laptop.fetching import read_run
+from fleettrio.runs.laptop.finding import forget
+from fleettrio.runs.laptop.sending import RunPlan, start_run
+from fleettrio.schema.runs import OneRun, PreparedRun, RunView, StartedRun
+
+__all__ = ("report", "start")
+
+_REFUSALS = {
+    "setup-error": (
+        "set-up failed on your HEAD",
+        (
+            "correct --setup; it runs in each new checkout, with only the ignored files that .worktreeinclude names; "
+            "if it starts containers, stop them with --teardown"
+        ),
+    ),
+    "check-failed": (
+        "the check failed on your HEAD",
+        (
+            "correct --check, install dependencies with --setup, or name ignored files (.env) in .worktreeinclude; "
+            "if the tasks are meant to repair the check, add --no-base-check"
+        ),
+    ),
+    "check-error": ("the check did not finish on your HEAD", "correct --check, or raise --idle-timeout"),
+    "no-agent": ("no agent is ready", "correct that, or choose other agents with --with"),
+}
+
+
+def start(
+    session: Session, repo: ScratchRepository, plan: RunPlan, prepared: PreparedRun, *, may_ask: bool
+) -> tuple[StartedRun, RunView]:
+    """Start the run, and wait until it needs nobody. Remove one that is refused, or interrupted before then."""
+    host = prepared.host
+    questions = Questions(session, host, may_ask=may_ask)
+    started = None
+    try:
+        with deferred_interrupt():
+            started = start_run(session.call, repo, plan, prepared)
+        for view in session.watch(host, started.id):
+            if view.summary.state != "starting":
+                break
+            blocked = [agent.name for agent in view.agents if agent.state == "blocked"]
+            for name in blocked:
+                questions.pass_on(name)
+            session.show(f"waiting at a question: {', '.join(blocked)}" if blocked else status_of(view))
+    except (KeyboardInterrupt, click.Abort):
+        if started and started.is_new:
+            session.reconnect()
+            _remove(session, repo, host, started)
+        raise
+    session.line.clear()
+    if view.summary.state == "refused":
+        for line in quote(view.detail):
+            print(line, file=sys.stderr)
+        _remove(session, repo, host, started)
+        cause, hint = _REFUSALS.get(view.summary.reason, (view.summary.reason, "correct that, and try again"))
+        raise FleetTrioError(f"the run did not start on {host}: {cause}", hint=hint)
+    if view.summary.state == "stalled":
+        warn(f"the run has stalled: {view.detail or view.summary.reason}")
+    return started, read_run(session.call, host, started.id)
+
+
+def _remove(session: Session, repo: ScratchRepository, host: str, started: StartedRun) -> None:
+    try:
+        persist(session.call, "run.stop", OneRun(host, started.id))
+    except FleetTrioError as error:
+        warn(f"the run is still on {host}: {error}; end it with `fleettrio stop run:{started.name}`")
+    else:
+        forget(repo, started.id)
+
+
+def report(
+    plan: RunPlan, prepared: PreparedRun, started: StartedRun, view: RunView, *, is_local: bool, as_json: bool
+) -> None:
+    """Print what has started, and then what needs attention. Fail if only cancelled tasks were asked for."""
+    if "source" not in prepared.features and not started.is_new:  # 0.5.0 does not report them
+        titles = {task.title for task in plan.tasks.tasks}
+        tasks = (task for task in view.tasks if task.state == "cancelled" and task.combined != "dropped")
+        started.cancelled = [task.n for task in tasks if task.title in titles]
+        if started.cancelled and not (started.added or started.dropped or started.repeated):
+            raise nothing_to_do(started.name)
+    for line in _describe(started, view, prepared, is_local=is_local):
+        advise(line, indent="  ", file=sys.stderr if as_json else None)
+    sys.stdout.flush()
+    for warning in _warnings(started, view, prepared):
+        warn(warning)
+
+
+def _warnings(started: StartedRun, view: RunView, prepared: PreparedRun) -> Iterator[str]:
+    for agent in view.agents:
+        if agent.state == "left-out":
+            yield f"{agent.name} ({agent.profile}) is left out: {agent.detail}"
+    if started.cancelled:
+        numbers = ", ".join(map(str, started.cancelled))
+        remedy = "--rerun-failed repeats them or, if they were dropped, `fleettrio review N --again TEXT`"
+        yield f"these tasks stay cancelled, and will not run: {numbers}; {remedy}"
+    if prepared.logout_fix and view.summary.state != "finished":
+        yield (
+            f"the run stops when your last login on {prepared.host} closes, even one over ssh; stay logged in, or "
+            f"run `{prepared.logout_fix}` and `fleettrio service install` on {prepared.host}"
+        )
+    yield from view.warnings
+
+
+def _describe(started: StartedRun, view: RunView, prepared: PreparedRun, *, is_local: bool) -> Iterator[str]:
+    """Say what has started, what it may do, and which machine it needs."""
+    host = prepared.host
+    agents = Counter(agent.profile for agent in view.agents if agent.state != "left-out")
+    if started.is_new:
+        team = ", ".join(name + f":{count}" * (count > 1) for name, count in agents.items())
+        yield f"run {started.name} has started on {host}: {counted(len(view.tasks), 'task')} for {team}"
+    else:
+        changes = {"added": started.added, "dropped": started.dropped, "repeated": started.repeated}
+        parts = [f"{counted(len(numbers), 'task')} {verb}" for verb, numbers in changes.items() if numbers]
+        unchanged = "no task was added" if started.cancelled else "it has these tasks already"
+        yield f"run {started.name} on {host}: {', '.join(parts) or unchanged}"
+        if view.summary.state == "finished":
+            return
+    builtin = {profile.name for profile in prepared.profiles if profile.is_builtin} & agents.keys()
+    if builtin and view.options.skip_permissions:
+        yield f"agents may do anything that your account on {host} can, without asking"
+    elif builtin:
+        yield "agents may edit their checkouts, and run what their clients allow; other requests are denied"
+    if configured := sorted(agents.keys() - builtin):
+        yield f"agents of {', '.join(configured)} may do what their profile allows; requests are denied"
+    if view.options.setup or view.options.check:
+        is_confined = agents.keys() <= {profile.name for profile in prepared.profiles if profile.has_sandbox}
+        rights = "in the profile's sandbox" if is_confined else f"with your full rights on {host}"
+        yield f"set-up and checks run code that agents wrote, in {view.shell}, {rights}"
+    if not view.options.check:
+        yield "without --check, nothing verifies the agents' work"
+    if is_local:
+        yield "this machine must stay awake"
+    else:
+        yield f"{host} must stay awake" + "; this machine may sleep" * (not prepared.logout_fix)
+    if prepared.survives_reboot:
+        yield f"the run continues after a reboot of {host}"
+    else:
+        yield f"after a reboot of {host}, the run waits until its daemon is started"
