@@ -1,0 +1,36 @@
+"""Show those changes of a commit that weaken its check."""
+
+from __future__ import annotations
+
+import io
+import re
+from collections.abc import Mapping
+
+from fleettrio._util.usertext import escaped
+from fleettrio.runs.audit.outline import normal
+from fleettrio.runs.git.command import Git
+
+__all__ = ("excerpt",)
+
+_LIMIT = 16 * 1024
+_CUT = "[cut: `git diff` shows the rest]\n"
+
+
+def excerpt(git: Git, origin: str, commit: str, evidence: Mapping[str[str]]) -> str:
+    """Return the hunks of each file that have one of its lines or words of evidence, or all if none has."""
+    shown = b""
+    for path, marks in evidence.items():
+        output = io.BytesIO()
+        whole = git.copy("diff-tree", "-p", "-U1", origin, commit, "--", path, into=output, limit=32 * _LIMIT)
+        header, *hunks = re.split(r"(?m)^(?=@@ )", output.getvalue().decode(errors="replace"))
+        text = header + "".join([hunk for hunk in hunks if _shows(hunk, marks)] or hunks)
+        text = re.sub(r"[^\t\n -~]+", lambda found: escaped(found[0]), text.replace("\r\n", "\n")[: _LIMIT + 1])
+        shown += (text if whole else f"{text}\n{_CUT}").encode()
+        if len(shown) > _LIMIT:
+            return f"{shown[: _LIMIT - len(_CUT) - 1].decode(errors='ignore')}\n{_CUT}"
+    return shown.decode()
+
+
+def _shows(hunk: str, marks: set[str]) -> bool:
+    changed = (normal(line[1:]) for line in hunk.split("\n") if line.startswith(("+", "-")))
+    return any(line in marks or not marks.isdisjoint(re.findall(r"\w+", line)) for line in changed)
