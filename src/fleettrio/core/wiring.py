@@ -54,6 +54,7 @@ from fleettrio.core.inbound.gate import Decision, Gate, Policy, check_expiry
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.reply_copies import TAKES_COPIES
+from fleettrio.core.inbound.supervision import Supervision
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import (
     Action,
@@ -173,8 +174,15 @@ class Components:
         for_results = (self.late_replies.check, self.cascade.check, self.pending_asks.check)
         special = (*for_results, self.file_receiver.check, self.inbox.drift_checks.check, self.claim_gate.check)
         self.plain_policies: Sequence[Policy] = tuple(policy for policy in self.policies if policy not in special)
+        self._check_senders()
         if self.erasures.records:
             self._check_erasures()
+
+    def _check_senders(self) -> None:
+        """Add the policy for delegates' agents with the first delegate, so that other hosts do not pay for it."""
+        if self.delegations.by_gid and self.supervision.check not in self.policies:
+            self.policies = (self.supervision.check, *self.policies)
+            self.plain_policies = (self.supervision.check, *self.plain_policies)
 
     def _check_erasures(self) -> None:
         self.policies = (self.erasures.check, *self.policies)
@@ -199,7 +207,7 @@ class Components:
             settings.bridged,
         )
         self._spawn_rows = {row.spawn_id: row for row in restored.spawns}
-        self.delegations = Delegations(me, settings.delegates, self._spawn_rows)
+        self.delegations = Delegations(me, settings.delegates, self._spawn_rows, self._check_senders)
         self.leads = LeadDirectory(settings, self.roster)
         self.link = BrokerLink(self.timers, standalone=settings.standalone, is_behind_link=settings.is_behind_link)
         self.ssh = SshRoutes(settings, self.roster, self.link)
@@ -260,6 +268,7 @@ class Components:
         )
         self.hook_delivery = self.inbox.hook_delivery
         self.trust = Trust(settings, self.roster, self.inbox, self.outbox, self.links, self.timers, callbacks=self)
+        self.supervision = Supervision(settings.me, self.delegations, self.trust)
         self.fleet_files = FleetFileCarrier(settings.me, self.link, self.trust, settings.trace_id)
 
     def _build_fleet(self, settings: Settings) -> None:
@@ -300,6 +309,7 @@ class Components:
             self.control_server,
             self.control_client,
             settings.paused,
+            self.supervision,
             grants=lambda host: self.trust.grants(host),  # noqa: PLW0108 (built later)
             on_resume=self._agent_resumed,
             on_resume_sent=self.rests.clear,
@@ -364,6 +374,7 @@ class Components:
             self.agents,
             self.trust,
             self.call_rights,
+            self.supervision,
             has_tasks=lambda gid: bool(self.tasks.of(gid)),
         )
         self.listeners = Listeners(self.roster, self.presence, self.calls, self.timers)
@@ -382,6 +393,7 @@ class Components:
             self.trust,
             self.call_rights,
             self.delegations,
+            self.supervision,
             on_interrupted=self._task_interrupted,
         )
 

@@ -18,7 +18,8 @@ Rules:
    task ends with the outage's reason, which is stored first (`core.outbound.attempts`). It also ends a task
    that a disconnected pull client has fetched and not acknowledged.
 9. A host call (`core.agents.call_rights`) is authorised and passed on. The core does not look into it.
-10. A delegate (`core.model.delegates`) counts as the operator of its own agents, but cannot approve.
+10. A delegate (`core.model.delegates`) counts as the operator of its own agents, but cannot approve. For them,
+    only `peek` follows from a grant (`core.inbound.supervision`).
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
+from fleettrio.core.inbound.supervision import SUPERVISED, Supervision
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import Action, AppendJournal, Fail, Resolve, Steer
 from fleettrio.core.model.calls import NO_CALL
@@ -104,6 +106,7 @@ class Steering:
         trust: Trust,
         call_rights: CallRights,
         delegations: Delegations,
+        supervision: Supervision,
         *,
         on_interrupted: Callable[[Task, Now], list[Action]],
     ) -> None:
@@ -120,6 +123,7 @@ class Steering:
         self._trust = trust
         self._call_rights = call_rights
         self._delegations = delegations
+        self._supervision = supervision
         self._sent: dict[MsgId, _Request] = {}
         self._served = Recent[HostId](1_024)
         self._asked_at = Recent[WallMs](1_024)
@@ -263,6 +267,9 @@ class Steering:
         if host == self._me.host and body.op != APPROVE and self._delegations.over(body.agent, body.by):
             is_operator = True
             is_granted = not body.withdraw
+        if is_operator and grant != "peek" and self._supervision.bars(body.agent, host, body.by):
+            reason, lack = self._trust.lack_of(f"manage:{self._me.host}", host)
+            raise Refused(reason, f"{SUPERVISED}, and {lack}")
         if grant == "interrupt":
             waiting = self._waiting_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)
             return waiting or self._turn_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)

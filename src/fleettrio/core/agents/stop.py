@@ -4,7 +4,8 @@
 
 Rules:
 1. A host with the `stop` grant, or that manages this one, may stop any agent here. A host with the grant for a profile
-   may stop the agents that it spawned from that profile. The operator cannot be stopped.
+   may stop the agents that it spawned from that profile. The operator cannot be stopped, and a delegate's agents
+   only by those whom `core.inbound.supervision` admits.
 2. Queued messages become `failed(recipient-gone)` immediately. A write in progress completes before the program is
    terminated.
 3. Only programs that this host launched are terminated. An attached program keeps running, and the receipt says so.
@@ -28,9 +29,10 @@ from fleettrio.core.control.server import ControlServer
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
+from fleettrio.core.inbound.supervision import SUPERVISED, Supervision
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import Action, CloseInbox, DropEntity, EndAgent, RecordEntity, WatchEntity
-from fleettrio.core.model.delegates import PROTECTED
+from fleettrio.core.model.delegates import NOT_AUTHORISED, PROTECTED
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import AgentEnded
 from fleettrio.core.model.handlers import Handlers, Refused
@@ -69,6 +71,7 @@ class Stops:
         registry: AgentRegistry,
         trust: Trust,
         call_rights: CallRights,
+        supervision: Supervision,
         *,
         has_tasks: Callable[[Gid], bool],
     ) -> None:
@@ -81,6 +84,7 @@ class Stops:
         self._registry = registry
         self._trust = trust
         self._call_rights = call_rights
+        self._supervision = supervision
         self._has_tasks = has_tasks
         self._discarding: set[Gid] = set()
         self._not_stopped: set[Gid] = set()
@@ -126,6 +130,8 @@ class Stops:
             return self._control_server.finish(row, now, InboxState.FAILED, reason="not-an-agent", detail=PROTECTED)
         if body.as_member and (why := self.why_skipped(gid, host, by, body.project)):
             return self._control_server.finish(row, now, InboxState.FAILED, reason=why[0], detail=why[1])
+        if self._supervision.bars(gid, host, by):
+            return self._control_server.finish(row, now, InboxState.FAILED, reason=NOT_AUTHORISED, detail=SUPERVISED)
         spawn = self._spawns.rows.get(gid)
         if body.discard_ignored and spawn and spawn.tree:
             if not self._call_rights.may_fetch(gid, host, by):

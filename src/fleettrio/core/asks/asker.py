@@ -29,7 +29,7 @@ from fleettrio.core.asks.task_questions import with_task
 from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster, UnknownRecipient
-from fleettrio.core.inbound.gate import Decision, End
+from fleettrio.core.inbound.gate import Decision, End, is_barred
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordKey, RecordSent, Resolve, StoreMessage
 from fleettrio.core.model.calls import Accepted, CallRegistry, WaitCall, not_attached
@@ -185,6 +185,9 @@ class PendingAsks:
         if ask is None or ask.answer or not is_open(question):
             detail = "answered" if question.answered_by or (ask and ask.answer) else ""
             return [commit, *self._ledger.finish(row, now, InboxState.FAILED, reason=TOO_LATE, detail=detail)]
+        if is_barred(end := self._inbox.gate.check(row, now)):
+            failed = self._ledger.finish(row, now, end.state, reason=end.reason, detail=end.detail)
+            return [commit, *failed, *self._end(ask, end.reason, "a run's agent takes no answer from it", now)]
         row = msgspec.structs.replace(row, when=CALL if ask.has_call else "now")
         ask.answer = (row.msg_id, gid)
         self._ledger.enqueue(row, now)

@@ -31,7 +31,9 @@ from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.push import SCREEN
+from fleettrio.core.inbound.supervision import SUPERVISED, Supervision
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSetting
+from fleettrio.core.model.delegates import NOT_AUTHORISED
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.handlers import Handlers, Refused
 from fleettrio.core.model.requests import PauseRequested
@@ -72,11 +74,13 @@ class Pauses:
         control_server: ControlServer,
         control_client: ControlClient,
         stored: str,
+        supervision: Supervision,
         *,
         grants: Callable[[HostId], frozenset[str]],
         on_resume: Callable[[Gid, Now], list[Action]],
         on_resume_sent: Callable[[Gid], list[Action]],
     ) -> None:
+        self._supervision = supervision
         self._grants = grants
         self._on_resume_sent = on_resume_sent
         self._on_resume = on_resume
@@ -157,6 +161,8 @@ class Pauses:
             raise Refused("malformed", f"{body.target!a} is not an agent, host or trace")
         if not self._loop_guard.is_operator(row.sender, row.from_host) and not (body.on and (is_agent or is_trace)):
             raise Refused("not-a-person", "only an operator can resume delivery, or pause a host or all agents")
+        if self._supervision.bars(Gid(body.target), row.from_host, row.sender):
+            return self._control_server.finish(row, now, InboxState.FAILED, reason=NOT_AUTHORISED, detail=SUPERVISED)
         by = self._roster.address(row.sender, row.from_host)
         if self._loop_guard.is_operator(row.sender, row.from_host):
             by = f"human@{row.from_host}"

@@ -27,6 +27,7 @@ import msgspec
 from fleettrio._util.answers import MIN_BODY_BYTES
 from fleettrio._util.versions import predates
 from fleettrio.core.fleet.inactive import InactiveAgents
+from fleettrio.core.model.delegates import ROLE
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
 from fleettrio.core.model.rows import Entity, Peer, PeerEntity, SentRow
 from fleettrio.core.model.topology import inbox_of
@@ -322,7 +323,9 @@ class Roster:
         return [
             Target(entity.gid, host, entity.name, entity.takes)
             for entity, host in self._fleet_entities()
-            if entity.status not in ("stopping", "gone") and inbox_of(entity.gid, entity.takes, entity.groups).takes(to)
+            if entity.status not in ("stopping", "gone")
+            and entity.role != ROLE
+            and inbox_of(entity.gid, entity.takes, entity.groups).takes(to)
         ]
 
     def _fleet_entities(self) -> Iterator[tuple[Entity | PeerEntity, HostId]]:

@@ -9,11 +9,12 @@ requested only if no policy holds or ends the message. Policies have no side eff
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Protocol, TypeGuard
 
 import msgspec
 
 from fleettrio.core.model.actions import Action
+from fleettrio.core.model.delegates import NOT_AUTHORISED
 from fleettrio.core.model.rows import InboxRow, InboxState
 from fleettrio.ids import MsgId, Now, WallMs
 
@@ -27,6 +28,7 @@ __all__ = (
     "NeedsNewConversation",
     "Policy",
     "check_expiry",
+    "is_barred",
     "is_withheld",
 )
 
@@ -90,6 +92,11 @@ class DeliveryPolicies(Protocol):
 def check_expiry(row: InboxRow, now: Now) -> Decision | None:
     """End the message if `expiresAt` has passed by this host's clock."""
     return End(InboxState.EXPIRED) if row.expires_at <= now.wall else None
+
+
+def is_barred(decision: Decision | None) -> TypeGuard[End]:
+    """Return whether the recipient takes nothing from the sender, so that waiting for another response is futile."""
+    return isinstance(decision, End) and decision.reason == NOT_AUTHORISED
 
 
 def is_withheld(decision: Decision | None) -> bool:

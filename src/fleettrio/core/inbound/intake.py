@@ -15,7 +15,7 @@ import msgspec
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.control_summary import summarise_request
-from fleettrio.core.inbound.gate import End, Gate, Hold, is_withheld
+from fleettrio.core.inbound.gate import End, Gate, Hold, is_barred, is_withheld
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.pull import FETCHING_S, PullDelivery
 from fleettrio.core.inbound.push import PushDelivery
@@ -122,6 +122,8 @@ class Intake:
             wait = self._calls.answer_wait(gid, row.re, row.sender)
             actions += self._pull_delivery.offer_replies(wait, [row], now) if wait else []
             actions += self._mark_answered(row, now)
+        elif row.re and is_barred(decision := self._gate.check(row, now)):
+            actions += self.reply_failed(row, decision.reason, now)
         return actions
 
     def end_batch(self, now: Now) -> list[Action]:

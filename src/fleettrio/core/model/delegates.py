@@ -7,13 +7,13 @@ Rules:
 3. Its messages have depth 0 and are no loop. To its own agents, they have the authority of its operator.
 4. It deals with their dialogs, outages and failures, so the operator is not told of them.
 5. Its agents join no group, always reply automatically and keep their conversation. They are never relaunched, and a
-   stop also ends all that they have started.
+   stop also ends all that they have started. `core.inbound.supervision` says who may reach them.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -25,12 +25,24 @@ from fleettrio.core.model.rows import SpawnRow
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.gids import derive_gid
 
-__all__ = ("PROTECTED", "ROLE", "SETTING", "WORKER_ROLES", "Delegation", "DelegationChanged", "Delegations", "Permit")
+__all__ = (
+    "NOT_AUTHORISED",
+    "PROTECTED",
+    "ROLE",
+    "SETTING",
+    "WORKER_ROLES",
+    "Delegation",
+    "DelegationChanged",
+    "Delegations",
+    "Permit",
+)
 
 SETTING = "delegates"
 PROTECTED = "it supervises other agents, and ends with their work"
+NOT_AUTHORISED = "not-authorised"
+"""The reason on a message that a delegate's agent does not take."""
 ROLE = "(supervised)"
-"""The role of a delegate's agents, which keeps them out of the pool `role:worker`."""
+"""The role of a delegate's agents, which keeps them out of broadcasts and pools."""
 WORKER_ROLES = ("worker", ROLE)
 """The roles that cannot broadcast, or start or stop agents."""
 
@@ -63,9 +75,12 @@ class DelegationChanged(Event, frozen=True):
 
 
 class Delegations:
-    """This host's delegates. `spawns` is a live view of its spawn rows."""
+    """This host's delegates. `spawns` is a live view of its spawn rows. `on_change` follows each change."""
 
-    def __init__(self, me: GatewayIdentity, stored: str, spawns: Mapping[Gid, SpawnRow]) -> None:
+    def __init__(
+        self, me: GatewayIdentity, stored: str, spawns: Mapping[Gid, SpawnRow], on_change: Callable[[], None]
+    ) -> None:
+        self._on_change = on_change
         self._spawns = spawns
         self.by_gid: dict[Gid, Delegation] = {}
         with contextlib.suppress(msgspec.DecodeError):
@@ -86,6 +101,7 @@ class Delegations:
         self.by_gid.pop(event.gid, None)
         if event.delegation:
             self.by_gid[event.gid] = event.delegation
+        self._on_change()
         return [self._record()]
 
     def recovered(self, _: Now) -> list[Action]:

@@ -24,6 +24,7 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.presence import DEBOUNCE_S
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model import outage
+from fleettrio.core.model.delegates import ROLE
 from fleettrio.core.model.endings import SESSION_ENDED
 from fleettrio.core.model.obstacle import Obstacle, obstacle_of
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
@@ -85,9 +86,13 @@ class Members:
         self._records: dict[Gid, _Record] = {}
 
     def of(self, addresses: Iterable[str], sender: Gid) -> list[Target]:
-        """Return the agents that match. The sender is left out, and so are bridged agents, whose status is unknown."""
+        """Return the agents that match. Omit the sender, supervised agents, and bridged ones, of unknown status."""
         found = {target.gid: target for address in addresses for target in self._roster.matching(address)}
-        return [target for target in found.values() if target.gid != sender and target.host not in self._roster.bridged]
+        return [
+            target
+            for target in found.values()
+            if target.gid != sender and target.host not in self._roster.bridged and self._entity(target).role != ROLE
+        ]
 
     def free(self, addresses: Iterable[str], sender: Gid, now: Now) -> list[Target]:
         """Return the members that can take a task, including those for which `waits` holds.

@@ -9,7 +9,8 @@ Invariants:
    recipient's host. NO_WAITER applies to a question and TOO_LATE to an answer, and both must match its turn id.
 2. A receipt is recorded before it is acknowledged. A duplicate changes nothing.
 3. A `stale-epoch` refusal of this host's heartbeat is used only to advance the epoch (`core.fleet.epochs`).
-4. A receipt from a broadcast member that was unknown at send time is accepted, and the member gets an outbox row.
+4. A receipt from a broadcast member that was unknown at send time is accepted, and the member gets an outbox row,
+   unless it takes no broadcasts (`core.inbound.supervision`).
 5. A refusal (`FAILED refused: <reason> at <host>`) can also show that the peer does not trust this host, or that this
    host is misconfigured. The reason is stored with the peer until the peer accepts a message, so that the operator can
    be shown the fix. A missing grant (`not-authorised`) concerns a single message and is not stored.
@@ -25,6 +26,7 @@ from fleettrio.core.fleet.offsets import ClockOffsets
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
+from fleettrio.core.model.delegates import NOT_AUTHORISED
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.rows import ENDED, Answer, InboxRow, Key, SentRow, SentState, Source
@@ -102,6 +104,9 @@ class ReceiptHandler:
             is_authorised = bool(pings)
             trace_id = message.envelope.trace_id
             for receipt, loaded in zip(receipts, rows, strict=True):
+                if receipt.reason == NOT_AUTHORISED and not loaded and parents.get((receipt.msg_id, self._me.gid)):
+                    is_authorised = True
+                    continue
                 row = self._outbox.get(receipt.key) or loaded or self._add_late_member(receipt, parents, host, now)
                 # Receipts for COORD messages count only on the coordinator's vhost (`core.coordinator`).
                 is_match = row is not None and row.kind != Kind.COORD and _matches(receipt, row)
