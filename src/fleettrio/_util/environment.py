@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 __all__ = (
     "AUTOSTART",
+    "COMMAND_PREFIX",
     "HARNESS_MARKS",
     "LOGIN_PROBLEM",
     "OPERATOR_PANE",
@@ -32,6 +33,8 @@ HARNESS_MARKS = (
 """Variables that a harness sets for its child processes."""
 AUTOSTART = "FLEETTRIO_AUTOSTART"
 """Set for an `up` that another command runs because it needs the daemon."""
+COMMAND_PREFIX = "FLEETTRIO_COMMAND_"
+"""Starts `Paths.command_mark`. Everything inherits it except a daemon, which belongs to no command."""
 LOGIN_PROBLEM = "FLEETTRIO_LOGIN_PROBLEM"
 """Tells a background process why it may lack variables of the user's login shell."""
 OPERATOR_PANE = "FLEETTRIO_OPERATOR_PANE"

@@ -6,11 +6,13 @@ import contextlib
 import os
 import shlex
 import stat
+import zlib
 from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 
+from fleettrio._util.environment import COMMAND_PREFIX
 from fleettrio._util.files import make_folder
 from fleettrio._util.locations import LINKS_FILE, SOCKET_NAME, SOCKET_VARIABLE, home_folders, socket_path
 from fleettrio.errors import ConfigError
@@ -24,6 +26,11 @@ class Paths(msgspec.Struct, frozen=True):
     config_dir: Path
     state_dir: Path
     run_dir: Path
+
+    @property
+    def command_mark(self) -> str:
+        """The variable of this home's runners, set-up and checks. They may be the operator only of other homes."""
+        return f"{COMMAND_PREFIX}{zlib.crc32(os.fsencode(os.path.realpath(self.state_dir))):08x}"
 
     @property
     def config_file(self) -> Path:
@@ -60,6 +67,11 @@ class Paths(msgspec.Struct, frozen=True):
     def runs_dir(self) -> Path:
         """One folder for each run, with its tasks, repository and checkouts."""
         return self.state_dir / "runs"
+
+    @property
+    def check_queue_dir(self) -> Path:
+        """The set-ups and checks of runs that have their turn, or wait for it."""
+        return self.state_dir / "check-queue"
 
     @property
     def projects_dir(self) -> Path:

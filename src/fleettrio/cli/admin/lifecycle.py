@@ -12,7 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 
-from fleettrio._util.environment import AUTOSTART, LOGIN_PROBLEM, inheritable
+from fleettrio._util.environment import AUTOSTART, COMMAND_PREFIX, LOGIN_PROBLEM, inheritable
 from fleettrio._util.locks import lock_holder, lock_path, try_lock
 from fleettrio._util.logfile import log_tail
 from fleettrio._util.login_shell import LOGIN_LIMIT_S, login_environment
@@ -55,7 +55,8 @@ _AGENT_SETTING = re.compile(r"\w+(_API_KEY|AUTH_TOKEN|_BASE_URL)|(?i:https?_prox
 
 def daemon_environment(env: Mapping[str, str]) -> dict[str, str]:
     """Return the daemon's environment, without the identity of the caller that starts it."""
-    return inheritable(env) | {name: env[name] for name in ("FLEETTRIO_FAILPOINT", LOGIN_PROBLEM) if name in env}
+    own = {name: value for name, value in inheritable(env).items() if not name.startswith(COMMAND_PREFIX)}
+    return own | {name: env[name] for name in ("FLEETTRIO_FAILPOINT", LOGIN_PROBLEM) if name in env}
 
 
 def _service_manager(paths: Paths, *, warns: bool = False) -> Manager | None:

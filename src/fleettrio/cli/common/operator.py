@@ -2,7 +2,7 @@
 
 A running daemon identifies the caller by process, terminal and token, and its decision is final. Without a daemon,
 only the environment is checked: the operator token identifies the operator, while any other token or a harness's
-marker variable identifies an agent.
+marker variable identifies an agent. This home's set-up and checks are never the operator.
 """
 
 from __future__ import annotations
@@ -37,6 +37,8 @@ def require_operator(paths: Paths) -> None:
 
 def _detect_agent(paths: Paths) -> str:
     """Describe how the environment identifies the caller as an agent. Return an empty string if it does not."""
+    if paths.command_mark in os.environ:
+        return "the caller was started by a set-up command or a check"
     token = os.environ.get(TOKEN_VARIABLE, "")
     if token:
         operator = read_operator_token(paths)

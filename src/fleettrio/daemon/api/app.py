@@ -98,7 +98,8 @@ async def run_local_socket(
     uses, admission = TokenUse(), Admission()
     host_calls = HostCalls(executor)
     methods: dict[str, Handler] = {}
-    runners = Runners(config.paths, executor.gateway.settings.me.host, Delegates(executor), launches.env)
+    runner_env = {**launches.env, config.paths.command_mark: "1"}
+    runners = Runners(config.paths, executor.gateway.settings.me.host, Delegates(executor), runner_env)
     items = LocalItems(executor, runners.summaries, launches.launcher.worktree_folder)
     attention = AttentionMethods(executor, ManagedHosts(executor, host_calls, methods), notifier, items)
     heads = Heads(executor, host_calls)
@@ -215,5 +216,6 @@ def _callers(
         extra_tokens=extra_tokens,
         uses=uses,
         doubt=functools.partial(terminal_doubt, server_name(config.paths)),
+        command_mark=config.paths.command_mark,
         is_sandboxed=lambda pid: profiles.has_sandboxes and is_hidden_from(pid, token_file),
     )

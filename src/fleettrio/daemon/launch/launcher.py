@@ -165,7 +165,8 @@ class Launcher:
                 record_groups(created.path, spec.groups)
         try:
             if created and spec.profile.setup:
-                await set_up(spec.spawn_id, spec.profile, created, self._paths, self._env)
+                marked = msgspec.structs.replace(spec.profile, env=spec.profile.env | {self._paths.command_mark: "1"})
+                await set_up(spec.spawn_id, marked, created, self._paths, self._env)
             return await self._start(spec, folder, created)
         except LaunchError:
             await self.end(spec.spawn_id, worktree=str(created.path) if created else "", discard_ignored=True)

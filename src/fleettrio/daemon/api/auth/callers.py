@@ -13,7 +13,8 @@ A process of another user is always refused. Otherwise the first matching rule a
 
 2. A token identifies the entity or operator that it was issued to. An unknown token is refused, never ignored: an agent
    whose token was revoked must not become the operator through its terminal.
-3. An unregistered process is refused if its environment, or an ancestor's, has a variable that marks a harness.
+3. An unregistered process is refused if its environment, or an ancestor's, has a variable that marks a harness, or a
+   runner, set-up or check of this home. Those run what agents wrote, so the operator's token is ignored for them.
 4. A process with a controlling terminal is the operator, unless it is in a tmux pane that an agent opened or may be
    relaying for another process (`api.auth.terminals`). Such a pane may inherit the operator's token, which is ignored.
 5. Any other process needs a token.
@@ -59,6 +60,7 @@ _ABSENT = frozenset({"away", "gone"})
 
 _MAX_ANCESTORS = 64
 AGENT_PANE, RELAY = "pane", "relay"
+_COMMAND = "command"
 
 
 class AgentIndex:
@@ -133,7 +135,9 @@ class Process(msgspec.Struct, frozen=True):
     tmux: tuple[str, ...] = ()
     """Its command line, if it is tmux."""
     doubt: str = ""
-    """Why its terminal does not identify the operator: `AGENT_PANE` or `RELAY`. Known only for the caller itself."""
+    """Why its terminal does not identify the operator: `AGENT_PANE`, `RELAY` or `command`. Only for the caller."""
+    commands: tuple[str, ...] = ()
+    """The variables in its initial environment that are the `Paths.command_mark` of some home."""
 
 
 ProcessTable = Callable[[int], Process | None]
@@ -151,7 +155,7 @@ class Caller(msgspec.Struct, frozen=True):
     rule: str = ""
     """The rule that matched: `process`, `session`, `token` or `terminal`.
 
-    For an unidentified caller it is `away`, `mark`, `pane`, `relay`, `nobody` (a token is required) or empty.
+    For an unidentified caller it is `away`, `mark`, `command`, `pane`, `relay`, `nobody` (it needs a token) or empty.
     """
     terminal_of: str = ""
     """For the rule `away`, the name of the agent that owns the caller's terminal."""
@@ -176,6 +180,11 @@ _IN_AGENT_PANE = Caller(
     problem="an agent may have opened this tmux pane, so it is not the operator's terminal",
     hint="ask the operator, whose own panes are opened with tmux's keys, such as Ctrl-b c",
     rule=AGENT_PANE,
+)
+_IN_COMMAND = Caller(
+    problem="the caller was started by a set-up command or a check, which is never the operator",
+    hint="run it in your own terminal; a test that needs a daemon can start one in another FLEETTRIO_HOME",
+    rule=_COMMAND,
 )
 _RELAYED = Caller(
     problem="cannot identify the caller: it has no token, and its process may be forwarding a network connection",
@@ -230,7 +239,8 @@ class CallerRules:
     `read` looks up a process. `operator_hash` is the hash of the operator's token, or empty if there is none.
     `extra_tokens` returns the hashes of tokens that are not stored with their agents. `uses` records every use of an
     agent's token. `is_sandboxed` tells whether a sandbox hides the operator's token from a process. `doubt`
-    returns `Process.doubt`, given a caller's lineage and whether it is a bundled client.
+    returns `Process.doubt`, given a caller's lineage and whether it is a bundled client. `command_mark` is that of
+    this home.
     """
 
     def __init__(
@@ -245,7 +255,9 @@ class CallerRules:
         uses: TokenUse | None = None,
         is_sandboxed: Callable[[int], bool] = lambda _pid: False,
         doubt: Callable[[tuple[Process, ...], bool], str] = lambda _ancestors, _is_client: "",
+        command_mark: str = "",
     ) -> None:
+        self._command_mark = command_mark
         self._doubt = doubt
         self._is_sandboxed = is_sandboxed
         self._uses = TokenUse() if uses is None else uses
@@ -262,7 +274,9 @@ class CallerRules:
         found = lineage(pid, self._read)
         if not found:
             return found
-        is_sandboxed, doubt = self._is_sandboxed(pid), self._doubt(found, is_client)
+        is_sandboxed = self._is_sandboxed(pid)
+        is_command = any(self._command_mark in process.commands for process in found)
+        doubt = _COMMAND if is_command else self._doubt(found, is_client)
         return (msgspec.structs.replace(found[0], is_sandboxed=is_sandboxed, doubt=doubt), *found[1:])
 
     def decide(self, ancestors: tuple[Process, ...], uid: int, token: str) -> Caller:
@@ -273,7 +287,8 @@ class CallerRules:
                 hint="run the command as the user who started the daemon",
             )
         agents = self._agents()
-        if ancestors and ancestors[0].doubt == AGENT_PANE and self._is_operators(hash_token(token)):
+        is_command = bool(ancestors) and ancestors[0].doubt == _COMMAND
+        if ancestors and ancestors[0].doubt in (AGENT_PANE, _COMMAND) and self._is_operators(hash_token(token)):
             token = ""
         if ancestors and ancestors[0].is_sandboxed:
             return _by_process(ancestors, agents) or self._by_token(token, agents) or _UNKNOWN_SANDBOX
@@ -283,6 +298,7 @@ class CallerRules:
             _by_process(own, agents)
             or (_by_thread(own, agents) if len(own) < len(ancestors) else None)
             or self._by_token("" if is_inherited else token, agents)
+            or (_IN_COMMAND if is_command else None)
             or (_UNKNOWN_THREAD if len(own) < len(ancestors) else None)
             or _by_mark(ancestors)
             or self._by_terminal(ancestors)

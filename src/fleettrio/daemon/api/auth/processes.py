@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fleettrio._util.environment import HARNESS_MARKS
+from fleettrio._util.environment import COMMAND_PREFIX, HARNESS_MARKS
 from fleettrio._util.processes import arguments_of, environment_of, status_of
 from fleettrio.daemon.api.auth.callers import Process, hash_token
 from fleettrio.daemon.api.auth.terminals import tmux_command
@@ -23,10 +23,20 @@ def read_process(pid: int) -> Process | None:
         return None
     environment = environment_of(pid)
     marks = tuple(mark for mark in HARNESS_MARKS if mark in environment)
+    commands = tuple(name for name in environment if name.startswith(COMMAND_PREFIX))
     thread = next(filter(None, map(environment.get, _THREADS)), "")
     argv = arguments_of(pid)
     is_server = any(test(argv) for test in _SERVER_TESTS)
     token = hash_token(environment.get("FLEETTRIO_TOKEN", "")) if is_server else b""
     return Process(
-        pid, status.ppid, status.tty, marks, status.session, thread, is_server, token, tmux=tmux_command(argv)
+        pid,
+        status.ppid,
+        status.tty,
+        marks,
+        status.session,
+        thread,
+        is_server,
+        token,
+        tmux=tmux_command(argv),
+        commands=commands,
     )
