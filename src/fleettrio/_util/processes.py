@@ -16,12 +16,13 @@ import contextlib
 import functools
 import glob
 import os
+import resource
 import signal
 import stat
 import struct
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
@@ -44,10 +45,14 @@ __all__ = (
     "has_network_socket",
     "has_open",
     "has_own_mounts",
+    "has_variable",
+    "input_of",
     "is_hidden_from",
     "is_running",
+    "lock_limit_of",
     "running_pids",
     "session_members",
+    "set_lock_limit",
     "signal_all",
     "status_of",
     "suspend",
@@ -59,6 +64,8 @@ __all__ = (
 T = TypeVar("T")
 
 _POLL_S = 0.05
+_RLIMIT_LOCKS = 10
+"""The same on every architecture of Linux. Python has no name for it."""
 
 
 class Status(msgspec.Struct, frozen=True):
@@ -126,6 +133,40 @@ def environment_of(pid: int) -> dict[str, str]:
         return _ask_psutil(pid, lambda process: process.environ(), {})
 
 
+def has_variable(pid: int, names: Collection[str]) -> bool:
+    """Return whether a process's initial environment has any of these variables. It is cheap enough for a scan."""
+    if sys.platform == "linux":
+        entries = b"\0" + _read_proc(pid, "environ")
+        return any(os.fsencode(f"\0{name}=") in entries for name in names)
+    else:
+        return not environment_of(pid).keys().isdisjoint(names)
+
+
+def lock_limit_of(pid: int) -> int | None:
+    """Return a process's soft limit on file locks, which only Linux has. The pid 0 means the caller."""
+    if sys.platform == "linux":
+        try:
+            return resource.prlimit(pid, _RLIMIT_LOCKS)[0]
+        except OSError:
+            pass
+    return None
+
+
+def set_lock_limit(pid: int, limit: int) -> None:
+    """Set that limit if possible. This takes no lock, so a child may call it between fork and exec."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError, ValueError, OverflowError):
+            resource.prlimit(pid, _RLIMIT_LOCKS, (limit, resource.prlimit(pid, _RLIMIT_LOCKS)[1]))
+
+
+def input_of(pid: int) -> str | None:
+    """Return a process's standard input, such as `/dev/null` or `pipe:[7]`, or None if unknown, as outside Linux."""
+    try:
+        return os.readlink(f"/proc/{pid}/fd/0")
+    except OSError:
+        return None
+
+
 def control_groups_of(pid: int) -> list[str]:
     """Return the paths of a process's control groups, which only Linux has."""
     return [line.split(":", 2)[-1] for line in os.fsdecode(_read_proc(pid, "cgroup")).splitlines()]
@@ -163,9 +204,12 @@ def boot_id() -> str:
 
 def running_pids() -> list[int]:
     """Return the pids of all processes."""
-    import psutil
+    if sys.platform == "linux":  # saves a runner the memory of psutil
+        return sorted(int(name) for name in os.listdir("/proc") if name.isdigit())
+    else:
+        import psutil
 
-    return psutil.pids()
+        return psutil.pids()
 
 
 def group_members(pid: int) -> list[int]:

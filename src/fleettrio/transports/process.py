@@ -31,6 +31,7 @@ import trio
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio._util.files import read_tail
 from fleettrio._util.observe import failpoint
+from fleettrio._util.process_trees import stamper
 from fleettrio._util.processes import environment_of
 from fleettrio.errors import ConfigError
 from fleettrio.ids import MsgId
@@ -281,6 +282,7 @@ class ProcessTransport:
                 cwd=self._cwd,
                 env={**self._env, _ID_VARIABLE: text.short_id, "FLEETTRIO_SENDER": text.sender},
                 start_new_session=True,
+                preexec_fn=stamper(self._env),  # noqa: PLW1509 - it takes no lock
             )
         failpoint("R5-command-started")
         self._running, self._is_in_turn, self._is_read = child, True, False

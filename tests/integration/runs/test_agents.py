@@ -10,13 +10,17 @@ import sys
 from unittest import mock
 
 import pytest
+import trio
 
 from fleettrio._util.processes import is_running, working_in
 from fleettrio.client.errors import CallFailed
+from fleettrio.core.model.events import StoreFailed, StoreRecovered
 from fleettrio.core.notify.attention import NotificationLimit
 from fleettrio.daemon.api import app
 from fleettrio.daemon.api.agents.delegates import Delegates
 from fleettrio.daemon.api.messages.wait import WaitMethods
+from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
+from fleettrio.runs.runner import agents
 from fleettrio.runs.runner.agents import DECIDE, Agent, AgentError
 from fleettrio.schema.runs import RunOptions
 from fleettrio.testing.waiting import wait_until
@@ -26,6 +30,30 @@ from tests.support.e2e.calls import call
 from tests.support.in_process import InProcessFleet, shared_process
 
 FLEETTRIO = f"{sys.executable} -m fleettrio"
+DETACH = "env -i setsid" if sys.platform == "linux" else "setsid"
+CLIENT = f"""
+import json, os, subprocess
+def start(line, stdin=subprocess.DEVNULL, **options):
+    child = subprocess.Popen(["sh", "-c", line], stdin=stdin, stdout=subprocess.PIPE, **options)
+    children.append(child)
+    return int(child.stdout.readline())
+children = []
+sleep = "echo $$; exec sleep 300"
+pids = dict(client=os.getpid(), early=start(sleep, start_new_session=True))
+print("ready")
+open("go").close()
+pids["late"] = start(sleep, subprocess.PIPE)
+pids["wrapped"] = start(f"sh -c '{{sleep}}'; exit", subprocess.PIPE)
+pids["tool"] = start(sleep, subprocess.PIPE, start_new_session=True)
+pids["daemon"] = start(f"{DETACH} sh -c '{{sleep}}' &")
+children[-1].wait()
+if {sys.platform == "linux"}:
+    pids["child"] = start(sleep)
+open("new", "w").write(json.dumps(pids))
+os.rename("new", "pids")
+while True:
+    input()
+"""
 COMMANDS = {
     "shell": (
         "process",
@@ -36,6 +64,8 @@ COMMANDS = {
     "deaf": ("process", ["false"], ""),
     "acp": ("acp", [*PROGRAM, "."], 'reply = "manual"'),
     "pane": ("tmux", ["sh", "-c", "echo $$ > pid; echo ready; exec cat"], 'ready = "pattern"\npattern = "ready"'),
+    "client": ("tmux", [sys.executable, "-c", CLIENT], 'ready = "pattern"\npattern = "ready"'),
+    "logged-out": ("tmux", ["sh", "-c", "echo 'Error: 401 invalid key'; exit 1"], 'ready = "pattern"\npattern = "up"'),
     "other": ("process", ["cat"], ""),
 }
 PROFILES = "".join(
@@ -58,6 +88,7 @@ def host():
         InProcessFleet("box", standalone=True, more=PROFILES) as fleet,
     ):
         fleet["box"].delegates = lambda: Delegates(built.call_args.args[0])
+        fleet["box"].executor = lambda: built.call_args.args[0]
         yield fleet["box"]
 
 
@@ -128,13 +159,77 @@ def test_a_key_keeps_its_answer_through_restarts_of_the_daemon_and_the_agent(hos
     assert outcome(delegate.start("shell"), task, "key").answer.strip() == "ran"
 
 
-@pytest.mark.parametrize("how", ["end", "retire"])
+@pytest.mark.parametrize("how", ["end", "retire", "leftovers"])
 def test_a_server_ends_with_its_agent(delegate, how):
     agent = delegate.start("shell")
-    pid = int(outcome(agent, "RUN: setsid sleep 300 > /dev/null 2>&1 < /dev/null & echo $!").answer)
+    pid = int(outcome(agent, f"RUN: {DETACH} sleep 300 > /dev/null 2>&1 < /dev/null & echo $!").answer)
     assert is_running(pid)
-    agent.end() if how == "end" else delegate.retire()
+    {"end": agent.end, "retire": delegate.retire, "leftovers": lambda: agent.end_leftovers([])}[how]()
     assert not is_running(pid)
+
+
+def test_leftovers_end_and_the_client_keeps_its_helpers(host, delegate):
+    os.mkfifo(delegate.root / "go")
+    agent = delegate.start("client")
+    earlier = json.loads(json.dumps(agent.processes()))
+    agent.send("hello", "key")
+    (delegate.root / "go").write_text("")
+    file = delegate.root / "pids"
+    wait_until("it has started them", file.exists)
+    pids = json.loads(file.read_text())
+    later = Agent(host.paths.socket, delegate.token, "a", "client", delegate.root, RunOptions())
+    delegate.agents.append(later)
+    later.end_leftovers(earlier)
+    assert {name for name, pid in pids.items() if is_running(pid)} == {"client", "early", "late", "wrapped"}
+
+
+def test_a_client_that_the_daemon_started_later_is_no_leftover(delegate):
+    agent = delegate.start("acp")
+    assert outcome(agent, "say one").answer == "one"
+    before = agent.processes()
+    agent.end_leftovers([])
+    assert (agent.processes(), outcome(agent, "say two").answer) == (before, "two")
+
+
+def test_suspended_delivery_is_an_outage(host, delegate):
+    agent = delegate.start("shell")
+    guard = host.executor().gateway.clock_guard
+    with mock.patch.object(guard, "highest", guard.highest + 8 * 3_600_000):
+        msg_id = agent.send("RUN: echo done", "key")
+        progress = wait_until("it is held", lambda: (polled := agent.poll(msg_id, 0.2)).outage and polled)
+    assert (progress.outage, "doctor --fix clock" in progress.detail, progress.failure) == ("paused", True, "")
+
+
+def test_a_store_that_is_not_writable_is_an_outage(host, delegate):
+    agent = delegate.start("pane")
+    msg_id = agent.send("hello", "key")
+    host.fleet.portal.call(host.executor().handle, StoreFailed("the disk is full", (), ()))
+    progress = agent.poll(msg_id, 0)
+    with pytest.raises(AgentError) as refused:
+        agent.end()
+    host.fleet.portal.call(host.executor().handle, StoreRecovered())
+    assert (progress.outage, "the disk is full" in progress.detail, refused.value.reason) == ("paused", True, "paused")
+
+
+def test_a_start_has_a_deadline(delegate, monkeypatch):
+    async def never(*_):
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(agents, "START_S", 0.1)
+    with (
+        mock.patch.object(LaunchRunner, "_until_ready", never),
+        pytest.raises(AgentError) as refused,
+    ):
+        delegate.start("shell")
+    assert (refused.value.reason, delegate.agents[0].outage()) == ("timeout", "")
+    monkeypatch.undo()
+    assert outcome(delegate.start("shell"), "RUN: echo yes").answer.strip() == "yes"
+
+
+def test_a_start_that_fails_for_want_of_a_login_is_an_outage(delegate):
+    with pytest.raises(AgentError):
+        delegate.start("logged-out")
+    assert delegate.agents[0].outage() == "login"
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from fleettrio._util.output_tail import OutputTail
 from fleettrio._util.processes import status_of
 from fleettrio._util.shell_commands import Result, Wrapper, end_commands, run_command
 from fleettrio.config.paths import resolve_paths
@@ -27,8 +28,8 @@ sandbox = ["bwrap", "--unshare-all", "--cap-drop", "ALL", "--ro-bind", "/", "/",
 """
 
 
-def run(line, cwd, wrapper=None, limit_s=600, is_cancelled=bool):
-    return run_command(line, cwd, wrapper or Wrapper(), limit_s, is_cancelled)
+def run(line, cwd, wrapper=None, limit_s=600, is_cancelled=bool, keep=False):
+    return run_command(line, cwd, wrapper or Wrapper(), limit_s, is_cancelled, keep=keep)
 
 
 def survivors(folder):
@@ -49,6 +50,23 @@ def test_only_the_end_of_the_output_is_kept(tmp_path):
     assert 16_000 < len(result.output.encode()) <= 16_384
 
 
+def test_escape_sequences_and_overwritten_text_take_no_space():
+    plain = {
+        b"\x1b[1;32mok\x1b[0m\x1b(B\r\n": "ok\n",
+        b"\x1b]8;;" + b"x" * 200 + b"\x1b\\link\x1b]8;;\x07\n": "link\n",
+        b"\x1b]0;endless title\nnext": "\nnext",
+        b"first\n" + b"10%\r" * 50 + b"\x1b[2Kdone\r": "first\ndone",
+        b"-\x1b[1G\x1b[0K\xc3\xa9\x1b[": "\xe9",
+        b"\x1b[32m.\x1b[0m" * 40: "." * 40,
+    }
+    for data, text in plain.items():
+        for size in (1, 2, 3, 7, len(data)):
+            tail = OutputTail(40)
+            for start in range(0, len(data), size):
+                tail.add(data[start : start + size])
+            assert tail.text() == text
+
+
 @pytest.mark.parametrize("line", ["yes", "sleep 600", "exec sleep 600 >&- 2>&-"])
 def test_a_command_is_stopped_at_its_limit(tmp_path, line):
     assert run(line, tmp_path, limit_s=0.2).code is None
@@ -64,9 +82,34 @@ def test_servers_end_after_a_success(tmp_path):
     wait_until("they have ended", lambda: not survivors(tmp_path))
 
 
-def test_servers_end_after_a_cancellation(tmp_path):
-    assert run(f"{SERVERS}; sleep 600", tmp_path, is_cancelled=(tmp_path / "pids").exists).code is None
+@pytest.mark.parametrize("keep", [False, True])
+def test_servers_end_after_a_cancellation(tmp_path, keep):
+    assert run(f"{SERVERS}; sleep 600", tmp_path, is_cancelled=(tmp_path / "pids").exists, keep=keep).code is None
     assert not survivors(tmp_path)
+
+
+def test_a_kept_server_goes_on_writing_while_later_commands_use_it(tmp_path):
+    server = "(read _ < request; head -c 3000000 /dev/zero && echo served > reply; exec sleep 600) & echo $! >> pids"
+    assert run(f"mkfifo request reply; {SERVERS}; {server}", tmp_path, keep=True).code == 0
+    assert run("echo > request; cat reply", tmp_path, limit_s=60, keep=True) == Result(0, "served\n")
+    assert len(survivors(tmp_path)) == 3
+    end_commands(tmp_path)
+    wait_until("they have ended", lambda: not survivors(tmp_path))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the stamp")
+def test_a_daemon_without_an_environment_ends_and_a_stranger_in_the_folder_stays(tmp_path):
+    line = "mkfifo up; env -i setsid -f sh -c 'echo $$ > up; cd /; exec sleep 600'; cat up > pids"
+    assert run(line, tmp_path, keep=True).code == 0
+    with subprocess.Popen(["cat"], cwd=tmp_path, env={}, stdin=subprocess.PIPE, start_new_session=True) as stranger:
+        program = f"import sys; from {run_command.__module__} import *; end_commands(sys.argv[1])"
+        subprocess.run([sys.executable, "-c", program, tmp_path], check=True)
+        assert (survivors(tmp_path), stranger.poll()) == ([], None)
+
+
+def test_gradle_keeps_its_options_and_gets_no_daemon(tmp_path):
+    result = run("echo $GRADLE_OPTS", tmp_path, Wrapper(env={"GRADLE_OPTS": "-Xmx1g"}))
+    assert result.output == "-Xmx1g -Dorg.gradle.daemon=false\n"
 
 
 def test_the_next_runner_ends_what_a_killed_one_left(tmp_path):
@@ -86,7 +129,7 @@ def test_a_sandbox_shows_commands_and_agents_only_their_checkout(tmp_path):
     work.checkout.reset(work.base)
     work.repository.checkout("two").reset(work.base)
     cwd = work.path / "src"
-    wrapper = wrapper_for(paths, "boxed", work.path, cwd)
+    wrapper = wrapper_for(paths, "boxed", work.path, cwd, Wrapper().argv)
     assert agent_command(load_config({}, paths).profiles[0], cwd, None, paths, os.environ)[:-2] == wrapper.argv[:-2]
     line = """
     cd ..; echo $GREETING > a; git diff --name-only; git describe --abbrev=0
@@ -97,6 +140,6 @@ def test_a_sandbox_shows_commands_and_agents_only_their_checkout(tmp_path):
     assert work.has("hello", work.checkout.snapshot("x").commit)
 
     paths.config_file.write_text("")
-    assert wrapper_for(paths, "claude", work.path, cwd) == Wrapper()
+    assert wrapper_for(paths, "claude", work.path, cwd, Wrapper().argv) == Wrapper()
     with pytest.raises(ConfigError):
-        wrapper_for(paths, "boxed", work.path, cwd)
+        wrapper_for(paths, "boxed", work.path, cwd, Wrapper().argv)

@@ -12,10 +12,16 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util import agent_trees
+from fleettrio._util.process_trees import stamp_tree
 from fleettrio.client.connection import CallFailed, Client
+from fleettrio.core.model import outage as outages
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses.mode_dialogs import is_optional, lacks_automatic_mode
+from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.schema.asks import Answer
+from fleettrio.schema.base import Empty
+from fleettrio.schema.fleet import Status
 from fleettrio.schema.messages import Ack, InboxMessage, MessageView, Pull, Pulled, Wait, Waited
 from fleettrio.schema.runs import RunOptions
 from fleettrio.schema.sends import Reply, Send
@@ -27,11 +33,22 @@ __all__ = ("Agent", "AgentError", "Progress")
 DECIDE = b"Nobody can answer now. Decide by yourself, and state your assumption in your final message."
 DIALOG_S = 20.0
 """How long a dialog that cannot be denied may stay, since it may be a question that is on its way to the runner."""
+START_S = 600.0
+STOP_S = 120.0
+BUSY_S = 60.0
+"""The deadlines of a start, of a stop, and of a peek that the daemon is too busy for. A start has the profile's too."""
 _PEEK_S = 1.0
 _REPLY_S = 30.0
+_STATUS_S = 5.0
+"""How often to ask for the daemon's status, which is costly in a large fleet."""
 _LIFETIME_S = 14 * 86_400
 _NOBODY = "0" * 32
 _SESSION_ENDED = "session-ended"
+_PAUSED = "paused"
+_NEEDS_OPERATOR = ("paused", "loop")
+_STORE_INCIDENTS = ("corrupt", "rolled-back", "recreated")
+"""The reasons for which the check `store` goes on failing while the store works."""
+_LOGIN_SCREEN = r"(?i)\b(log|sign)[ -]?in\b"
 _UNKNOWN_AGENT = ("no-such-agent", "no-such-recipient", "recipient-gone", "not-a-person", "not-yours")
 """The last two mean that someone else's agent has the name."""
 
@@ -40,7 +57,7 @@ _questions: collections.defaultdict[str, list[str]] = collections.defaultdict(li
 
 
 class AgentError(FleetTrioError):
-    """The bus refused or failed an operation."""
+    """The bus refused or failed an operation. The reason is `paused` if the obstacle concerns the whole host."""
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
@@ -55,7 +72,10 @@ class Progress(msgspec.Struct, kw_only=True):
     """The bus's reason, if the task has ended without an answer. With `mode-change`, start the agent again."""
     detail: str = ""
     outage: str = ""
-    """Why the open task cannot proceed: `usage-limit`, `overloaded`, `login`, `credit` or `paused`."""
+    """Why the open task cannot proceed: `usage-limit`, `overloaded`, `login`, `credit` or `paused`.
+
+    The last covers every obstacle of the host, such as suspended delivery.
+    """
     until: int = 0
     """The end of the outage in Unix milliseconds, if known. It is also set if an outage has ended the task."""
     active_at: int = 0
@@ -73,15 +93,37 @@ class Agent:
         commands = [command for command in (options.setup, options.check) if command]
         self._permit = Permit(commands, options.skip_permissions)
         self._spawn = Spawn(profile=profile, name=name, cwd=str(cwd), permit=self._permit)
+        self._tree = agent_trees.agent_tree(name, str(cwd))
+        self._start_outage = ""
+        self._healthy_until = 0.0
         self._undecidable: DialogView | None = None
         self._undecidable_at = 0.0
 
     def start(self) -> None:
         """Start the agent, unless it is running."""
+        self._start_outage = ""
         if _is_running(self._peek()):
             return
         self.end()
-        self._control("spawn", self._spawn)
+        try:
+            self._control("spawn", self._spawn, START_S)
+        except AgentError as error:
+            self._start_outage = error.reason if error.reason in outages.REASONS else _outage_in(str(error))
+            raise
+
+    def outage(self) -> str:
+        """Return `login`, `credit`, `usage-limit` or `overloaded` if that made the last start fail or ask.
+
+        Otherwise return "". Call it before `end`.
+        """
+        if self._start_outage or not (peeked := self._peek(lines=40)):
+            return self._start_outage
+        if peeked.unavailable:
+            return peeked.unavailable.reason
+        if not peeked.dialog or peeked.dialog.request:
+            return ""
+        screen = _describe(peeked)
+        return _outage_in(screen) or (outages.LOGIN if re.search(_LOGIN_SCREEN, screen) else "")
 
     def question(self) -> str:
         """Return the first-run dialog or login at which the agent stands, or "" if it can take a task."""
@@ -93,9 +135,19 @@ class Agent:
             raise AgentError(_SESSION_ENDED, f"{self._spawn.name} has exited")
         return _describe(peeked) if peeked.dialog else ""
 
+    def processes(self) -> list[str]:
+        """Identify the agent's processes, for `end_leftovers`."""
+        return agent_trees.processes_of(self._tree)
+
+    def end_leftovers(self, earlier: list[str]) -> None:
+        """End what the agent has started since `processes` returned `earlier`, except for its client."""
+        if not agent_trees.end_leftovers(self._tree, earlier, self._connection.welcome.pid):
+            raise AgentError("not-stopped", f"cannot end the processes that {self._spawn.name} has started")
+
     def send(self, text: str, key: str) -> str:
         """Send a task in the agent's conversation, once for each key. Return its id."""
         self._empty_inbox()  # from then on, it listens for questions
+        stamp_tree(self._tree)  # a client in a terminal, or with a stream, starts without the stamp
         body = text.encode(errors="replace")
         request = Send(to=[self._address], body=body, key=key, wants_reply=True, expires_s=_LIFETIME_S)
         try:
@@ -111,6 +163,18 @@ class Agent:
         """Wait for a task's outcome, while denying the agent's requests and answering its questions."""
         deadline = time.monotonic() + wait_s
         progress = Progress()
+        try:
+            self._follow(msg_id, deadline, progress)
+        except AgentError as error:
+            if error.reason != _PAUSED:
+                raise
+            if progress.answer is None and not progress.failure:
+                progress.outage = _PAUSED
+                progress.detail = str(error)
+                time.sleep(max(0.0, deadline - time.monotonic()))
+        return progress
+
+    def _follow(self, msg_id: str, deadline: float, progress: Progress) -> None:
         while True:
             limit_s = max(0.0, min(_PEEK_S, deadline - time.monotonic()))
             waited = self._wait(msg_id, limit_s)
@@ -124,16 +188,17 @@ class Agent:
                 self._undecidable = None
             if progress.answer is None and (peeked := self._peek()):
                 self._attend(peeked, progress)
-            if waited.messages[0].wait_reason == "paused":  # the task, or its reply
-                progress.outage = "paused"
+            if not waited.done and (obstacle := self._hold_on(waited.messages[0])):
+                progress.outage = _PAUSED
+                progress.detail = obstacle
             has_news = progress.answer is not None or progress.failure or progress.denied or progress.questions
             if has_news or time.monotonic() >= deadline:
-                return progress
+                return
 
     def end(self) -> None:
         """End the agent, if there is one, and all that it has started. Also close the connection."""
         try:
-            self._control("stop", Stop(self._address))
+            self._control("stop", Stop(self._address), STOP_S)
         except AgentError as error:
             if error.reason not in _UNKNOWN_AGENT:
                 raise
@@ -154,9 +219,35 @@ class Agent:
         while True:
             waited: Waited = self._call("wait", Wait([msg_id], limit_s=limit_s, questions=False))
             is_missing = waited.messages[0].answered_by and not (waited.answers or waited.stored)
-            if not (waited.done and is_missing) or time.monotonic() > deadline:  # or else it is damaged
+            if not (waited.done and is_missing):
                 return waited
+            if time.monotonic() > deadline:
+                if obstacle := self._host_obstacle(("store",)):
+                    raise AgentError(_PAUSED, obstacle)
+                return waited  # it is damaged
             time.sleep(0.05)
+
+    def _hold_on(self, view: MessageView) -> str:
+        """Say what holds up a task or its reply, unless the agent is at fault."""
+        if view.wait_reason in _NEEDS_OPERATOR:
+            return view.sentence
+        is_undelivered = view.wait_reason == "not-ready"
+        if not is_undelivered and time.monotonic() < self._healthy_until:
+            return ""
+        obstacle = self._host_obstacle(("store", "clock") if is_undelivered else ("store",))
+        self._healthy_until = 0.0 if obstacle else time.monotonic() + _STATUS_S
+        return obstacle
+
+    def _host_obstacle(self, names: tuple[str, ...]) -> str:
+        """Describe the first of these checks of the daemon that fails. Either suspends delivery."""
+        status: Status = self._call("status", Empty())
+        failing = (check for check in status.checks if check.name in names and check.reason not in _STORE_INCIDENTS)
+        return next((f"{check.detail}; {check.fix}" for check in failing), "")
+
+    def _overdue(self, what: str, limit_s: float) -> AgentError:
+        if obstacle := self._host_obstacle(("store", "clock")):
+            return AgentError(_PAUSED, obstacle)
+        return AgentError("timeout", f"{what} {self._spawn.name} took more than {limit_s:g} s; see `fleettrio logs`")
 
     def _attend(self, peeked: Peeked, progress: Progress) -> None:
         outage = peeked.unavailable
@@ -169,7 +260,8 @@ class Agent:
             progress.outage = outage.reason
             progress.detail = outage.text
         elif peeked.paused and not peeked.turn:
-            progress.outage = "paused"
+            progress.outage = _PAUSED
+            progress.detail = f"{peeked.agent} was paused by {peeked.paused}"
         elif self._permit.automatic and peeked.dialog and not peeked.dialog.text and self._lacks_automatic_mode():
             self._permit.automatic = False
             progress.failure = "mode-change"
@@ -214,6 +306,7 @@ class Agent:
                 self._call("reply", Reply(re=question.msg_id, body=DECIDE))
 
     def _peek(self, lines: int = 0) -> Peeked | None:
+        deadline = time.monotonic() + BUSY_S
         while True:
             try:
                 peeked: Peeked = self._call("peek", Peek(self._address, lines))
@@ -222,24 +315,28 @@ class Agent:
                     return None
                 if error.reason != "busy":
                     raise
+                if time.monotonic() > deadline:
+                    raise self._overdue("the peek at", BUSY_S) from error
                 time.sleep(_PEEK_S)
             else:
                 return peeked
 
-    def _control(self, method: str, params: Spawn | Stop) -> None:
+    def _control(self, method: str, params: Spawn | Stop, limit_s: float) -> None:
         """Send a request, and wait until it has been carried out."""
-        wait = Wait([self._call(method, params).message.msg_id], until="delivered", questions=False)
+        deadline = time.monotonic() + limit_s
+        wait = Wait([self._call(method, params).message.msg_id], "delivered", min(limit_s, _REPLY_S), questions=False)
         while not (waited := self._call("wait", wait)).done:
-            pass
+            if time.monotonic() > deadline:
+                raise self._overdue(f"the {method} of", limit_s)
         view: MessageView = waited.messages[0]
         if view.state not in ("ready", "done"):
-            raise AgentError(view.reason.removeprefix("spawn: ") or view.state, view.detail or view.sentence)
+            raise _error(view.reason.removeprefix("spawn: ") or view.state, view.detail or view.sentence)
 
     def _call(self, method: str, params: msgspec.Struct) -> Any:
         try:
             return self._connection.call(method, params)
         except CallFailed as error:
-            raise AgentError(error.reason, str(error)) from error
+            raise _error(error.reason, str(error)) from error
 
     @property
     def _connection(self) -> Client:
@@ -249,6 +346,14 @@ class Agent:
     @property
     def _address(self) -> str:
         return f"{self._spawn.name}@{self._connection.welcome.host}"
+
+
+def _error(reason: str, text: str) -> AgentError:
+    return AgentError(_PAUSED if reason == "store" else reason, text)
+
+
+def _outage_in(text: str) -> str:
+    return outage.reason if (outage := classify(text)) else ""
 
 
 def _is_running(peeked: Peeked | None) -> bool:

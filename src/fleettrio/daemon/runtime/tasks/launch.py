@@ -14,9 +14,11 @@ from collections.abc import Collection, Iterator, Mapping
 import msgspec
 import trio
 
+from fleettrio._util.agent_trees import agent_tree
 from fleettrio._util.answers import shorten
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio._util.process_trees import end_tree, tree_mark
+from fleettrio._util.shell_commands import unshared_daemons
 from fleettrio.config.profiles import Profile
 from fleettrio.core.agents.spawn import CRASHED
 from fleettrio.core.agents.stop import NOT_STOPPED, STOPPED
@@ -246,7 +248,8 @@ class LaunchRunner:
         except ConfigError as error:
             raise LaunchError("runtime", str(error)) from error
         if isinstance(transport, SessionOwner):
-            return await _until_acp_ready(transport, profile.limit_s)
+            is_delegated = self._executor.gateway.delegations.over(row.spawn_id) is not None
+            return await _until_acp_ready(transport, profile.limit_s, names_outage=is_delegated)
         seen = self._executor.gateway.roster.seen_starting
 
         async def has_state() -> bool:
@@ -272,7 +275,8 @@ class LaunchRunner:
             raise LaunchError("no-such-profile", f"profile {row.profile} is no longer in the configuration")
         if delegation := self._executor.gateway.delegations.over(row.spawn_id):
             root = os.fsdecode(delegation.root)
-            env = profile.env | tree_mark(self._started_as(row)) | tree_mark(root)  # the latter needs no store
+            env = profile.env | unshared_daemons({**self.env, **profile.env})
+            env |= tree_mark(agent_tree(row.name, row.cwd or root)) | tree_mark(root)  # the latter needs no store
             limit_s = DELEGATED_START_S if admitted.is_builtin else profile.limit_s
             return msgspec.structs.replace(profile, cwd=root, roots=(root,), env=env, approver="", limit_s=limit_s)
         return profile
@@ -321,9 +325,11 @@ class LaunchRunner:
 
     async def _end_tree(self, row: SpawnRow) -> None:
         """End all that a delegate's agent has started. Raises `LaunchError`."""
-        if not self._executor.gateway.delegations.over(row.spawn_id):
+        if not (delegation := self._executor.gateway.delegations.over(row.spawn_id)):
             return
-        if not await trio.to_thread.run_sync(end_tree, self._started_as(row), abandon_on_cancel=True):
+        tree = agent_tree(row.name, row.cwd or os.fsdecode(delegation.root))
+        former = self._started_as(row)  # the name of the tree in release 0.5.0
+        if not await trio.to_thread.run_sync(end_tree, tree, former, abandon_on_cancel=True):
             raise LaunchError(NOT_STOPPED, "a process that it started cannot be ended")
 
     def _stopping_host(self, row: SpawnRow) -> str:
@@ -348,7 +354,7 @@ def _launched_event(spawn_id: Gid, launched: Launched) -> LaunchedEvent:
     )
 
 
-async def _until_acp_ready(transport: SessionOwner, limit_s: float) -> None:
+async def _until_acp_ready(transport: SessionOwner, limit_s: float, *, names_outage: bool) -> None:
     """Start the program and wait until its session is open. The agent's delivery task then adopts it."""
     error = LaunchError("limit", f"the agent was not ready within {limit_s:g} s")
     with trio.move_on_after(limit_s):
@@ -356,7 +362,8 @@ async def _until_acp_ready(transport: SessionOwner, limit_s: float) -> None:
             if transport.about:
                 return
             await trio.sleep(STARTING_POLL_S)
-        error = LaunchError("died", transport.problem or "the agent exited before it was ready")
+        reason = transport.outage.reason if names_outage and transport.outage else "died"
+        error = LaunchError(reason, transport.problem or "the agent exited before it was ready")
     error.screen = tuple(last_lines(await transport.output(LAST_LINES), LAST_LINES).splitlines())
     raise error
 
