@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from fleettrio._util.git import version_problem
 from fleettrio._util.own_copy import COMMANDS, DATA, LINKS
 from fleettrio.config.store_support import OLDEST_SQLITE, filesystem_problem
 from fleettrio.panes.terminal import OLDEST_TMUX
@@ -61,6 +62,8 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     """The path of a tmux that is new enough."""
     is_tmux_first: bool = False
     """Whether the PATH leads to such a one, both in a login shell and in a command of ssh."""
+    git_problem: str = ""
+    """Why its git cannot serve a run."""
     copy_version: str = ""
     """The release that `connect` has installed, even if it is damaged."""
 
@@ -125,6 +128,7 @@ def probe(login: Login) -> Machine:
         python=python,
         tmux=tmux and f"{tmux}/tmux",
         is_tmux_first=is_tmux_first,
+        git_problem=version_problem(found["git"]),
         copy_version=version,
     )
 

@@ -94,7 +94,7 @@ listed = json.load(open("{MANIFEST}"))
 sys.exit(sys.prefix != sys.argv[1] or any(zlib.crc32(open(name, "rb").read()) != listed[name] for name in listed))
 """
 
-# On a Mac without the developer tools, /usr/bin/python3 opens a dialog that offers to install them.
+# On a Mac without the developer tools, /usr/bin/python3 and /usr/bin/git open a dialog that offers to install them.
 _PROGRAMS = f"""
 runs() {{ [ -f "$1" ] && [ -x "$1" ]; }}
 python() {{
@@ -110,6 +110,11 @@ for each; do
 done
 for each in "$@" "$data"/runtime/*/bin "$data/tmux/bin" "$data/current/{COMMANDS}"; do
     runs "$each/tmux" && say tmux "$("$each/tmux" -V):$each"
+done
+for each; do
+    runs "$each/git" || continue
+    [ "$system" = Darwin ] && [ "$each/git" -ef /usr/bin/git ] || say git "$("$each/git" --version)"
+    break
 done
 if [ -h "$data/current" ]; then
     say copy yes

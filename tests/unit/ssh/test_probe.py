@@ -77,6 +77,13 @@ def test_tmux_must_be_new_enough(box, version, is_usable):
     assert bool(probe(box).tmux) == is_usable
 
 
+def test_only_an_old_git_is_reported(box):
+    for version, is_old in (("2.20.1", True), ("2.25.0", False), ("2.39.5 (Apple Git-154)", False)):
+        box.program("new/git", f"echo 'git version {version}'")
+        box.profile('PATH="$HOME/new:$PATH"')
+        assert bool(probe(box).git_problem) == is_old
+
+
 def test_new_tmux_behind_an_old_one_is_chosen(box):
     box.program("tmux", "echo tmux 3.4")
     box.program("old/tmux", "echo tmux 2.6")

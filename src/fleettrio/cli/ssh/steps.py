@@ -68,6 +68,8 @@ class _Steps:
         if machine.is_login_unread:
             where = self._request.destination
             warn(f"a start-up file of your shell on {where} hangs or exits, so its variables there may be missing")
+        if machine.git_problem:
+            warn(f"on {self._request.destination}, {machine.git_problem}")
         if peer.build or not machine.has_state:  # a host whose program is damaged cannot say who it is until the repair
             self._plan(me, peer)
         installs = not machine.is_users_own and peer.build != me.build and not predates(me.version, peer.version)
