@@ -7,6 +7,7 @@ import pytest
 
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.projects.packs import opened
+from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.laptop.git_rules import branches_to_send, rules_of
 from fleettrio.runs.laptop.included_files import select
 from fleettrio.runs.laptop.project import notes, with_local_state
@@ -106,6 +107,14 @@ def test_a_checkout_has_the_remote_and_cannot_push_to_it(tmp_path, source):
         "for to in '' 'origin HEAD' '--all origin'; do git -c push.default=current push $to && exit 1; done; :",
     )
     assert sh(tmp_path / "origin.git", "git for-each-ref") == before
+
+
+def test_borrowed_objects_are_found_by_an_absolute_path_and_after_a_move(tmp_path, source):
+    run = RunRepository(tmp_path / "run", source)
+    run.attempt("echo two > a; git commit -qam own")
+    assert str(run.folder.resolve() / "repo.git/objects") in sh(run.path, "cat .git/objects/info/alternates").split()
+    moved = Repository(run.folder.rename(tmp_path / "moved")).checkout("one")
+    assert moved.snapshot("Rest").commit == sh(moved.path, "git log --format=%H | head -1")
 
 
 def test_a_remotes_url_has_no_credentials(source):

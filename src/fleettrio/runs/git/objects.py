@@ -41,9 +41,12 @@ gpgSign = false
 clean =
 smudge =
 process =
-required = false
+required =
 """
-"""Nobody is there to unlock a signing key, and what Git LFS stores in a checkout would be deleted with it."""
+"""Nobody is there to unlock a signing key, and what Git LFS stores in a checkout would be deleted with it.
+
+Empty values override the user's, but `git lfs install --local` can still replace them.
+"""
 _CLOCK_STEP_S = 2
 
 
