@@ -62,8 +62,10 @@ def _matching(repo: ScratchRepository, paths: Iterable[str], *options: str) -> s
     """Return the paths that git ignores. With `./` in front, none is taken for a pathspec with magic."""
     data = "".join(f"./{path}\0" for path in paths)
     env = {"GIT_LITERAL_PATHSPECS": "0"}
-    found = repo.git(*options, "check-ignore", "--no-index", "-z", "--stdin", data=data, env=env, empty_on=(1,))
-    return {path.removeprefix("./") for path in found.split("\0")[:-1]}
+    command = ("check-ignore", "--no-index", "--verbose", "-z", "--stdin")  # git 2.25 lists negated matches in any case
+    fields = repo.git(*options, *command, data=data, env=env, empty_on=(1,)).split("\0")
+    matches = zip(fields[2::4], fields[3::4], strict=True)
+    return {path.removeprefix("./") for pattern, path in matches if not pattern.startswith("!")}
 
 
 def _folders_above(name: str) -> list[str]:
