@@ -138,6 +138,8 @@ def read_tasks(data: bytes, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_T
         if not item.is_ticked and len(item.body) > max_text:
             problem = f"starts a task of more than {max_text:,} characters, with its context"
             raise TaskFileError(item.line, problem, "commit the details as a file, and name that in the task")
+        if len(item.text) > 2 * max_text:  # it is ticked, and was never a task in any layout
+            continue
         digest = hashlib.sha256(item.words.encode()).hexdigest()[:24]
         seen[digest] += 1
         key = f"{digest}-{seen[digest]}"
