@@ -18,6 +18,7 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.reply_copies import receive_copy
 from fleettrio.core.inbound.tombstones import is_tombstone
 from fleettrio.core.model.actions import Ack, Action
+from fleettrio.core.model.delegates import ROLE
 from fleettrio.core.model.events import Arrived, DuplicateArrived
 from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.kinds import SUPPORTED_KINDS
@@ -163,8 +164,9 @@ class Dispatcher:
         return self._inbox.intake.receive(message, gid, now)
 
     def _broadcast(self, message: VerifiedEnvelope, gid: Gid, now: Now) -> list[Action]:
-        """Queue a broadcast, unless this member of the group is its sender."""
-        if gid == message.envelope.sender:
+        """Queue a broadcast, unless this member of the group is its sender, or this host left it out when sending."""
+        is_left_out = self._roster.entities[gid].role == ROLE and self._roster.is_local(message.envelope.host)
+        if gid == message.envelope.sender or is_left_out:
             return []
         return self._inbox.intake.receive(message, gid, now, is_published=True)
 

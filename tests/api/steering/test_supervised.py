@@ -92,7 +92,8 @@ def test_a_broadcast_passes_it_by(fleet, run, sender, is_older):
         assert [message.body for message in take(host, run.others[host.name])] == [b"<everybody>"]
     settle(fleet)
     views = call(fleet[sender], "wait", ids=[head.msg_id], until="delivered").messages
-    assert [(view.state, view.reason) for view in views if view.recipient == "a@box"] == [REFUSED] * is_older
+    shown = call(fleet[sender], "show", id=head.msg_id).messages
+    assert [(view.state, view.reason) for view in shown if view.recipient == "a@box"] == [REFUSED] * is_older
     assert (bool(worst_exit(views)), "<everybody>" in run.frames.read_text()) == (is_older, False)
 
 
