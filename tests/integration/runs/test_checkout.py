@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 
@@ -21,10 +22,9 @@ find . -path ./.git -prune -o -type f -exec cksum {} + -o -print | sort; ls ..
 find . -path ./.git -prune -o -exec ls -ld {} + | cut -c-10 | sort
 git status --porcelain; git for-each-ref; git stash list; git ls-files -v; cat .git/config .git/HEAD; ls .git .git/hooks
 """
-DEEP = (
-    f'{sys.executable} -c \'import os\nfor _ in range(1100): os.mkdir("deep"); os.chdir("deep")\n'
-    """open("f", "w").close()'"""
-)
+DEEP = f"""{sys.executable} -c 'import os, sys
+for _ in range(4400 // len(sys.argv[1])): os.mkdir(sys.argv[1]); os.chdir(sys.argv[1])
+open("f", "w").close()'"""
 CLEAN = {
     "nothing": ("touch a", []),
     "edits": ("echo two > a; rm src/b; echo x > new; chmod +x log", ["a", "log", "new", "src/b"]),
@@ -294,6 +294,65 @@ def test_ignored_files_are_kept_apart_from_caches_and_those_of_set_up(run, track
     assert run.checkout.save_ignored(2, run.attempt("").commit) == {}
 
 
+def kept_files(run, commit, n=1):
+    kept = run.checkout.save_ignored(n, commit)
+    return {label: run.git(f"diff --name-only {commit} {tip}").split() for label, tip in kept.items()}
+
+
+def test_folders_of_any_depth_are_reported_and_removed(run):
+    name = "d" * 200
+    snapshot = run.attempt(f"echo WORK > a; mkdir deps; cd deps; echo x > report; {DEEP} {name}")
+    assert not snapshot.unclean
+    assert kept_files(run, snapshot.commit) == {"ignored-files-incomplete": ["deps/report"]}
+    assert run.go_on(f"cd src; {DEEP} {name}").unclean
+    run.checkout.reset(run.base, warm=True)
+    assert not (run.path / "src" / name).exists()
+    run.checkout.reset(run.base)
+    sh(run.path, f"test ! -e deps; {DEEP} deep")
+    run.checkout.remove()
+    assert not run.path.exists()
+
+
+def test_uncommitted_work_in_a_worktree_beside_the_checkout_is_kept(run):
+    snapshot = run.attempt("echo two > a; git worktree add -q ../feature")
+    assert (snapshot.unclean, snapshot.side) == ("", {})
+    snapshot = run.go_on("cd ../feature; mkdir deps; echo WORK | tee src/b new deps/report")
+    assert [run.changed(tip) for tip in (snapshot.commit, *snapshot.side.values())] == [["a"], ["new", "src/b"]]
+    assert list(kept_files(run, snapshot.commit).values()) == [["deps/report"]]
+    run.checkout.reset(run.base)
+    assert os.listdir(run.path.parent) == ["one"]
+
+
+@pytest.mark.parametrize("options", ["", "--depth 1"])
+def test_only_the_work_in_an_ignored_clone_is_kept(run, source, options):
+    commit = run.attempt(
+        f"git clone -q {options} file://{source} deps/lib; git -C deps/lib checkout -q --detach"
+    ).commit
+    assert kept_files(run, commit) == {}
+    run.go_on(f"""
+    cd deps/lib; git config user.name A; git config user.email a@b.test
+    git checkout -qb fix; echo BRANCH > a; {COMMIT}; git checkout -q main
+    echo STASH > a; git stash -q; echo UNTRACKED > new; git stash -qu; echo EDIT > log
+    """)
+    assert kept_files(run, commit) == {"ignored-files": ["deps/lib/log"], "nested-commits": ["deps/lib.patch"]}
+    patch = run.git(f"show {run.checkout.save_ignored(1, commit)['nested-commits']}:deps/lib.patch")
+    assert set(re.findall(r"(?m)^\+(\w+)", patch)) == {"BRANCH", "STASH", "UNTRACKED"}
+
+
+def test_build_output_is_not_reported_but_stays_on_the_host(run):
+    tick = "sleep 0.02"  # the times of files are coarse
+    setup = f"{tick}; mkdir -p deps/dist; cat a > deps/lib.js; {tick}"
+    checker = run.repository.checkout("check")
+    checker.reset(run.base)
+    sh(checker.path, setup)
+    with checker.checking():
+        sh(checker.path, f"{tick}; touch deps/results")
+    script = f"echo two > a; {setup}; cd deps; echo two | tee results dist/app-1f3.js dist/report.md; cp /bin/sh app"
+    commit = run.attempt(f"{tick}; {script}", setup=setup).commit
+    assert kept_files(run, commit) == {"ignored-files": ["deps/dist/report.md"]}
+    assert run.changed("refs/kept/build-output-1") == ["a", "deps/app", "deps/dist/app-1f3.js", "deps/lib.js"]
+
+
 def test_ignored_secrets_are_kept_apart_from_other_ignored_files(run):
     run.repository.include({"deps/settings": (0o600, b"KEY=placeholder-123\n")})
     run.attempt("")
@@ -302,8 +361,7 @@ def test_ignored_secrets_are_kept_apart_from_other_ignored_files(run):
     truncate -s 1048570 log; cat settings >> log; echo DEBUG=1 > settings
     """
     commit = run.go_on(script).commit
-    kept = run.checkout.save_ignored(1, commit)
-    assert {label: run.git(f"diff --name-only {commit} {tip}").split() for label, tip in kept.items()} == {
+    assert kept_files(run, commit) == {
         "ignored-files": ["deps/report"],
         "secrets": ["deps/log", "deps/prod.tfvars", "deps/settings"],
     }
@@ -385,3 +443,16 @@ def test_submodules_filtered_files_and_tracked_caches_survive(tmp_path, source):
     snapshot = attempt_without_trace(run, "echo WORK > src/sub/a")
     assert snapshot.unclean
     assert run.has("WORK", *snapshot.side.values())
+
+
+@pytest.mark.parametrize("ignore", ["none", "dirty"])
+def test_a_submodule_is_judged_as_git_status_would_and_its_edits_are_kept(tmp_path, source, ignore):
+    git = "git -c protocol.file.allow=always"
+    extra = f"{git} submodule add -q {source} sub; git config -f .gitmodules submodule.sub.ignore {ignore}; git add -A"
+    run = RunRepository(tmp_path / "a: run", make_source(tmp_path / "source", extra))
+    snapshot = run.attempt(f"echo two > a; {git} submodule update -q --init; mkdir sub/deps; touch sub/deps/lib.o")
+    assert (snapshot.unclean, snapshot.side, kept_files(run, snapshot.commit)) == ("", {}, {})
+    snapshot = run.go_on("touch sub/lib.o; echo WORK > sub/a")
+    assert bool(snapshot.unclean) == (ignore == "none")
+    assert kept_files(run, snapshot.commit) == {"ignored-files": ["sub", "sub/a"]}
+    assert run.go_on(f"git -C sub {AUTHOR} commit -qam own").unclean

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import fcntl
+import functools
 import json
 import os
 import re
@@ -23,13 +24,13 @@ from fleettrio._util.files import locked, make_folder, sync_files
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.cleaning import Layout, check_out
 from fleettrio.runs.git.command import Git, GitError, lines
-from fleettrio.runs.git.history import linked_worktrees
+from fleettrio.runs.git.git_folders import linked_worktrees
 from fleettrio.runs.git.ignored_files import IgnoredFiles
+from fleettrio.runs.git.listing import Listing, submodules_of
 from fleettrio.runs.git.objects import Objects, write_durably
 from fleettrio.runs.git.secrets import BASE, Secrets, load_secrets
-from fleettrio.runs.git.snapshots import Snapshot, Snapshotter, Start, folders_of
+from fleettrio.runs.git.snapshots import Snapshot, Snapshotter, Start
 from fleettrio.runs.git.worktree_files import (
-    Listing,
     changed_files,
     delete,
     digest,
@@ -94,9 +95,10 @@ class Checkout:
         with self._locked() as git:
             start = self._load()
             if self._is_usable(start):
-                listing = Listing(git, folders_of(git, start.tree)[1], linked_worktrees(self.path))
+                listing = Listing(git, start.submodules, linked_worktrees(self.path), self.path)
                 names = listing.changed.union(listing.nested, listing.unreadable).difference(start.conflicts)
                 start.prepared = {name: digest(self.path, name) for name in names}
+                start.repositories = sorted({folder.rstrip("/") for folder in listing.nested.values()})
                 self._exclude({*listing.changed, *listing.nested.values()})
                 sync_files([self._index])
                 write_durably(self._record, _encoded(start))
@@ -116,17 +118,24 @@ class Checkout:
             if not self._is_usable(start):
                 return {}
             since_ns = self._record.stat().st_mtime_ns
-            scratch = git.using(GIT_INDEX_FILE=f"{self._index}.snapshot")
-            return self._ignored.save(scratch, since_ns, n, commit, self._secrets(), has_changes=commit != start.commit)
+            scratch = git.using(GIT_INDEX_FILE=f"{self._index}.ignored")
+            save = functools.partial(self._ignored.save, n=n, parent=commit, has_changes=commit != start.commit)
+            kept = save(scratch, since_ns, [*start.submodules, *start.repositories])
+            outside = (name for name in linked_worktrees(self.path) if name.startswith("../"))
+            for number, name in enumerate(outside, 1):
+                more = save(scratch.using(GIT_WORK_TREE=(self.path / name).resolve()), since_ns, [])
+                kept |= {f"{label}-worktree-{number}": tip for label, tip in more.items()}
+            return kept
 
     @contextlib.contextmanager
     def checking(self) -> Iterator[None]:
-        """Record the ignored files that are written during the block as those of the check."""
+        """Record the ignored files that are written during the block as the check's, and earlier ones as set-up's."""
         os.utime(self._record)
         yield
         with self._locked() as git:
-            if self._is_usable(self._load()):
-                self._ignored.note_check(git, self._record.stat().st_mtime_ns)
+            if self._is_usable(start := self._load()):
+                checked_ns = self._record.stat().st_mtime_ns
+                self._ignored.note_check(git, start.reset_ns, checked_ns, list(start.submodules))
 
     def modified(self) -> list[str]:
         """Return the tracked files that differ from those of the last reset."""
@@ -244,7 +253,6 @@ class Checkout:
                 delete(self.path / name)
         layout = Layout(git, start.commit)
         start.attributes = layout.attributes | ({"": start.merge} if start.merge else {})
-        start.submodules = layout.submodules
         check_out(git, layout, previous.reset_ns if previous.attributes == start.attributes else 0, warm=warm)
         self._objects.lend(self.path, start.commit)
         index = shutil.copy2(self._index, self.path / ".git/index")  # git compares its time with those of the files
@@ -256,6 +264,7 @@ class Checkout:
             start.conflicts = {name: (self.path / name).lstat().st_mtime_ns for name in present}
         start.reset_ns = os.stat(index).st_ctime_ns
         start.tree = git("write-tree") if start.merge else git("rev-parse", f"{start.commit}^{{tree}}")
+        start.submodules = submodules_of(git, start.tree) if start.merge else layout.submodules
         with locked(self._include):
             names = files_below(self._include)
             for name in names:

@@ -7,50 +7,18 @@ its index.
 from __future__ import annotations
 
 import contextlib
-import os
 import re
 import stat
 import tempfile
 from collections.abc import Collection
 from pathlib import Path
 
-from fleettrio._util.files import read_regular
 from fleettrio.runs.git.command import Change, Git, GitError, lines
+from fleettrio.runs.git.git_folders import ID, head_of, logged, refs_of, text_of
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.worktree_files import files_below, mode_of
 
-__all__ = ("History", "linked_worktrees")
-
-_ID = r"(?:[0-9a-f]{64}|[0-9a-f]{40})\b"
-
-
-def _text(path: Path) -> str:
-    try:
-        return os.fsdecode(read_regular(path, 2**24)).replace("\0", "").strip()
-    except OSError:
-        return ""
-
-
-def git_folder(top: Path) -> Path:
-    """Return the git directory of a worktree, to which its `.git` may be only a pointer."""
-    pointer = _text(top / ".git")
-    return Path(os.path.realpath(top / pointer.removeprefix("gitdir: "))) if pointer else top / ".git"
-
-
-def linked_worktrees(top: Path) -> dict[str, Path]:
-    """Map the folders that `git worktree add` has created, relative to the checkout, to their git directories.
-
-    A folder must point back to its record, which otherwise could name any folder of the host.
-    """
-    if not stat.S_ISDIR(mode_of(top, ".git/worktrees")):
-        return {}
-    top = top.resolve()
-    found = {}
-    for record in (top / ".git/worktrees").glob("*"):
-        folder = Path(os.path.realpath(record / _text(record / "gitdir"))).parent
-        if git_folder(folder) == record and not top.is_relative_to(folder):
-            found[os.path.relpath(folder, top)] = record
-    return found
+__all__ = ("History",)
 
 
 class History:
@@ -61,25 +29,28 @@ class History:
         self._scratch = objects.path
         self._folder = folder = git.cwd / ".git"
         self._borrowing = git.using(GIT_ALTERNATE_OBJECT_DIRECTORIES=".git/objects")
-        self._known = {*given, *re.findall(rf"(?m)^{_ID}", _text(objects.shared_refs))}
-        refs = {name: tip for tip, name in re.findall(rf"(?m)^({_ID}) (.+)", _text(folder / "packed-refs"))}
-        refs |= {f"refs/{name}": _text(folder / "refs" / name) for name in files_below(folder / "refs")}
-        head = _text(folder / "HEAD")
-        head = refs.get(head.removeprefix("ref: "), head)
-        merging = _text(folder / "MERGE_HEAD").split()
+        self._known = {*given, *re.findall(rf"(?m)^{ID}", text_of(objects.shared_refs))}
+        self._refs = refs = refs_of(folder)
+        head = head_of(folder, refs)
+        merging = text_of(folder / "MERGE_HEAD").split()
         names = {tip: ref.split("/", 2)[-1] for ref, tip in refs.items() if not ref.startswith("refs/remotes/")}
         names |= dict.fromkeys(self._logged("logs/refs/stash"), "stash")
         linked = (name for name in files_below(folder / "worktrees") if name.endswith("logs/HEAD"))
         logs = ("logs/HEAD", *(f"worktrees/{name}" for name in linked))
-        stashed = (_text(folder / name) for name in ("MERGE_AUTOSTASH", "rebase-merge/autostash"))
+        stashed = (text_of(folder / name) for name in ("MERGE_AUTOSTASH", "rebase-merge/autostash"))
         tips = {head, *merging, *names, *stashed, *(tip for log in logs for tip in self._logged(log))}
-        self._new = self._fetch(sorted(tip for tip in tips - self._known if re.fullmatch(_ID, tip)))
+        self._new = self._fetch(sorted(tip for tip in tips - self._known if re.fullmatch(ID, tip)))
         self._names = {self._new[tip]: name for tip, name in names.items() if tip in self._new}
-        usable = {*self._known, *self._new.values()}
-        self.head = head if head in usable else ""
+        self._usable = {*self._known, *self._new.values()}
+        self.head = self.head_in(folder)
         """Empty if it cannot be read."""
-        self.merging = [commit for commit in merging if commit in usable]
+        self.merging = [commit for commit in merging if commit in self._usable]
         self.is_rebasing = any(mode_of(folder, name) for name in ("rebase-merge", "rebase-apply", "sequencer"))
+
+    def head_in(self, folder: Path) -> str:
+        """Return the commit of the worktree with this git directory, or "" if it cannot be read."""
+        head = head_of(folder, self._refs)
+        return head if head in self._usable else ""
 
     def staged(self, tree: str) -> tuple[list[Change], list[str]]:
         """Return how the agent's index differs from `tree`, and the conflicts that it has marked as resolved."""
@@ -109,7 +80,7 @@ class History:
         return {tip: self._names.get(tip, "") for tip, *_ in rows if tip in self._names or tip not in parents}
 
     def _logged(self, log: str) -> list[str]:
-        return re.findall(rf"(?m)^{_ID} ({_ID})", _text(self._folder / log))
+        return [tip for tip, _ in logged(self._folder / log)]
 
     def _fetch(self, tips: list[str]) -> dict[str, str]:
         """Copy the tips whose history is complete and valid, and map them to their commits."""

@@ -1,11 +1,15 @@
 """Keep the ignored files that a task has written, without a copy of the build output for every task.
 
-Apart from caches, a file is left out only if the check or another task has written the same path, and either the
-contents are the same, or it is no document and shows two of these signs that it can be made again:
+Caches are left out, and so are the files that a nested repository has committed: its own commits are kept as patches.
+Any other file is left out only if set-up, the check or another task has written the same path, and either the contents
+are the same, or it is no document and shows two of these signs that it can be made again:
 
 1. The check writes it.
 2. It looks like build output or a log.
 3. The task changed tracked files, which explains other contents.
+
+A file with two signs that nobody else has written is most likely build output too, and so is one with one sign that
+set-up writes. These are not reported, but stay on the host as `refs/kept/build-output-TASK`.
 
 Likely secrets get a commit of their own, so that nobody merges one together with a report.
 """
@@ -13,27 +17,32 @@ Likely secrets get a commit of their own, so that nobody merges one together wit
 from __future__ import annotations
 
 import contextlib
+import errno
 import fnmatch
+import hashlib
 import itertools
 import json
+import os
 import re
 import stat
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from fleettrio._util.files import locked
 from fleettrio._util.git import CACHE_MARKS, CACHES
 from fleettrio.attachments.likely_secrets import OVERLAP, by_content, by_name
 from fleettrio.attachments.omissions import name_list
-from fleettrio.runs.git.command import Git
-from fleettrio.runs.git.objects import Objects, write_durably
-from fleettrio.runs.git.secrets import Secrets
-from fleettrio.runs.git.worktree_files import digest, mode_of, permit, stage
+from fleettrio.runs.git.command import Git, GitError
+from fleettrio.runs.git.nested_repositories import NestedRepository
+from fleettrio.runs.git.objects import Objects
+from fleettrio.runs.git.secrets import Secrets, load_secrets
+from fleettrio.runs.git.worktree_files import delete, digest, mode_of, permit, stage
 
 __all__ = ("IgnoredFiles",)
 
 _CHECK = 0
-"""Stands for the check among the numbers of tasks."""
+_SETUP = -1
+"""These two stand among the numbers of tasks."""
 _SMALL_BYTES = 4 * 2**20
 """Files beyond this total get a commit of their own, so that they cannot keep the others from being fetched."""
 _INTERMEDIATE = (
@@ -41,31 +50,77 @@ _INTERMEDIATE = (
     *(".next", ".nuxt", ".svelte-kit", ".angular", ".zig-cache", "CMakeFiles", "*.o", "*.class", "*.tsbuildinfo"),
 )
 _SKIPPED = re.compile("|".join(map(fnmatch.translate, (*CACHES, *_INTERMEDIATE))))
-_BUILT = re.compile(r"(^|/)([._]?build|cmake-build-\w+|dist|target|bin|obj|coverage|htmlcov)/|\.(log|jar|map)$")
+_BUILT = re.compile(
+    r"""(^|/)([._]?build|cmake-build-\w+|dist|target|bin|obj|\.deps|\.libs|coverage|htmlcov|test-results)/
+    | \.(log|jar|map|d|d\.ts|lo|la|gcda|gcno|gcov|profraw|whl)$ | (^|/)(coverage\.xml|junit\.xml|lcov\.info)$""",
+    re.VERBOSE,
+)
 _PROGRAM_STARTS = (b"\x7fELF", b"\xcf\xfa\xed\xfe", b"!<arch>\n")
 _DOCUMENTS = (".md", ".pdf", ".docx", ".xlsx", ".csv", ".tsv", ".jsonl", ".parquet", ".ipynb", ".patch")
 
 
-def _written_since(git: Git, since_ns: int) -> dict[str, int]:
-    """Return the size of each ignored file or unreadable folder that was written since then, apart from caches."""
-    sizes = {}
-    pending = git.fields("ls-files", "--others", "--ignored", "--exclude-standard", "--directory")
-    while pending:
-        name = pending.pop().rstrip("/")
-        path = git.cwd / name
-        if any(map(_SKIPPED.match, name.split("/"))) or _is_in_cache(git.cwd, name):
-            continue
-        with contextlib.suppress(FileNotFoundError, PermissionError):
-            status = path.lstat()
-            if stat.S_ISDIR(status.st_mode) and permit(path):
-                pending += (f"{name}/{child.name}" for child in path.iterdir())
-            elif stat.S_IFMT(status.st_mode) in (stat.S_IFREG, stat.S_IFDIR) and status.st_ctime_ns > since_ns:
-                sizes[name] = status.st_size
-    return sizes
+class _Written:
+    """What was written after `since_ns` to the ignored paths of a worktree and to `repositories`, apart from caches."""
+
+    def __init__(self, git: Git, since_ns: int, repositories: Collection[str]) -> None:
+        self._git = git
+        self._since_ns = since_ns
+        self.files: dict[str, os.stat_result] = {}
+        """The files, and any unreadable folders."""
+        self.omitted: set[str] = set()
+        self.patch_folder = Path(f"{git.env['GIT_INDEX_FILE']}.patches")
+        self.patches: list[str] = []
+        """The files in `patch_folder` that hold the commits of nested repositories."""
+        delete(self.patch_folder)
+        ignored = git.fields("ls-files", "--others", "--ignored", "--exclude-standard", "--directory")
+        paths = {*(name.rstrip("/") for name in ignored), *(name for name in repositories if mode_of(git.cwd, name))}
+        for name in self._walk([name for name in paths if not _is_cached(git.cwd, name)]):
+            self._read_repository(name)
+
+    def _walk(self, pending: list[str]) -> list[str]:
+        """Collect the files at or below these paths, and return the repositories among them."""
+        repositories = set()
+        while pending:
+            name = pending.pop()
+            path = self._git.cwd / name
+            try:
+                status = path.lstat()
+                if stat.S_ISDIR(status.st_mode) and permit(path):
+                    children = os.listdir(path)
+                    if set(CACHE_MARKS).isdisjoint(children):
+                        pending += (f"{name}/{child}" for child in children if not _SKIPPED.match(child))
+                        repositories.update([name] * (".git" in children))
+                elif (
+                    stat.S_IFMT(status.st_mode) in (stat.S_IFREG, stat.S_IFDIR) and status.st_ctime_ns > self._since_ns
+                ):
+                    self.files[name] = status
+            except (FileNotFoundError, PermissionError):
+                pass
+            except OSError as error:
+                if error.errno != errno.ENAMETOOLONG:
+                    raise
+                self.omitted.add(name)
+        return sorted(repositories)
+
+    def _read_repository(self, name: str) -> None:
+        repository = NestedRepository(self._git, name, self._git.cwd)
+        patch = f"{name}.patch"
+        try:
+            self.patches += [patch] * repository.export(self.patch_folder / patch, self._since_ns)
+        except (GitError, OSError) as error:
+            if isinstance(error, OSError) and error.errno != errno.ENAMETOOLONG:
+                raise
+            self.omitted.add(f"{name}/.git")
+        else:
+            if any(file.startswith(f"{name}/") for file in self.files):
+                for file in repository.committed_files():
+                    self.files.pop(f"{name}/{file}", None)
 
 
-def _is_in_cache(top: Path, name: str) -> bool:
-    """Look at the parent, because git lists each entry of a cache that has its own `.gitignore`."""
+def _is_cached(top: Path, name: str) -> bool:
+    """Also look at the parent, because git lists each entry of a cache that has its own `.gitignore`."""
+    if any(map(_SKIPPED.match, name.split("/"))):
+        return True
     return "/" in name and any(mode_of((top / name).with_name(mark)) for mark in CACHE_MARKS)
 
 
@@ -77,51 +132,88 @@ class IgnoredFiles:
         self._include = folder / "include"
         self._objects = objects
 
-    def note_check(self, git: Git, since_ns: int) -> None:
-        """Record what the check has written in a checkout that no agent uses."""
-        if names := _written_since(git, since_ns):
-            with self._writers() as writers:
-                for name in names:
-                    if name not in writers or writers[name][0] != _CHECK:
-                        writers[name] = (_CHECK, digest(git.cwd, name))
+    def note_check(self, git: Git, reset_ns: int, check_ns: int, repositories: Collection[str]) -> None:
+        """Record what set-up, and after `check_ns` the check, have written in a checkout that no agent uses."""
+        written = _Written(git, reset_ns, repositories)
+        with self._writers() as writers:
+            for name, status in written.files.items():
+                writer = _CHECK if status.st_ctime_ns > check_ns else _SETUP
+                if name not in writers or writers[name][0] not in (writer, _CHECK):
+                    writers[name] = (writer, digest(git.cwd, name))
+            for name in written.patches:
+                writers[name] = (_CHECK, _patch_digest(written.patch_folder / name))
 
     def save(
-        self, git: Git, since_ns: int, n: int, parent: str, secrets: Secrets, *, has_changes: bool
+        self, git: Git, since_ns: int, repositories: Collection[str], *, n: int, parent: str, has_changes: bool
     ) -> dict[str, str]:
         """Commit the files of task `n` on top of `parent`, and return the commits by label. This replaces the index."""
         git("read-tree", parent)
-        if not (sizes := _written_since(git, since_ns)):
-            return {}
+        written = _Written(git, since_ns, repositories)
+        names = []
+        built = []
         with self._writers() as writers:
-            names = []
-            for name in sorted(sizes, key=lambda name: (sizes[name], name)):
+            for name in sorted(written.files, key=lambda name: (written.files[name].st_size, name)):
                 contents = digest(git.cwd, name)
+                if mode_of(self._include, name):
+                    names += [name] * (contents != digest(self._include, name))
+                    continue
                 writer, known = writers.setdefault(name, (n, contents))
-                signs = (writer == _CHECK) + _looks_built(git.cwd, name) + has_changes
-                is_repeat = writer != n and (contents == known or (signs >= 2 and not name.endswith(_DOCUMENTS)))
-                if not is_repeat and contents != digest(self._include, name):
-                    names.append(name)
-            private = {name for name in names if mode_of(self._include, name) or _has_secret(git.cwd, name, secrets)}
-            names = [name for name in names if name not in private]
-            count = sum(total <= _SMALL_BYTES for total in itertools.accumulate(sizes[name] for name in names))
-            parts = {"ignored-files": names[:count], "large-ignored-files": names[count:], "secrets": sorted(private)}
-            return dict(self._commit(git, parent, label, part) for label, part in parts.items() if part)
+                is_document = name.endswith(_DOCUMENTS)
+                signs = 0 if is_document else (writer == _CHECK) + _looks_built(git.cwd, name) + has_changes
+                if writer == n or (contents != known and signs < 2):
+                    (built if signs + (writer == _SETUP) >= 2 else names).append(name)
+            patches = [
+                name
+                for name in written.patches
+                if name not in writers or writers[name][1] != _patch_digest(written.patch_folder / name)
+            ]
+        if built:
+            self._objects.keep(self._commit(git, parent, "", built, set())[1], f"build-output-{n}")
+        secrets = load_secrets(self._include, self._objects.git)
+        private = {name for name in names if mode_of(self._include, name) or _has_secret(git.cwd, name, secrets)}
+        names = [name for name in names if name not in private]
+        totals = itertools.accumulate(written.files[name].st_size for name in names)
+        count = sum(total <= _SMALL_BYTES for total in totals)
+        kept = []
+        if count or written.omitted:
+            kept.append(self._commit(git, parent, "ignored-files", names[:count], written.omitted))
+        parts = {"large-ignored-files": names[count:], "secrets": sorted(private)}
+        kept += (self._commit(git, parent, label, part, set()) for label, part in parts.items() if part)
+        if patches:
+            is_private = any(_has_secret(written.patch_folder, name, secrets) for name in patches)
+            label = "secrets-nested-commits" if is_private else "nested-commits"
+            kept.append(self._commit(git.using(GIT_WORK_TREE=written.patch_folder), parent, label, patches, set()))
+        return dict(kept)
 
-    def _commit(self, git: Git, parent: str, label: str, names: list[str]) -> tuple[str, str]:
+    def _commit(self, git: Git, parent: str, label: str, names: list[str], omitted: set[str]) -> tuple[str, str]:
         git("read-tree", parent)
         message = "Keep the task's ignored files"
-        if omitted := stage(git, names).union(name for name in names if not permit(git.cwd / name)):
+        if omitted := omitted.union(stage(git, names), (name for name in names if not permit(git.cwd / name))):
             label += "-incomplete"
             message += f"\n\ngit cannot read or store: {name_list(omitted)}"
         return label, self._objects.commit(git("write-tree"), [parent], message)
 
     @contextlib.contextmanager
     def _writers(self) -> Iterator[dict[str, tuple[int, str]]]:
-        """Edit the record, which maps each path to the check or else its first task, and to that version's digest."""
+        """Edit the record, which maps each path to the check, set-up or its first task, and to that digest."""
         with locked(self._record.parent):
-            writers = json.loads(self._record.read_bytes()) if self._record.exists() else {}
+            try:
+                writers = json.loads(self._record.read_bytes())
+            except (FileNotFoundError, ValueError):
+                writers = {}
+            before = dict(writers)
             yield writers
-            write_durably(self._record, json.dumps(writers).encode())
+            if writers != before:
+                self._record.write_text(json.dumps(writers))
+
+
+def _patch_digest(patch: Path) -> str:
+    """Return a value that does not depend on when the commits were made."""
+    hashed = hashlib.sha256()
+    with patch.open("rb") as file:
+        for line in file:
+            hashed.update(b"" if line.startswith((b"From ", b"Date: ")) else line)
+    return hashed.hexdigest()[:32]
 
 
 def _has_secret(top: Path, name: str, secrets: Secrets) -> bool:

@@ -17,12 +17,14 @@ import msgspec
 from fleettrio.attachments.omissions import name_list
 from fleettrio.attachments.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Change, Git, lines, terminated
-from fleettrio.runs.git.history import History, linked_worktrees
+from fleettrio.runs.git.git_folders import linked_worktrees
+from fleettrio.runs.git.history import History
+from fleettrio.runs.git.listing import Listing, submodules_of
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.secrets import Secrets
-from fleettrio.runs.git.worktree_files import Listing, digest, mode_of, stage
+from fleettrio.runs.git.worktree_files import digest, mode_of, stage
 
-__all__ = ("Snapshot", "Snapshotter", "Start", "folders_of")
+__all__ = ("Snapshot", "Snapshotter", "Start")
 
 _NEEDED_FILTER = re.compile(r"lfs|(git-?)?age\w*|.*(crypt|gpg|secret|sops|vault).*")
 _UNREADABLE = "git cannot read or store these paths: {}. Correct their permissions, names or encoding, or delete them."
@@ -63,6 +65,8 @@ class Start(msgspec.Struct):
     """The digest of each path that set-up changed."""
     submodules: dict[str, str] = {}
     """The commit of each submodule."""
+    repositories: list[str] = []
+    """The nested repositories that set-up created, unless they are ignored."""
     attributes: dict[str, str] = {}
     """The versions of the `.gitattributes` with which the files were written."""
     mode: int = 0
@@ -81,12 +85,6 @@ class Snapshot(msgspec.Struct):
     """Other commits, by labels that are fit for a ref name."""
 
 
-def folders_of(git: Git, tree: str) -> tuple[list[str], list[str]]:
-    """Return the folders of a tree, parents first, and those of them that are submodules."""
-    entries = [entry.split("\t", 1) for entry in git.fields("ls-tree", "-r", "-d", tree)]
-    return [name for _, name in entries], [name for kind, name in entries if kind.startswith(SUBMODULE)]
-
-
 class Snapshotter:
     """Takes one snapshot of the worktree of `git`, whose index holds `start.tree` and stays unchanged."""
 
@@ -99,6 +97,7 @@ class Snapshotter:
         self._secrets = secrets
         self._given = [commit for commit in (start.commit, start.merge) if commit]
         self._history = History(objects, git, self._given)
+        self._linked = linked_worktrees(git.cwd)
         self._problems = [_REBASING] * self._history.is_rebasing
         self._side: dict[str, str] = {}
         """The name of each commit that is kept beside the result."""
@@ -122,9 +121,12 @@ class Snapshotter:
             self._side[commit] = "unclean"
             commit = self._rebuild(tree, [one for one in changes if one.path in withheld], lost, message)
 
+        for name in self._linked:
+            if name.startswith("../"):
+                self._set_worktree_aside(name, message)
         elsewhere = self._history.side_work([commit, *self._side])
         if not changes:
-            self._report(_ELSEWHERE, {*elsewhere.values(), *linked_worktrees(self._git.cwd)} - {""})
+            self._report(_ELSEWHERE, {*elsewhere.values(), *self._linked} - {""})
             commit = self._without_empty_history(commit)
         self._side |= elsewhere
         self._keep_side_work()
@@ -149,6 +151,18 @@ class Snapshotter:
         stage(self._git, {*nested, *folders})
         commit = self._commit(self._git("write-tree"), [parent], message)
         self._side[commit] = "nested-repository"
+
+    def _set_worktree_aside(self, name: str, message: str) -> None:
+        """Commit the uncommitted work of a linked worktree outside the checkout as side work."""
+        head = self._history.head_in(self._linked[name]) or self._start.commit
+        folder = (self._git.cwd / name).resolve()
+        git = self._git.using(GIT_WORK_TREE=folder, GIT_INDEX_FILE=f"{self._git.env['GIT_INDEX_FILE']}.linked")
+        git("read-tree", head)
+        listing = Listing(git, submodules_of(git, head), (), folder)
+        unstored = stage(git, listing.changed.union(listing.nested)) | listing.unreadable
+        self._report(_UNREADABLE, [f"{name}/{path}" for path in unstored])
+        if (commit := self._commit(git("write-tree"), [head], message)) != head:
+            self._side[commit] = "worktree"
 
     def _rebuild(self, tree: str, withheld: list[Change], lost: list[str], message: str) -> str:
         """Commit `tree` directly on the start, without the withheld changes and the agent's own commits."""
@@ -195,7 +209,8 @@ class Snapshotter:
             for change in copied:
                 prepared.pop(change.path, None)
         added = {one.path for one in staged if one.status == "A" and one.mode != SUBMODULE}
-        listing = Listing(git, folders_of(git, origin)[1], linked_worktrees(git.cwd))
+        submodules = {name: self._start.submodules.get(name, "") for name in submodules_of(git, origin)}
+        listing = Listing(git, submodules, self._linked, git.cwd)
 
         def is_work(name: str) -> bool:
             return name not in self._start.included and (

@@ -1,4 +1,4 @@
-"""List, stage and delete the files of a checkout, in whatever state an agent has left them."""
+"""Read, stage and delete the files of a checkout, in whatever state an agent has left them."""
 
 from __future__ import annotations
 
@@ -7,13 +7,23 @@ import errno
 import hashlib
 import os
 import stat
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 
 from fleettrio._util.files import remove_tree
 from fleettrio.runs.git.command import Git, GitError, terminated
 
-__all__ = ("Listing", "changed_files", "delete", "digest", "files_below", "large_files", "mode_of", "permit", "stage")
+__all__ = (
+    "changed_files",
+    "delete",
+    "digest",
+    "files_below",
+    "is_too_long",
+    "large_files",
+    "mode_of",
+    "permit",
+    "stage",
+)
 
 
 def mode_of(top: Path, name: str = "") -> int:
@@ -27,6 +37,15 @@ def mode_of(top: Path, name: str = "") -> int:
         return os.lstat(path).st_mode
     except OSError:
         return 0
+
+
+def is_too_long(path: Path) -> bool:
+    """Return whether the system refuses this path for its length, so that it looks as if it were missing."""
+    try:
+        os.lstat(path)
+    except OSError as error:
+        return error.errno == errno.ENAMETOOLONG
+    return False
 
 
 def permit(path: Path) -> bool:
@@ -90,39 +109,6 @@ def digest(top: Path, name: str) -> str:
         return f"{mode & stat.S_IXUSR} {hashlib.file_digest(file, 'sha256').hexdigest()[:32]}"
 
 
-class Listing:
-    """The paths in which the worktree of `git` differs from its index, apart from ignored ones."""
-
-    def __init__(self, git: Git, submodules: Collection[str], linked: Iterable[str]) -> None:
-        self.unreadable: set[str] = set()
-        others = self._untracked(git, "")
-        self.changed = {name for name in others if not name.endswith("/")}
-        self.changed.update(changed_files(git))
-        present = [name for name in (*submodules, *linked) if stat.S_ISDIR(mode_of(git.cwd, name))]
-        self.changed.update(set(submodules).difference(present))
-        folders = [*(name for name in others if name.endswith("/")), *(f"{name}/" for name in present)]
-        self.nested = {name: folder for folder in folders for name in self._inside(git, folder)}
-        """Maps each file in a nested repository or a submodule to that folder."""
-
-    def _inside(self, git: Git, folder: str) -> Iterator[str]:
-        if not permit(git.cwd / folder):
-            self.unreadable.add(folder)
-            return
-        inner = git.using(GIT_WORK_TREE=git.cwd / folder, GIT_INDEX_FILE=f"{git.env['GIT_INDEX_FILE']}.none")
-        for name in self._untracked(inner, folder):
-            yield from self._inside(git, folder + name) if name.endswith("/") else [folder + name]
-
-    def _untracked(self, git: Git, prefix: str) -> list[str]:
-        command = ("ls-files", "-z", "--others", "--exclude-standard")
-        result = git.run(*command)
-        if os.strerror(errno.EACCES).encode() in result.stderr:  # git only warns, and omits the folder
-            paths = (Path(parent, name) for parent, folders, files in os.walk(git.cwd) for name in folders + files)
-            closed = [str(path.relative_to(git.cwd)) for path in paths if not permit(path)]
-            result = git.run(*command)
-            self.unreadable.update(prefix + name for name in closed if os.fsencode(f"'{name}/'") in result.stderr)
-        return os.fsdecode(result.stdout).split("\0")[:-1]
-
-
 def stage(git: Git, paths: Iterable[str]) -> set[str]:
     """Update the index from the worktree for these paths, and return those that cannot be stored."""
     paths = set(paths)
@@ -130,7 +116,8 @@ def stage(git: Git, paths: Iterable[str]) -> set[str]:
     if paths - files:
         git("update-index", "--force-remove", "-z", "--stdin", data=terminated(paths - files))
     readable = sorted(name for name in files if permit(git.cwd / name))
-    return files.difference(readable) | _add(git, readable)
+    too_long = {name for name in paths - files if is_too_long(git.cwd / name)}
+    return files.difference(readable) | too_long | _add(git, readable)
 
 
 def _add(git: Git, files: list[str]) -> set[str]:
