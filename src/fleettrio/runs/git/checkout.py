@@ -10,6 +10,7 @@ import contextlib
 import dataclasses
 import fcntl
 import functools
+import hashlib
 import json
 import os
 import re
@@ -23,13 +24,13 @@ import msgspec
 from fleettrio._util.files import locked, make_folder, sync_files
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.cleaning import Layout, check_out
-from fleettrio.runs.git.command import Git, GitError, lines
+from fleettrio.runs.git.command import Git, GitError
 from fleettrio.runs.git.git_folders import linked_worktrees
 from fleettrio.runs.git.ignored_files import IgnoredFiles
 from fleettrio.runs.git.listing import Listing, submodules_of
 from fleettrio.runs.git.objects import Objects, write_durably
 from fleettrio.runs.git.secrets import BASE, Secrets, load_secrets
-from fleettrio.runs.git.snapshots import Snapshot, Snapshotter, Start
+from fleettrio.runs.git.snapshots import LastSnapshot, Snapshot, Snapshotter, Start
 from fleettrio.runs.git.worktree_files import (
     changed_files,
     delete,
@@ -43,6 +44,7 @@ from fleettrio.runs.git.worktree_files import (
 
 __all__ = ("Checkout", "DamagedCheckout", "Snapshot", "begin_merge")
 
+_SHA1_DIGITS = 40
 _MISSING = "The working directory has been deleted or replaced, so none of your work can be found."
 
 
@@ -63,6 +65,12 @@ def _encoded(start: Start) -> bytes:
     return json.dumps(msgspec.structs.asdict(start)).encode()  # paths need not be UTF-8
 
 
+def _blob_id(data: bytes, commit: str) -> str:
+    """Return the id that `data` would have in the repository of `commit`, or "" if it is empty."""
+    algorithm = "sha1" if len(commit) == _SHA1_DIGITS else "sha256"
+    return hashlib.new(algorithm, b"blob %d\0%b" % (len(data), data), usedforsecurity=False).hexdigest() if data else ""
+
+
 class Checkout:
     """One checkout of the run in `folder`. Each method can be repeated after a failure or a kill."""
 
@@ -75,6 +83,7 @@ class Checkout:
         self._private = folder / "indexes" / name
         self._index = self._private / "index"
         self._record = self._private / "start.json"
+        self._last = LastSnapshot()
 
     def reset(self, commit: str, merge: str = "", *, warm: bool = False) -> None:
         """Make it a fresh clone of `commit` with the included files. With `warm`, keep its ignored files.
@@ -109,7 +118,7 @@ class Checkout:
             start = self._load()
             if not self._is_usable(start):
                 return Snapshot(start.commit, _MISSING)
-            return Snapshotter(self._objects, git, start, self._secrets()).take(message)
+            return Snapshotter(self._objects, git, start, self._secrets()).take(message, self._last)
 
     def save_ignored(self, n: int, commit: str) -> dict[str, str]:
         """Store the ignored files that task `n` wrote beside its snapshot `commit`. Return their commits by label."""
@@ -263,16 +272,13 @@ class Checkout:
             present = (name for name in conflicts if mode_of(self.path, name))
             start.conflicts = {name: (self.path / name).lstat().st_mtime_ns for name in present}
         start.reset_ns = os.stat(index).st_ctime_ns
-        start.tree = git("write-tree") if start.merge else git("rev-parse", f"{start.commit}^{{tree}}")
+        start.tree = git("write-tree") if start.merge else start.commit
         start.submodules = submodules_of(git, start.tree) if start.merge else layout.submodules
         with locked(self._include):
             names = files_below(self._include)
             for name in names:
                 self._copy_included(name)
-        files = [name for name in names if (self.path / name).stat().st_size]
-        paths = lines(f"./{name}" for name in files)
-        blobs = git("hash-object", "--no-filters", "--stdin-paths", data=paths).split() if files else []
-        start.included = dict.fromkeys(names, "") | dict(zip(files, blobs, strict=True))
+        start.included = {name: _blob_id((self.path / name).read_bytes(), start.commit) for name in names}
         self._exclude(names)
 
     def _copy_included(self, name: str) -> None:

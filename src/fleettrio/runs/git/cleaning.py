@@ -22,12 +22,20 @@ class Layout:
 
     def __init__(self, git: Git, commit: str) -> None:
         self.commit = commit
-        entries = dict(entry.split("\t", 1)[::-1] for entry in git.fields("ls-tree", "-r", "-t", commit))
-        self.folders = {name for name, entry in entries.items() if entry.startswith(_FOLDER)}
-        self.submodules = {name: entry.split()[2] for name, entry in entries.items() if entry.startswith(SUBMODULE)}
-        self.files = entries.keys() - self.folders - self.submodules.keys()
-        self.attributes = {name: entry for name, entry in entries.items() if name.endswith(".gitattributes")}
-        """These decide how the other files are written."""
+        self.files: set[str] = set()
+        self.folders: set[str] = set()
+        self.submodules: dict[str, str] = {}
+        self.attributes: dict[str, str] = {}
+        """The versions of the `.gitattributes`, which decide how the other files are written."""
+        for entry in git.fields("ls-tree", "-r", "-t", commit):
+            version, _, name = entry.partition("\t")
+            mode = version[:6]
+            if mode == SUBMODULE:
+                self.submodules[name] = version.split()[2]
+            else:
+                (self.folders if mode == _FOLDER else self.files).add(name)
+            if name.endswith(".gitattributes"):
+                self.attributes[name] = version
 
 
 def check_out(git: Git, layout: Layout, since_ns: int, *, warm: bool) -> None:

@@ -13,6 +13,7 @@ import tempfile
 from collections.abc import Collection
 from pathlib import Path
 
+from fleettrio._util.files import read_regular
 from fleettrio.runs.git.command import Change, Git, GitError, lines
 from fleettrio.runs.git.git_folders import ID, head_of, logged, refs_of, text_of
 from fleettrio.runs.git.objects import Objects
@@ -41,6 +42,8 @@ class History:
         tips = {head, *merging, *names, *stashed, *(tip for log in logs for tip in self._logged(log))}
         self._new = self._fetch(sorted(tip for tip in tips - self._known if re.fullmatch(ID, tip)))
         self._names = {self._new[tip]: name for tip, name in names.items() if tip in self._new}
+        self.tips = (sorted(self._new.values()), sorted(self._names.items()))
+        """The new commits, and the names of those that have one."""
         self._usable = {*self._known, *self._new.values()}
         self.head = self.head_in(folder)
         """Empty if it cannot be read."""
@@ -51,6 +54,12 @@ class History:
         """Return the commit of the worktree with this git directory, or "" if it cannot be read."""
         head = head_of(folder, self._refs)
         return head if head in self._usable else ""
+
+    def has_index(self, original: Path) -> bool:
+        """Return whether the agent's index is still a copy of `original`."""
+        with contextlib.suppress(OSError):
+            return read_regular(self._folder / "index", original.stat().st_size) == original.read_bytes()
+        return False
 
     def staged(self, tree: str) -> tuple[list[Change], list[str]]:
         """Return how the agent's index differs from `tree`, and the conflicts that it has marked as resolved."""

@@ -149,8 +149,8 @@ class IgnoredFiles:
         """Commit the files of task `n` on top of `parent`, and return the commits by label. This replaces the index."""
         git("read-tree", parent)
         written = _Written(git, since_ns, repositories)
-        names = []
-        built = []
+        names: list[str] = []
+        built: list[str] = []
         with self._writers() as writers:
             for name in sorted(written.files, key=lambda name: (written.files[name].st_size, name)):
                 contents = digest(git.cwd, name)

@@ -6,11 +6,14 @@ no nested repository, even if the work is unclean: those go to side work.
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import shutil
 import stat
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -24,7 +27,7 @@ from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.secrets import Secrets
 from fleettrio.runs.git.worktree_files import digest, mode_of, stage
 
-__all__ = ("Snapshot", "Snapshotter", "Start")
+__all__ = ("LastSnapshot", "Snapshot", "Snapshotter", "Start")
 
 _NEEDED_FILTER = re.compile(r"lfs|(git-?)?age\w*|.*(crypt|gpg|secret|sops|vault).*")
 _UNREADABLE = "git cannot read or store these paths: {}. Correct their permissions, names or encoding, or delete them."
@@ -56,7 +59,7 @@ class Start(msgspec.Struct):
     commit: str
     merge: str = ""
     tree: str = ""
-    """The files, with any conflict markers. Empty until the reset is complete."""
+    """The commit, or the tree of the merge with any conflict markers. Empty until the reset is complete."""
     conflicts: dict[str, int] = {}
     """The modification time of each file that has a conflict."""
     included: dict[str, str] = {}
@@ -85,6 +88,31 @@ class Snapshot(msgspec.Struct):
     """Other commits, by labels that are fit for a ref name."""
 
 
+class LastSnapshot:
+    """Remembers a checkout's last clean snapshot, with everything that decided it."""
+
+    def __init__(self) -> None:
+        self._known: tuple[object, Snapshot] | None = None
+
+    def get(self, inputs: object, take: Callable[[], Snapshot]) -> Snapshot:
+        if self._known is None or self._known[0] != inputs or self._known[1].unclean:
+            self._known = (inputs, take())
+        return msgspec.structs.replace(self._known[1], side=dict(self._known[1].side))
+
+
+class _Work(NamedTuple):
+    """How the worktree differs from the tree `origin`."""
+
+    origin: str
+    files: dict[str, tuple[str, int]]
+    """The digest of each changed path, and its time, which also shows a change that was undone meanwhile."""
+    nested: dict[str, str]
+    """The agent's part of `Listing.nested`."""
+    unreadable: set[str]
+    unmerged: set[str]
+    resolved: list[str]
+
+
 class Snapshotter:
     """Takes one snapshot of the worktree of `git`, whose index holds `start.tree` and stays unchanged."""
 
@@ -102,10 +130,19 @@ class Snapshotter:
         self._side: dict[str, str] = {}
         """The name of each commit that is kept beside the result."""
 
-    def take(self, message: str) -> Snapshot:
-        message = self._secrets.mask(message)
+    def take(self, message: str, last: LastSnapshot) -> Snapshot:
         parents = self._parents()
-        nested = self._stage(self._start.tree if parents == self._given else parents[0])
+        work = self._survey(self._start.tree if parents == self._given else parents[0])
+        store = functools.partial(self._store, work, parents, self._secrets.mask(message))
+        if self._linked:
+            return store()
+        return last.get(
+            (work, parents, message, self._start, self._secrets, self._history.tips, *self._problems), store
+        )
+
+    def _store(self, work: _Work, parents: list[str], message: str) -> Snapshot:
+        nested = work.nested
+        self._stage(work)
         tree = self._git("write-tree")
         commit = self._commit(tree, parents, message)
 
@@ -192,15 +229,18 @@ class Snapshotter:
             return parents[0]
         return self._objects.commit(tree, parents, message)
 
-    def _stage(self, origin: str) -> dict[str, str]:
-        """Fill the index with `origin` and the agent's changes. Return its part of `Listing.nested`."""
+    def _survey(self, origin: str) -> _Work:
+        """Fill the index with `origin` and what only the agent's index shows, and find the other changes."""
         git = self._git
         prepared = dict(self._start.prepared)
         if origin != self._start.tree:
             git("read-tree", "--reset", "-i", origin)
             for change in git.changes("diff-tree", self._start.tree, origin, "--"):
                 prepared.pop(change.path, None)
-        staged, resolved = self._history.staged(origin)
+        is_untouched = origin == self._start.tree and self._history.has_index(
+            Path(self._original.env["GIT_INDEX_FILE"])
+        )
+        staged, resolved = ([], []) if is_untouched else self._history.staged(origin)
         # Only the agent's index shows `git rm --cached`, `git add --force` and a submodule's new commit.
         if copied := [one for one in staged if one.status == "D" or one.mode == SUBMODULE]:
             entries = (f"{one.mode} {one.new}\t{one.path}" for one in copied)
@@ -209,7 +249,9 @@ class Snapshotter:
             for change in copied:
                 prepared.pop(change.path, None)
         added = {one.path for one in staged if one.status == "A" and one.mode != SUBMODULE}
-        submodules = {name: self._start.submodules.get(name, "") for name in submodules_of(git, origin)}
+        submodules = self._start.submodules
+        if origin != self._start.tree or not self._start.reset_ns:  # release 0.5.0 recorded neither
+            submodules = {name: submodules.get(name, "") for name in submodules_of(git, origin)}
         listing = Listing(git, submodules, self._linked, git.cwd)
 
         def is_work(name: str) -> bool:
@@ -217,13 +259,24 @@ class Snapshotter:
                 name not in prepared or prepared[name] != digest(git.cwd, name)
             )
 
-        unstored = stage(git, {*added, *filter(is_work, listing.changed - self._history.sparse())})
-        self._report(_UNREADABLE, unstored.union(filter(is_work, listing.unreadable)))
-        unmerged = {one.path for one in staged if one.status == "U"}
-        suspects = {*self._start.conflicts, *unmerged, *resolved} - unstored
-        conflicts = [name for name in suspects if self._has_conflict(name, is_unmerged=name in unmerged)]
+        return _Work(
+            origin,
+            {
+                name: (digest(git.cwd, name), mode_of(git.cwd, name) and (git.cwd / name).lstat().st_ctime_ns)
+                for name in {*added, *filter(is_work, listing.changed - self._history.sparse())}
+            },
+            {name: folder for name, folder in listing.nested.items() if is_work(name)},
+            set(filter(is_work, listing.unreadable)),
+            {one.path for one in staged if one.status == "U"},
+            resolved,
+        )
+
+    def _stage(self, work: _Work) -> None:
+        unstored = stage(self._git, work.files)
+        self._report(_UNREADABLE, unstored | work.unreadable)
+        suspects = {*self._start.conflicts, *work.unmerged, *work.resolved} - unstored
+        conflicts = [name for name in suspects if self._has_conflict(name, is_unmerged=name in work.unmerged)]
         self._report(_CONFLICTS, conflicts)
-        return {name: folder for name, folder in listing.nested.items() if is_work(name)}
 
     def _has_conflict(self, name: str, *, is_unmerged: bool) -> bool:
         """Judge by the file, because an agent may be unable to write the index."""
@@ -260,7 +313,8 @@ class Snapshotter:
         files = [one for one in written if stat.S_ISREG(int(one.mode, 8))]
         names = {one.path for one in files}
         filtered = set()
-        for version in (self._original, git) if names else ():
+        has_new_attributes = any(one.path.endswith(".gitattributes") for one in changes)
+        for version in (self._original, git)[: 1 + has_new_attributes] if names else ():
             found = version.fields("check-attr", "--cached", "--stdin", "filter", data=terminated(names))
             filtered |= {found[at] for at in range(0, len(found), 3) if _NEEDED_FILTER.fullmatch(found[at + 2])}
         blobs = [one for one in written if one.mode != SUBMODULE and int(one.new, 16)]

@@ -94,8 +94,7 @@ def large_files(top: Path, min_bytes: int) -> dict[str, int]:
 
 def changed_files(git: Git) -> list[str]:
     """Return the files of the index whose contents or mode differ in the worktree."""
-    git("update-index", "-q", "--ignore-submodules", "--refresh")
-    return git.fields("diff-files", "--name-only", "--ignore-submodules=all")
+    return git.fields("diff", "--name-only", "--no-renames", "--ignore-submodules=all")
 
 
 def digest(top: Path, name: str) -> str:
