@@ -32,7 +32,7 @@ def stored_run(paths, repo, state="finished", *, name="tasks", text="Add a file"
         task.answer = task.output = text
         task.origin = run.base
         task.commit = checkout.snapshot(text).commit
-        task.changes = compare(repository.objects.git, run.base, task.commit, "", "").changes
+        task.changes = compare(repository.objects.git, run.base, task.commit).changes
         task.history = [Attempt(agent=run.agents[0].name, started_at=now_ms(), outcome="passed")]
         run.agents[0].state = "ready"
         run.combined = Combined(f"run/{name}/all", task.commit, "passed")

@@ -1,85 +1,21 @@
 """The runner's steps with real git and checks, and an agent whose progress the test dictates."""
 
 import json
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import FAILED
-from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import edits, packing, views
-from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model.records import now_ms
 from fleettrio.runs.runner import attempts
 from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
-from fleettrio.runs.runner.availability import Availability
-from fleettrio.schema.runs import NewTask, PackRun, RunOptions, RunProfile, RunRequest
+from fleettrio.schema.runs import PackRun
 from fleettrio.testing.waiting import wait_until
-from tests.support.repositories import Repo
+from tests.support.nights import DONE, Night
 from tests.support.run_repository import sh
-
-DONE = Progress(answer="Done.")
-
-
-class Night:
-    """A run. Each poll takes the next entry of `script`: the shell line that the agent runs, and its progress."""
-
-    def __init__(self, folder, monkeypatch, script, *, tasks=1, profiles=("claude",), **options):
-        self.prompts = []
-        night = self
-
-        class Agent:
-            def __init__(self, _socket, _token, _name, _profile, cwd, _options):
-                self.cwd = cwd
-
-            def question(self):
-                return ""
-
-            start = end = question
-
-            def send(self, text, key):
-                night.prompts.append(text)
-                return key
-
-            def poll(self, *_):
-                line, progress = script.pop(0)
-                subprocess.run(["sh", "-c", line], cwd=self.cwd, check=True)
-                return progress
-
-        monkeypatch.setattr(attempts, "Agent", Agent)
-        self.paths = resolve_paths({"FLEETTRIO_HOME": str(folder / "home")})
-        repo = Repo.new(folder / "shop", README_md="shop", _gitignore="build/\n*.out\n")
-        items = [NewTask(f"Task {n}", "Do it.", str(n)) for n in range(tasks)]
-        request = RunRequest(
-            name="tasks",
-            project=repo.head,
-            project_name="shop",
-            base=repo.head,
-            tasks=items,
-            options=RunOptions(**options),
-        )
-        started = edits.start(
-            self.paths.runs_dir, repo.folder, request, [RunProfile(name, True, False) for name in profiles], "box"
-        )
-        self.store = RunStore(self.paths.runs_dir / started.id)
-        agents = self.store.run().agents
-        self.availability = Availability({agent.name: agent.profile for agent in agents})
-        self.slots = [attempts.Slot(self.paths, "", self.store, Repository(self.store.folder), each) for each in agents]
-
-    def work(self, slot=0):
-        while self.slots[slot].advance(self.availability):
-            pass
-
-    def finish(self):
-        runner.Runner(self.paths, "", self.store).run()
-        return views.page(self.store, "box", 1, 2**20)
-
-    def task(self, n=1):
-        return views.detail(self.store, n).task
 
 
 @pytest.fixture
@@ -114,7 +50,7 @@ def test_a_reboot_uses_no_attempt(night, monkeypatch):
 
 
 def test_an_answer_on_a_full_disk_is_not_believed(night, monkeypatch):
-    run = night(("", DONE), ("touch a", DONE), attempts=1)
+    run = night(("", DONE), ("", DONE), ("touch a", DONE), attempts=1)
     monkeypatch.setattr(attempts, "is_disk_full", lambda _: len(run.prompts) == 1)
     run.work()
     assert [each.outcome for each in run.store.task(1).history] == ["disk-full", "unchecked"]
@@ -147,7 +83,9 @@ def test_each_task_keeps_its_own_ignored_files_and_build_output_is_kept_once(nig
         "echo 2 | tee b test.out build/app",
         "echo 3 | tee c test.out build/app build/report.md result.out build/new",
         "echo 4 | tee test.out build/app",
+        ":",
         "echo 1 > build/app",
+        ":",
     )
     script = [(f"{tick}; mkdir -p build; {line}", DONE) for line in lines]
     run = night(*script, tasks=5, check=f"{tick}; echo > test.out")
@@ -174,7 +112,7 @@ def test_a_follow_up_that_changes_nothing_is_marked(night):
 
 
 def test_undone_work_does_not_return_through_a_task_that_contains_it(night):
-    run = night(*((line, DONE) for line in ("echo x > a", "echo y > a", "echo xy > a", "rm a")), tasks=2)
+    run = night(*((line, DONE) for line in ("echo x > a", "echo y > a", "echo xy > a", "rm a", "")), tasks=2)
     for n in (2, 1):
         run.finish()
         edits.follow_up(run.store, n, "Again.", "")
@@ -232,7 +170,7 @@ def test_large_work_does_not_hold_back_the_rest_and_does_not_count_as_fetched(ni
 
 
 def test_work_that_exceeds_one_transfer_arrives_in_several(night, tmp_path):
-    run = night(*[("sleep 0.02; head -c 15000 /dev/urandom > dump.out", DONE)] * 2, tasks=2)
+    run = night(*[("sleep 0.02; head -c 15000 /dev/urandom > dump.out", DONE), ("", DONE)] * 2, tasks=2)
     run.finish()
     have = []
     for count in (1, 2):

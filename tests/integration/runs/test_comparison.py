@@ -1,14 +1,27 @@
-from fleettrio.runs.git.comparison import compare
+import pytest
+
+from fleettrio.runs.git.comparison import LARGE_BYTES, compare
 from fleettrio.schema.runs import Changes
 from tests.support.run_repository import RunRepository, make_source
 
 
-def test_a_comparison_counts_lines_and_names_files(tmp_path):
-    run = RunRepository(tmp_path / "run", make_source(tmp_path / "source"))
+@pytest.fixture
+def run(tmp_path):
+    return RunRepository(tmp_path / "run", make_source(tmp_path / "source"))
+
+
+def test_a_comparison_counts_lines_and_names_files(run):
     script = r"""echo two | tee a image src/b tests/test_new.py "$(printf '\377')"; rm tests/test_a.py"""
     commit = run.attempt(script).commit
-    comparison = compare(run.repository.objects.git, run.base, commit, "true&&sh './b'", "src")
-    assert comparison.changes == Changes(6, 4, 3)
-    assert comparison.tests_changed == ["src/b", "tests/test_a.py"]
+    comparison = compare(run.repository.objects.git, run.base, commit)
+    assert (comparison.changes, comparison.large) == (Changes(6, 4, 3), {})
     assert len("\n".join(comparison.files).encode().split()) == 6
-    assert compare(run.repository.objects.git, commit, commit, "'", "").changes == Changes()
+    assert compare(run.repository.objects.git, commit, commit).changes == Changes()
+
+
+def test_a_large_file_is_named_even_if_only_the_history_has_it_but_not_when_it_is_edited(run):
+    git = run.repository.objects.git
+    script = f"truncate -s {LARGE_BYTES} gone.db; git add -A; git commit -qm a; mv gone.db test.db; echo >> test.db"
+    first = run.attempt(script).commit
+    assert compare(git, run.base, first).large == {"test.db": LARGE_BYTES + 1, "gone.db": LARGE_BYTES}
+    assert compare(git, first, run.attempt("echo >> test.db", first).commit).large == {}

@@ -26,6 +26,7 @@ def test_reboot_excuses_a_failure_unless_the_agent_reported_it(failure, boot, ou
         ("unchecked", "answered", True, "disk-full"),
         ("no-change", "later", True, "disk-full"),
         ("no-change", "later", False, "unclean"),
+        ("passed", "later", False, "unclean"),
         ("no-change", "answered", False, "no-change"),
     ],
 )

@@ -227,6 +227,7 @@ def _owned_paths(paths: Paths) -> list[Path]:
         paths.default_bridge_root,
         paths.files_dir,
         paths.packs_dir,
+        paths.check_queue_dir,
         *(paths.runs_dir / run.id for run in stored_runs(paths.runs_dir) if run.is_disposable),
         *paths.runs_dir.glob(".*"),
         paths.ssh_dir,

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util.sizes import format_size
 from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.agents.peek_view import command_line, quote
 from fleettrio.cli.common.display import one_line
@@ -16,6 +17,7 @@ from fleettrio.schema.runs import RunTask, RunView, TaskDetail
 __all__ = ("as_document", "counted", "print_quoted", "print_run", "print_task", "status_of")
 
 _PHASES = {
+    "broken-sources": "making sure that the check fails on broken source files",
     "setup": "running set-up on the base",
     "check": "running the check on the base",
     "agents": "starting the agents",
@@ -28,6 +30,12 @@ _COMBINED = {
     "contains-dropped": "it is left out with a task that it contains; --again starts it afresh",
     "dropped": "it was dropped",
 }
+_NOTES = {
+    "needs-own-tests": ("needs own tests", "passes only with its own changes to the tests or the check"),
+    "check-changed": ("check changed", "changed what the check runs"),
+    "tests-changed": ("tests changed", "changed existing tests"),
+}
+"""How the table and a sentence say that a task's verdict may be worth less."""
 
 
 def counted(count: int, noun: str) -> str:
@@ -38,6 +46,8 @@ def status_of(view: RunView) -> str:
     """Say in one line what a run is doing."""
     run = view.summary
     counts = ", ".join(f"{count} {state}" for state, count in sorted(run.counts.items()) if count)
+    if run.reason == "other-check":
+        return f"waiting for a check of the run {one_line(view.detail, 64)}"
     if run.state == "starting":
         is_skipped = {"setup": not view.options.setup, "check": not view.options.check}.get(run.reason)
         return "starting" if is_skipped else _PHASES.get(run.reason, "starting")
@@ -59,6 +69,8 @@ def as_document(view: RunView, detail: TaskDetail | None = None) -> dict[str, An
         "detail": view.detail,
         "agents": view.agents,
         "combined": run.combined,
+        "check_can_fail": view.check_can_fail,
+        "warnings": view.warnings,
         "tasks": view.tasks,
     }
     return dict(msgspec.to_builtins(document | (msgspec.structs.asdict(detail) if detail else {})))
@@ -73,13 +85,15 @@ def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
     """Print a line for each task, and the commands that come next. Those repeat the `name` that the caller gave."""
     run = view.summary
     echo(f"run {run.name} on {run.host}, {status_of(view)}", indent="  ")
-    rows = [(str(task.n), task.state, task.title, _size(task), ", ".join(_remarks(task))) for task in view.tasks]
+    rows = [(str(task.n), task.state, task.title, _size(task), _note(task)) for task in view.tasks]
     print_table(("N", "STATE", "TASK", "DIFF", "NOTE"), rows, keep_whole=("N", "STATE", "DIFF"))
     print()
     for agent in view.agents:
         if agent.state in ("left-out", "blocked"):
             echo(f"{agent.name} is {agent.state.replace('-', ' ')}: {one_line(agent.detail, 400)}", indent="  ")
-    print_quoted(f"{one_line(run.host, 64)} reports", view.detail)
+    print_quoted(f"{one_line(run.host, 64)} reports", view.detail * (run.reason != "other-check"))
+    for warning in view.warnings:
+        echo(f"WARNING: {one_line(warning, 1_000)}", indent="  ")
     option = ("--name", name) if name else ()
     if run.state == "refused":
         print(f"to remove it: {command_line('stop', f'run:{run.name}')}")
@@ -94,9 +108,15 @@ def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
         count = sum(task.combined == "yes" for task in view.tasks)
         verdict = {"passed": "passes the check", None: "is unchecked"}.get(run.combined.check, "FAILS the check")
         echo(f"{branch} has {count} of {counted(len(view.tasks), 'task')}, and {verdict}", indent="  ")
+        for task in view.tasks:
+            if task.combined == "yes" and (doubts := _doubts(task)):
+                command = command_line("review", str(task.n), *option)
+                echo(f"task {task.n} {' and '.join(doubts)}; see {command}", indent="  ")
         print("you have merged it" if is_merged else f"to merge it: git merge {branch}")
     elif run.state == "finished":
         print("there is no combined branch to merge")
+        if run.exit_code and all(task.state == "no-change" or task.combined for task in view.tasks):
+            print("no task changed anything; if denied requests were the cause, see --skip-permissions")
 
 
 def print_task(detail: TaskDetail, base: str) -> None:
@@ -119,8 +139,17 @@ def print_task(detail: TaskDetail, base: str) -> None:
     for text in task.questions:
         print_quoted("question that it had to decide itself", text)
     print_quoted(f"changed files ({_size(task)})", "\n".join(detail.files))
-    if task.tests_changed:
-        echo(f"it changed existing tests or the check: {name_list(task.tests_changed)}", indent="  ")
+    if doubts := _doubts(task):
+        echo(f"the task {' and '.join(doubts)}: {name_list(task.tests_changed)}", indent="  ")
+        print_quoted("the changed lines", detail.changed_lines)
+    if task.original_check == "passed":
+        print("the check also passes with the tests as the task found them")
+    if "flaky" in task.notes:
+        print("the check failed once, and passed when it was repeated")
+    if task.stale_files:
+        echo(f"set-up or the check changes these files of its commit: {name_list(task.stale_files)}", indent="  ")
+    for name, size in task.large_files.items():
+        echo(f"it adds a large file to the history: {one_line(name, 300)} ({format_size(size)})", indent="  ")
     for ref in task.kept:
         print(f"other work is kept as {one_line(ref, 400)}")
     if task.branch:
@@ -131,13 +160,32 @@ def _size(task: RunTask) -> str:
     return f"+{task.changes.insertions} -{task.changes.deletions}" if task.changes.files else "-"
 
 
+def _notes_of(task: RunTask) -> list[str]:
+    """A host of 0.5.0 reports only the files."""
+    return [note for note in task.notes if note in _NOTES] or ["tests-changed"] * bool(task.tests_changed)
+
+
+def _doubts(task: RunTask) -> list[str]:
+    return [_NOTES[note][1] for note in _notes_of(task)]
+
+
+def _note(task: RunTask) -> str:
+    answer = [f'"{one_line(task.answer, 80)}"'] if task.state == "no-change" and task.answer else []
+    return ", ".join((*_remarks(task), *answer))
+
+
 def _remarks(task: RunTask) -> Iterator[str]:
     if task.combined and task.combined != "yes" and task.reason != "contains-dropped":
         yield task.combined
     if task.reason not in ("", "agent", "setup", "answer", "snapshot", "check", "agent-end", task.combined):
         yield task.reason
-    if task.tests_changed:
-        yield "tests changed"
+    yield from (_NOTES[note][0] for note in _notes_of(task))
+    if "flaky" in task.notes:
+        yield "flaky"
+    if task.stale_files:
+        yield f"stale {name_list(task.stale_files)}"
+    if task.large_files:
+        yield f"large file ({format_size(max(task.large_files.values()))})"
     if task.denied:
         yield f"{len(task.denied)} denied"
     if task.questions:

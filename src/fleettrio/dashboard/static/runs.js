@@ -9,6 +9,11 @@ const LEFT_OUT = new Map([
   ["breaks-check", "left out: it breaks the combined check"],
   ["dropped", "dropped"],
 ]);
+const NOTES = new Map([
+  ["needs-own-tests", "passes only with its own changes to the tests"],
+  ["check-changed", "changed what the check runs"],
+  ["flaky", "passed only when the check was repeated"],
+]);
 const LINE_KINDS = [["diff --git ", "file"], ["@@", "hunk"], ["+", "added"], ["-", "removed"]];
 
 const heading = (...content) => h("div", { class: "heading" }, content);
@@ -29,6 +34,9 @@ const remarks = (task) => [...new Set([
   task.reason && (task.state === "failed" ? task.reason : `waits for: ${task.reason}`),
   LEFT_OUT.get(task.combined),
   task.tests_changed.length && `changed ${count(task.tests_changed.length, "test file")}`,
+  ...task.notes.map((note) => NOTES.get(note)),
+  task.stale_files.length && `leaves ${count(task.stale_files.length, "file")} out of date`,
+  Object.keys(task.large_files).length && `adds ${count(Object.keys(task.large_files).length, "large file")}`,
   task.denied.length && `${count(task.denied.length, "request")} denied`,
   task.questions.length && `asked ${count(task.questions.length, "question")}`,
   task.attempts > 1 && count(task.attempts, "attempt"),
@@ -60,7 +68,7 @@ const taskRow = (task) =>
     h("td", {}, h("a", { href: `${runUrl(state.runId)}/${task.n}` }, name(task.title || "Untitled")), h("div", { class: "remarks" }, name(remarks(task)))),
     h("td", { class: "number" }, diffSize(task.changes)));
 
-function overview({ summary: run, options, agents, detail, tasks }) {
+function overview({ summary: run, options, agents, detail, tasks, warnings }) {
   const { branch, check } = run.combined;
   const canMerge = run.state === "finished" && branch && check !== "failed";
   return [
@@ -75,6 +83,7 @@ function overview({ summary: run, options, agents, detail, tasks }) {
         Combined: branch && [code(branch), " ", badge(check ?? "unchecked")],
         Next: run.state !== "refused" && [h("div", {}, code(`fleettrio review --name ${shellWord(run.name)}`)), canMerge && code(`git merge ${shellWord(branch)}`)],
       }),
+      warnings.map((warning) => problemText(`Warning: ${warning}`)),
       verbatim(detail)),
     h("div", { class: "card", "data-key": "tasks" }, h("table", { class: "tasks" },
       h("thead", {}, h("tr", {}, h("th", { class: "number" }, "#"), h("th", {}, "State"), h("th", {}, "Task"), h("th", { class: "number" }, "Changes"))),
@@ -93,7 +102,7 @@ function diff({ n, commit }) {
 const attempt = (one) =>
   h("div", {}, time(one.started_at), " ", name(one.agent), ": ", name(one.outcome || "working"), !one.is_counted && " (not counted)", h("div", { class: "hint" }, name(one.detail)));
 
-const taskDetails = ({ task, text, follow_ups: followUps, history, output, files }) => [
+const taskDetails = ({ task, text, follow_ups: followUps, history, output, files, changed_lines: changedLines }) => [
   h("article", { class: "card", "data-key": "summary" }, facts({
     State: [badge(task.state), " ", h("span", { class: "remarks" }, name(remarks(task)))],
     Branch: task.branch && [code(task.branch), task.commit && [" at ", code(task.commit.slice(0, 8))]],
@@ -107,7 +116,9 @@ const taskDetails = ({ task, text, follow_ups: followUps, history, output, files
   card("output", "Check output", verbatim(output)),
   card("denied", "Denied requests", task.denied.length && task.denied.map(verbatim)),
   card("questions", "Questions that the agent had to decide itself", task.questions.length && task.questions.map(verbatim)),
-  card("tests", "Changed tests", verbatim(task.tests_changed.join("\n"))),
+  card("tests", "Changed tests", verbatim(changedLines || task.tests_changed.join("\n"))),
+  card("stale", "Files that set-up or the check changes", verbatim(task.stale_files.join("\n"))),
+  card("large", "Large files", verbatim(Object.entries(task.large_files).map(([file, bytes]) => `${file}: ${Math.round(bytes / 2 ** 20)} MiB`).join("\n"))),
   card("files", "Changed files", verbatim(files.join("\n"))),
   card("diff", "Diff", task.commit && diff(task)),
 ];

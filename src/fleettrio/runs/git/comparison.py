@@ -2,46 +2,51 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
-import re
-import shlex
-
 import msgspec
 
 from fleettrio._util.usertext import escaped
-from fleettrio.runs.git.command import Git
+from fleettrio.attachments.scratch_repository import SUBMODULE
+from fleettrio.runs.git.command import Git, lines
 from fleettrio.schema.runs import Changes
 
-__all__ = ("Comparison", "compare")
+__all__ = ("Comparison", "changed_files", "compare")
 
-_TEST = re.compile(
-    r"(^|/)((?i:tests?|specs?)|__tests__|__snapshots__|testdata|e2e)/"
-    r"|(^|/)(tests?[_.-]|conftest\.)[^/]*$|([_.-](tests?|spec)|Tests?|Spec)\.\w+$"
-)
+LARGE_BYTES = 5 * 2**20
+_MAX_LARGE = 100
 
 
 class Comparison(msgspec.Struct):
     """What a commit changes."""
 
-    changes: Changes
-    files: list[str]
-    tests_changed: list[str]
-    """The existing tests, and the files that the check names."""
+    changes: Changes = msgspec.field(default_factory=Changes)
+    files: list[str] = []
+    large: dict[str, int] = {}
+    """The size of each large file that is new in the commit or its history, the largest first."""
 
 
-def compare(git: Git, origin: str, commit: str, check: str, folder: str) -> Comparison:
-    """Describe the changes from `origin`. `check` is a command line that runs in `folder`."""
+def changed_files(git: Git, origin: str, commit: str) -> list[str]:
+    return [escaped(one.path) for one in git.changes("diff-tree", origin, commit)] if origin != commit else []
+
+
+def compare(git: Git, origin: str, commit: str) -> Comparison:
+    if not (files := changed_files(git, origin, commit)):
+        return Comparison()
     counts = [line.split("\t") for line in git("diff-tree", "--numstat", "-M", origin, commit).split("\n")]
     insertions, deletions = (sum(int(row[at]) for row in counts if row[0].isdigit()) for at in (0, 1))
-    words = re.split(r"""[\s;&|<>()=:'"]+""", check)
-    with contextlib.suppress(ValueError):
-        words += shlex.split(check)
-    named = {os.path.normpath(os.path.join(folder, word)) for word in words}
-    changes = git.changes("diff-tree", origin, commit)
-    tests = (one for one in changes if one.path in named or (one.status != "A" and _TEST.search(one.path)))
-    return Comparison(
-        Changes(len(counts) if changes else 0, insertions, deletions),
-        [escaped(one.path) for one in changes],
-        [escaped(one.path) for one in tests],
-    )
+    return Comparison(Changes(len(counts), insertions, deletions), files, _large(git, origin, commit))
+
+
+def _large(git: Git, origin: str, commit: str) -> dict[str, int]:
+    """A file that a later commit deletes counts too. An edit of a file that was large already does not."""
+    commits = git("rev-list", commit, f"^{origin}", "--")
+    changes = git.changes("diff-tree", "--stdin", "-c", "-r", "--no-commit-id", "--diff-filter=d", data=f"{commits}\n")
+    changes = [one for one in changes if one.mode != SUBMODULE]
+    blobs = lines({blob for one in changes for blob in (one.old, one.new)})
+    found = (line.split() for line in git("cat-file", "--batch-check", data=blobs).splitlines())
+    sizes = {row[0]: int(row[-1]) for row in found if row[-1].isdigit()}
+    grown = (one for one in changes if sizes[one.new] - sizes.get(one.old, 0) >= LARGE_BYTES)
+    largest = sorted(grown, key=lambda one: sizes[one.new], reverse=True)[:_MAX_LARGE]
+    large: dict[str, int] = {}
+    for one in largest:
+        large.setdefault(escaped(one.path), sizes[one.new])
+    return large

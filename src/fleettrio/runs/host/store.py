@@ -6,6 +6,7 @@ It has a rollback journal, so that it can be read on a full disk, and erased tex
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import sqlite3
 import threading
@@ -18,7 +19,7 @@ import msgspec
 from fleettrio._util.files import SQLITE_DURABILITY, list_names
 from fleettrio.runs.model.records import Run, RunError, Task
 
-__all__ = ("DATABASE", "RunStore", "is_disk_full", "run_folders", "stored_runs")
+__all__ = ("DATABASE", "MIN_FREE_BYTES", "RunStore", "free_bytes", "is_disk_full", "run_folders", "stored_runs")
 
 DATABASE = "run.db"
 _VERSION = 1
@@ -32,7 +33,9 @@ _VERDICTS = "CREATE TABLE IF NOT EXISTS verdicts (tree TEXT PRIMARY KEY, outcome
 """A cache, which is not part of the format."""
 # EXTRA also flushes the journal's deletion, which is the commit.
 _PRAGMAS = (*SQLITE_DURABILITY, "PRAGMA synchronous = EXTRA", "PRAGMA secure_delete = ON")
-_MIN_FREE_BYTES = 16 * 2**20
+MIN_FREE_BYTES = 16 * 2**20
+_RESERVE_BYTES = 2**20
+"""Is released on a full disk, so that the run can still be stopped and can say why it waits."""
 
 
 def run_folders(runs_dir: Path) -> list[Path]:
@@ -49,8 +52,12 @@ def stored_runs(runs_dir: Path) -> list[Run]:
     return sorted(runs, key=lambda run: run.created_at, reverse=True)
 
 
+def free_bytes(folder: Path) -> int:
+    return shutil.disk_usage(folder).free
+
+
 def is_disk_full(folder: Path) -> bool:
-    return shutil.disk_usage(folder).free < _MIN_FREE_BYTES
+    return free_bytes(folder) < MIN_FREE_BYTES
 
 
 class RunStore:
@@ -75,6 +82,8 @@ class RunStore:
             yield self._open[thread]
             return
         path = self.folder.absolute() / DATABASE
+        if writes:
+            self._manage_reserve()
         try:
             database = sqlite3.connect(f"{path.as_uri()}?mode=rw", 60, isolation_level=None, uri=True)
             with contextlib.closing(database):
@@ -125,6 +134,13 @@ class RunStore:
                 "REPLACE INTO tasks VALUES (?, ?, ?, ?)", task.n, task.state, task.combined, msgspec.json.encode(task)
             )
 
+    def enter(self, state: str, reason: str = "", detail: str = "") -> None:
+        """Store the run's state, unless it has that already."""
+        run = self.run()
+        if (run.state, run.reason, run.detail) != (state, reason, detail):
+            with self.editing_run() as run:
+                run.enter(state, reason, detail)
+
     def verdict(self, tree: str) -> tuple[str, str] | None:
         """Return the outcome and the output that were stored for a tree."""
         with self.transaction():
@@ -151,6 +167,15 @@ class RunStore:
         with self.transaction():
             yield (task := self.task(n))
             self.put(task)
+
+    def _manage_reserve(self) -> None:
+        reserve = self.folder / "reserve"
+        with contextlib.suppress(OSError):
+            free = free_bytes(self.folder)
+            if free < _RESERVE_BYTES:
+                reserve.unlink()
+            elif free >= MIN_FREE_BYTES and not reserve.exists():
+                reserve.write_bytes(os.urandom(_RESERVE_BYTES))  # a file system may compress zeros
 
     def _query(self, statement: str, *values: object) -> list[Any]:
         with self.transaction(writes=False) as database:

@@ -56,11 +56,12 @@ def summary(store: RunStore, host: str) -> RunSummary:
     with store.transaction(writes=False):
         run = store.run()
         tally = store.tally()
+        is_fruitless = run.state == "finished" and not run.combined.commit and _was_denied(store)
     counts = Counter[str]()
     for state, _, count in tally:
         counts[state] += count
     is_settled = all(state == "no-change" or combined in ("yes", "dropped") for state, combined, _ in tally)
-    is_success = run.state == "finished" and is_settled and run.combined.check != "failed"
+    is_success = run.state == "finished" and is_settled and run.combined.check != "failed" and not is_fruitless
     if run.state == "running" and is_disk_full(store.folder):  # which the runner may be unable to record
         run.state = "stalled"
         run.reason = "disk-full"
@@ -80,6 +81,12 @@ def summary(store: RunStore, host: str) -> RunSummary:
         combined=run.combined,
         exit_code=0 if is_success else FAILED if run.is_over else WAITING,
     )
+
+
+def _was_denied(store: RunStore) -> bool:
+    """Return whether no task changed anything, and one of them was denied a request."""
+    tasks = store.tasks("no-change")
+    return not store.numbers(*SUCCEEDED) and any(task.denied and not task.dropped_by for task in tasks)
 
 
 def unreadable(store: RunStore, host: str) -> RunSummary:
@@ -114,6 +121,10 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
             detail=run.detail or run.combined_output,
             tasks=[],
             next=0,
+            extra=run.extra,
+            shell=run.shell,
+            check_can_fail=run.check_can_fail,
+            warnings=run.warnings,
         )
         room -= len(msgspec.msgpack.encode(view)) + 16
         for n in (n for n in store.numbers() if 0 < first <= n):
@@ -136,6 +147,7 @@ def detail(store: RunStore, n: int) -> TaskDetail:
         history=msgspec.convert(msgspec.to_builtins(task.history), list[AttemptView]),
         output=task.output,
         files=task.files,
+        changed_lines=task.findings.lines,
     )
 
 
@@ -164,4 +176,20 @@ def _row(run: Run, task: Task) -> RunTask:
         questions=task.questions,
         changes=task.changes,
         kept=bounded([*_kept(run, task)]),
+        original_check=task.findings.original_check,
+        notes=_notes(task),
+        stale_files=task.findings.stale,
+        large_files=task.large_files,
     )
+
+
+def _notes(task: Task) -> list[str]:
+    findings = task.findings
+    needs_own_tests = findings.original_check == "failed"
+    notes = {
+        "needs-own-tests": needs_own_tests,
+        "check-changed": findings.check,
+        "tests-changed": set(task.tests_changed).difference(findings.check) and not needs_own_tests,
+        "flaky": findings.is_flaky,
+    }
+    return [note for note, applies in notes.items() if applies]

@@ -6,17 +6,23 @@ from fleettrio._util.answers import fit_answer
 from fleettrio.runs.model.records import Task
 from fleettrio.schema.runs import RunOptions
 
-__all__ = ("CONTINUE", "first_prompt", "repair_prompt")
+__all__ = ("CONTINUE", "NO_CHANGE", "first_prompt", "repair_prompt", "stale_prompt")
 
 CONTINUE = (
     "Nobody can approve a request or answer a question. Continue the task without that: decide for yourself, and "
     "state your assumptions and anything that you could not do."
 )
+_FAILURE = "report a failure with `failed=true` in `fleet_reply`, and say why"
+NO_CHANGE = (
+    "You have changed no file. If you asked a question, nobody can answer it: decide for yourself, and do the task. "
+    f"If you could not do the task, {_FAILURE}; a failure in plain words counts as a success. "
+    "If the task really needs no change, just confirm that."
+)
 _RULES = (
     "Nobody is watching, so requests for permission are denied: decide for yourself, and state your assumptions. "
     "Work only in the current repository. You need not commit: whatever it holds when you answer is the result, "
     "except for ignored files that you have not added with `git add --force`. "
-    "If you cannot do the task, report it as failed, and say why."
+    f"If you cannot do the task, {_FAILURE}."
 )
 _MERGE = "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work."
 _PROBLEMS = {
@@ -42,6 +48,15 @@ def first_prompt(task: Task, options: RunOptions) -> str:
     if options.check:
         parts.append(f"Your work counts only if this check passes:\n{options.check}")
     return "\n\n".join(parts)
+
+
+def stale_prompt(files: list[str]) -> str:
+    return (
+        "The check passes, but set-up or the check changed these tracked files in a fresh checkout of your work:\n"
+        + "".join(f"{name}\n" for name in files)
+        + "Bring them up to date, for example by running the set-up or the check. "
+        "Then give your answer for the whole task again."
+    )
 
 
 def repair_prompt(outcome: str, output: str) -> str:

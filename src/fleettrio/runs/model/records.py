@@ -11,7 +11,7 @@ from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.schema.runs import AttemptView, Changes, Combined, ExtraOptions, RunAgent, RunOptions
 from fleettrio.states import ERASED_TEXT
 
-__all__ = ("SUCCEEDED", "UNFINISHED", "Attempt", "Run", "RunError", "Step", "Task", "now_ms")
+__all__ = ("SUCCEEDED", "UNFINISHED", "Attempt", "Findings", "Run", "RunError", "Step", "Task", "now_ms")
 
 UNFINISHED = ("queued", "working", "checking")
 SUCCEEDED = ("passed", "unchecked")
@@ -31,6 +31,22 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
+class Findings(msgspec.Struct, kw_only=True):
+    """What the runner has found out about a commit."""
+
+    commit: str = ""
+    outcome: str = ""
+    """That of its check, or empty if it has not been checked."""
+    is_flaky: bool = False
+    tests: list[str] = []
+    check: list[str] = []
+    lines: str = ""
+    original: str = ""
+    """The last four are as in `audit.weakening.Audit`."""
+    original_check: str | None = None
+    stale: list[str] = []
+
+
 class Attempt(AttemptView, kw_only=True):
     """An attempt, with all that a new runner needs to continue it."""
 
@@ -46,6 +62,18 @@ class Attempt(AttemptView, kw_only=True):
     """Whether a request was denied, or a question declined, in the current turn."""
     commit: str = ""
     """The snapshot of the last answer."""
+    findings: Findings = msgspec.field(default_factory=Findings)
+    """Of the last commit that was checked. The task takes them over at the end."""
+    noticed: list[str] = msgspec.field(default_factory=list)
+    """Which of `no-change`, `stale-files` and `late-work` have had their one further step."""
+    first_answer: str | None = None
+    """The answer before a reminder, which stands unless the model then changes something."""
+    processes: list[str] | None = None
+    """Those of its agent before the first prompt."""
+    has_agent: bool = True
+    """False once the agent has been ended, so that nobody can repair a failure."""
+    free_bytes: int = 0
+    """The disk space that its agent started with."""
 
 
 class Task(msgspec.Struct, kw_only=True):
@@ -65,6 +93,8 @@ class Task(msgspec.Struct, kw_only=True):
     history: list[Attempt] = []
     failures: list[str] = []
     """The profile of each attempt that has failed since the operator last queued the task."""
+    excused: int = 0
+    """The number of attempts since then that did not count, although the task may have been their cause."""
     turns: int = 0
     """Numbers the idempotency keys."""
     messages: list[str] = []
@@ -88,6 +118,8 @@ class Task(msgspec.Struct, kw_only=True):
     changes: Changes = msgspec.field(default_factory=Changes)
     files: list[str] = []
     tests_changed: list[str] = []
+    findings: Findings = msgspec.field(default_factory=Findings)
+    large_files: dict[str, int] = {}
     kept: dict[str, str] = {}
     """The commits of other work, by label."""
     answer: str | None = None
@@ -110,7 +142,10 @@ class Task(msgspec.Struct, kw_only=True):
         self.output = ""
         self.denied = [ERASED_TEXT] * len(self.denied)
         self.questions = [ERASED_TEXT] * len(self.questions)
+        self.findings.lines = ""
         for attempt in self.history:
+            attempt.findings.lines = ""
+            attempt.first_answer = None
             attempt.prompt = ""
             attempt.detail = ""
 
@@ -149,6 +184,14 @@ class Run(msgspec.Struct, kw_only=True):
     combined: Combined = msgspec.field(default_factory=Combined)
     combined_revision: int = -1
     combined_output: str = ""
+    shell: str = "/bin/sh"
+    has_pipefail: bool = False
+    check_can_fail: bool | None = None
+    warnings: list[str] = []
+    base_modified: list[str] | None = None
+    """The tracked files that the commands change on the base. None if the run came from 0.5.0."""
+    base_bytes: int = 0
+    """The disk space that the commands needed on the base."""
 
     @property
     def is_over(self) -> bool:
@@ -162,6 +205,10 @@ class Run(msgspec.Struct, kw_only=True):
     @property
     def runner_name(self) -> str:
         return f"run-{self.id[:8]}"
+
+    def shell_argv(self, *, pipefail: bool) -> tuple[str, ...]:
+        """Return the command that runs a line. Under ssh, bash would otherwise read `.bashrc`."""
+        return (self.shell, *["--norc"] * (self.shell == "bash"), *["-o", "pipefail"] * pipefail, "-c")
 
     def enter(self, state: str, reason: str = "", detail: str = "") -> None:
         if state != self.state:

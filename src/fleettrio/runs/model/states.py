@@ -1,37 +1,43 @@
 """A task's states, without I/O. The runner stores each step before it has any effect.
 
     queued ─► prepare ─► work ─► snapshot ─► check ─► end ─► queued, or a final state
-                          ▲─────────┴──────────┘ repair
+                          ▲─────────┴──────────┘ repair or reminder
 
-Any step can lead to `end`, which alone frees the agent and gives the task its next state.
+Any step can lead to `end`, which alone frees the agent and gives the task its next state. Work that appears after the
+answer leads from `end` back to `snapshot`, once.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from fleettrio.runs.model.prompts import CONTINUE, repair_prompt
-from fleettrio.runs.model.records import Attempt, Step, Task
+from fleettrio.runs.model.prompts import CONTINUE, NO_CHANGE, repair_prompt, stale_prompt
+from fleettrio.runs.model.records import Attempt, Findings, Step, Task
 
 __all__ = (
     "OUTAGES",
     "UNSENDABLE",
     "answered",
     "begin",
+    "checked",
     "close",
     "conclude",
     "end",
     "enter",
     "has_result",
+    "may_have_late_work",
+    "reason_of",
     "replaces_result",
     "requeue",
     "revise",
+    "take_late_work",
     "tell",
     "unanswered",
 )
 
 MAX_REPAIRS = 2
 MAX_CONTINUATIONS = 3
+MAX_EXCUSED = 3
 OUTAGES = ("usage-limit", "overloaded", "login", "credit", "agent-start")
 """The outcomes that concern a profile, and not the task."""
 UNSENDABLE = {
@@ -61,6 +67,10 @@ class _Rule(NamedTuple):
     is_continued: bool = False
     """Whether a denied request or a declined question can be its cause."""
     is_retried: bool = False
+    is_bounded: bool = False
+    """Whether it does not count only `MAX_EXCUSED` times, because the task may be its cause."""
+    reason: str = ""
+    """The reason of a failure, if that is not the outcome."""
     despite: tuple[str, ...] = ()
     """Which of `reboot` and `disk-full` cannot be its cause. Any other that has occurred replaces the outcome."""
 
@@ -76,10 +86,15 @@ _OUTCOMES = {
     "worker-failed": _Rule("failed", is_retried=True, despite=("reboot",)),
     "cancelled": _Rule("cancelled", despite=("disk-full",)),
     **dict.fromkeys(("no answer", "error"), _Rule("failed", is_continued=True, is_retried=True)),
-    **dict.fromkeys((*OUTAGES, "reboot", "disk-full", "mode-change"), _Rule("queued")),
+    "filled-disk": _Rule("failed", reason="disk-full", despite=("reboot", "disk-full")),
+    "runner-error": _Rule("failed"),
+    **dict.fromkeys(OUTAGES, _Rule("queued")),
+    **dict.fromkeys(("agent-start", "reboot", "disk-full", "mode-change"), _Rule("queued", is_bounded=True)),
 }
 _OTHER = _Rule("failed", is_retried=True)
 """A timeout, or another reason of the bus."""
+_WHOLE = ("passed", "unchecked", "no-change")
+"""The states that promise that the commit is all of the agent's work."""
 
 
 def _rule(outcome: str) -> _Rule:
@@ -92,6 +107,10 @@ def has_result(attempt: Attempt) -> bool:
 
 def replaces_result(attempt: Attempt) -> bool:
     return has_result(attempt) or _rule(attempt.outcome).is_empty
+
+
+def reason_of(step: Step) -> str:
+    return _STEPS[step][1]
 
 
 def enter(task: Task, step: Step) -> None:
@@ -119,9 +138,12 @@ def unanswered(attempt: Attempt, failure: str, boot: str) -> str:
     return failure if attempt.boot == boot or "reboot" in _rule(failure).despite else "reboot"
 
 
-def answered(task: Task, commit: str, unclean: str, *, has_changes: bool, has_check: bool) -> None:
-    """Take the step that follows the snapshot of an answer."""
+def answered(task: Task, commit: str, unclean: str, *, has_changes: bool, has_check: bool, remembers: bool) -> None:
+    """Take the step that follows the snapshot of an answer. A stateless agent `remembers` no earlier turn."""
     attempt = task.attempt
+    if attempt.first_answer is not None and commit == attempt.commit:
+        task.answer = attempt.first_answer
+    attempt.first_answer = None
     if attempt.problems and not (has_changes or unclean):
         end(task, attempt.problems[-1], "it undid its work when it was asked to repair it")
         return
@@ -130,8 +152,40 @@ def answered(task: Task, commit: str, unclean: str, *, has_changes: bool, has_ch
         _continue_or_end(task, "unclean", unclean)
     elif has_changes and has_check:
         enter(task, "check")
-    else:
-        end(task, "unchecked" if has_changes else "no-change", "")
+    elif has_changes:
+        end(task, "unchecked", "")
+    elif not (remembers and _remind(task, "no-change", NO_CHANGE)):
+        end(task, "no-change", "")
+
+
+def checked(task: Task, findings: Findings) -> None:
+    """Take the step that follows a check."""
+    task.attempt.findings = findings
+    if task.is_cancelled or not (findings.stale and _remind(task, "stale-files", stale_prompt(findings.stale))):
+        conclude(task, findings.outcome)
+
+
+def _remind(task: Task, subject: str, prompt: str) -> bool:
+    """Begin a turn, and return True, unless the model has had that reminder."""
+    attempt = task.attempt
+    if subject in attempt.noticed or not attempt.has_agent:
+        return False
+    attempt.noticed.append(subject)
+    attempt.first_answer = task.answer
+    tell(task, prompt)
+    return True
+
+
+def may_have_late_work(attempt: Attempt) -> bool:
+    """Return whether files that appear after the answer would still become part of the result."""
+    return _rule(attempt.outcome).state in _WHOLE and "late-work" not in attempt.noticed
+
+
+def take_late_work(task: Task, *, has_agent: bool) -> None:
+    task.attempt.noticed.append("late-work")
+    task.attempt.has_agent = has_agent
+    task.attempt.outcome = ""
+    enter(task, "snapshot")
 
 
 def conclude(task: Task, outcome: str, detail: str = "") -> None:
@@ -143,7 +197,8 @@ def _continue_or_end(task: Task, outcome: str, detail: str) -> None:
     """Give the model another turn if that may help, and otherwise end the attempt."""
     attempt = task.attempt
     rule = _rule(outcome)
-    if rule.is_repairable and attempt.step != "prepare" and len(attempt.problems) < MAX_REPAIRS:
+    has_model = attempt.step != "prepare" and attempt.has_agent
+    if rule.is_repairable and has_model and len(attempt.problems) < MAX_REPAIRS:
         attempt.problems.append(outcome)
         tell(task, repair_prompt(outcome, detail or task.output))
     elif rule.is_continued and attempt.was_refused and attempt.continuations < MAX_CONTINUATIONS:
@@ -165,15 +220,20 @@ def revise(attempt: Attempt, last_commit: str, *, lacked_space: bool) -> None:
     rule = _rule(attempt.outcome)
     if lacked_space and "disk-full" not in rule.despite:
         attempt.outcome = "disk-full"
-    elif rule.is_empty and last_commit != attempt.commit:
+    elif rule.state in _WHOLE and last_commit != attempt.commit:
         attempt.outcome = "unclean"
-        attempt.detail = "it changed files after its answer"
+        attempt.detail = "it kept changing files after its answer"
 
 
-def close(task: Task, max_attempts: int, now: int) -> None:
+def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool) -> None:
     """Give the task its next state, once its agent has ended and its work is saved."""
     attempt = task.attempt
     rule = _rule(attempt.outcome)
+    if rule.is_bounded and not (attempt.outcome == "agent-start" and has_other_profile):
+        task.excused += 1
+        rule = _Rule("failed") if task.excused > MAX_EXCUSED else rule
+    if rule.is_empty and task.earlier_failure:
+        rule = _Rule("failed", reason=task.earlier_failure)
     attempt.ended_at = now
     attempt.is_counted = rule.state != "queued"
     task.state = rule.state
@@ -183,7 +243,7 @@ def close(task: Task, max_attempts: int, now: int) -> None:
             task.state = "queued"
     if rule.state == "cancelled" or task.state == "queued":  # the operator may have changed their mind meanwhile
         task.state = "cancelled" if task.is_cancelled else "queued"
-    task.reason = attempt.outcome if task.state == "failed" else ""
+    task.reason = (rule.reason or attempt.outcome) if task.state == "failed" else ""
     if not attempt.is_counted:  # a long outage must not fill the record
         earlier = (each for each in task.history[:-1] if (each.agent, each.outcome) != (attempt.agent, attempt.outcome))
         task.history = [*earlier, attempt]
@@ -195,6 +255,7 @@ def requeue(task: Task) -> None:
     task.reason = ""
     task.failures = []
     task.earlier_failure = ""
+    task.excused = 0
     task.is_cancelled = False
     task.is_erased = False
     task.dropped_by = ""

@@ -9,18 +9,23 @@ from collections.abc import Callable
 
 from fleettrio._util.answers import shorten
 from fleettrio._util.processes import boot_id
+from fleettrio._util.sizes import format_size
+from fleettrio.attachments.omissions import name_list
 from fleettrio.config.paths import Paths
-from fleettrio.runs.git.comparison import compare
+from fleettrio.errors import FleetTrioError
+from fleettrio.runs.git.checkout import Snapshot
+from fleettrio.runs.git.comparison import changed_files, compare
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.store import RunStore, is_disk_full
+from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_disk_full
 from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model import states
 from fleettrio.runs.model.prompts import first_prompt
-from fleettrio.runs.model.records import Attempt, RunError, Step, Task, now_ms
+from fleettrio.runs.model.records import Attempt, Findings, RunError, Step, Task, now_ms
 from fleettrio.runs.runner.agents import Agent, AgentError, Progress
 from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.combining import merge_in_order, parts_of
-from fleettrio.runs.runner.workspace import Workspace
+from fleettrio.runs.runner.judging import audit, judge
+from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 from fleettrio.schema.runs import MAX_TEXT, RunAgent
 
 __all__ = ("Slot",)
@@ -63,7 +68,9 @@ class Slot:
             "check": self._check,
             "end": lambda task: self._end(task, availability),
         }
-        if task.is_cancelled and task.attempt.step != "end":
+        if task.attempt.step != "prepare" and (detail := self._shed(task)):
+            self._conclude(task.n, "filled-disk", detail)
+        elif task.is_cancelled and task.attempt.step != "end":
             self._conclude(task.n, "cancelled")
         else:
             steps[task.attempt.step](task)
@@ -77,10 +84,40 @@ class Slot:
                     stored.reason = obstacle.reason
                     stored.attempt.detail = stored.attempt.detail or shorten(obstacle.detail, _MAX_DETAIL)
 
+    def give_up(self, obstacle: Obstacle, *, is_of_host: bool) -> None:
+        """End a task whose step keeps failing, unless the whole host is the cause and the task can wait for it."""
+        task = self._current()
+        if not task or (not task.is_cancelled and (is_of_host or not self._is_host_usable())):
+            return
+        with contextlib.suppress(AgentError):
+            self.agent.end()
+        self.checker.discard()
+        if not task.attempt.boot:
+            self.worktree.discard()
+        folder = self.worktree.checkout.set_aside() if task.attempt.boot else None
+        detail = f"its checkout is set aside on the host, in {folder}; " * bool(folder) + obstacle.detail
+        with self._store.editing_run() as run, self._store.editing(task.n) as stored:
+            states.end(stored, "cancelled" if stored.is_cancelled else "runner-error", shorten(detail, _MAX_DETAIL))
+            if stored.attempt.commit not in (run.base, stored.commit):
+                _keep(stored, "answered", stored.attempt.commit)
+            states.close(stored, run.options.attempts, now_ms(), has_other_profile=False)
+            run.revision += 1
+
     def remove(self) -> None:
-        self.agent.end()
-        self.worktree.remove()
-        self.checker.remove()
+        with contextlib.suppress(AgentError):  # it has had its tries
+            self.agent.end()
+        self.worktree.discard()
+        self.checker.discard()
+
+    def _is_host_usable(self) -> bool:
+        """Return whether a new checkout of the base can be made, in which no task has had a part."""
+        checkout = self._repository.checkout(f"{self.name}-trial")
+        try:
+            checkout.reset(self._run.base)
+            checkout.remove()
+        except (OSError, FleetTrioError):
+            return False
+        return True
 
     def _current(self) -> Task | None:
         with self._store.transaction(writes=False):
@@ -92,7 +129,7 @@ class Slot:
             return None
         with self._store.transaction():
             # Second attempts come last, since the cause of a failure may pass.
-            untried = (task for task in self._store.tasks("queued") if not task.failures)
+            untried = (task for task in self._store.tasks("queued") if not (task.failures or task.excused))
             others = (task for task in self._store.tasks("queued") if availability.suits(self.profile, task.failures))
             if task := next(untried, None) or next(others, None):
                 availability.report(self.name)
@@ -105,28 +142,60 @@ class Slot:
         with self._store.editing(n) as task:
             if output is not None:
                 task.output = output
-            states.conclude(task, outcome, shorten(detail, _MAX_DETAIL))
+            states.conclude(task, outcome, shorten(detail and self.worktree.checkout.mask(detail), _MAX_DETAIL))
+
+    def _watch(self, task: Task) -> Watch:
+        """Show when the task waits for its turn, and record in `task` if a cancellation cuts a command short."""
+        step = states.reason_of(task.attempt.step)
+
+        def is_cancelled() -> bool:
+            task.is_cancelled |= self._store.task(task.n).is_cancelled
+            return task.is_cancelled
+
+        def report(phase: str, _detail: str) -> None:
+            reason = phase if phase == "other-check" else step
+            if reason != task.reason:
+                with self._store.editing(task.n) as stored:
+                    stored.reason = task.reason = reason
+
+        return Watch(is_cancelled, report)
 
     def _prepare(self, task: Task) -> None:
         self.agent.end()
         if task.needs_merge:
             return self._merge_others(task)
-        self.worktree.reset(task.start or self._run.base, task.merge)
-        verdict = self.worktree.set_up(lambda: self._store.task(task.n).is_cancelled)
-        if verdict.outcome != "passed" and not task.start:  # a follow-up may be meant to repair it
+        verdict = self._set_up(task, warm=self._store.run().extra.warm)
+        if not (verdict.is_pass or verdict.was_stopped):
+            verdict = self._set_up(task, warm=False)
+        if task.is_cancelled:
+            return None
+        can_repair = task.start and verdict.outcome == "setup-error"  # a follow-up may be meant to
+        if not (verdict.is_pass or can_repair):
             return self._conclude(task.n, verdict.outcome, output=verdict.output)
         self.worktree.checkout.prepared()
+        if obstacle := self._start_agent():
+            return self._conclude(task.n, obstacle.reason, obstacle.detail)
+        processes = self.agent.processes()
+        with self._store.editing(task.n) as stored:
+            stored.attempt.boot = boot_id()
+            stored.attempt.processes = processes
+            stored.attempt.free_bytes = free_bytes(self._store.folder)
+            return states.tell(stored, first_prompt(stored, self._run.options))
+
+    def _set_up(self, task: Task, *, warm: bool) -> Verdict:
+        self.worktree.reset(task.start or self._run.base, task.merge, warm=warm)
+        return self.worktree.set_up(self._watch(task))
+
+    def _start_agent(self) -> Obstacle | None:
         try:
             with _STARTING:
                 self.agent.start()
-            problem = self.agent.question()
+            question = self.agent.question()
+            return Obstacle(self.agent.outage() or "agent-start", question) if question else None
         except AgentError as error:
-            problem = str(error)
-        if problem:
-            return self._conclude(task.n, "agent-start", problem)
-        with self._store.editing(task.n) as stored:
-            stored.attempt.boot = boot_id()
-            return states.tell(stored, first_prompt(stored, self._run.options))
+            if error.reason == "paused":
+                raise
+            return Obstacle("agent-start", str(error))
 
     def _merge_others(self, task: Task) -> None:
         """For a conflict, take only the tasks that change the same files, so that the others can still be dropped."""
@@ -143,7 +212,7 @@ class Slot:
 
     def _work(self, task: Task, availability: Availability) -> None:
         prompt = task.attempt.prompt
-        if self.profile in self._run.stateless and (task.attempt.problems or task.attempt.continuations):
+        if self.profile in self._run.stateless and (task.attempt.commit or task.attempt.continuations):
             prompt = f"{first_prompt(task, self._run.options)}\n\nYour work so far is in your files. {prompt}"
         try:
             msg_id = self.agent.send(prompt, f"{self._run.id}-{task.n}-{task.turns}")
@@ -160,7 +229,7 @@ class Slot:
         if progress.answer is None:
             return self._conclude(task.n, states.unanswered(task.attempt, progress.failure, boot_id()), progress.detail)
         with self._store.editing(task.n) as stored:
-            stored.answer = shorten(progress.answer, MAX_TEXT)
+            stored.answer = shorten(self.worktree.checkout.mask(progress.answer), MAX_TEXT)
             return states.enter(stored, "snapshot")
 
     def _await_outcome(self, task: Task, msg_id: str, availability: Availability) -> Progress:
@@ -179,6 +248,8 @@ class Slot:
             active_at = max(active_at, progress.active_at)
             availability.report(self.name, Obstacle(progress.outage, progress.detail) if progress.outage else None)
             self._lacked_space |= is_disk_full(self._store.folder)
+            if detail := self._shed(task):
+                return Progress(failure="filled-disk", detail=detail)
             task = self._record(task.n, progress, worked_s)
             if progress.answer is not None or progress.failure:
                 return progress
@@ -199,41 +270,82 @@ class Slot:
         if was_refused or task.reason != reason or worked_s > task.attempt.worked_s + interval_s:
             with self._store.editing(n) as task:
                 task.reason = reason
-                task.denied = bounded(task.denied + progress.denied)
-                task.questions = bounded(task.questions + progress.questions)
+                task.denied = bounded([*task.denied, *map(self.worktree.checkout.mask, progress.denied)])
+                task.questions = bounded([*task.questions, *map(self.worktree.checkout.mask, progress.questions)])
                 task.attempt.was_refused |= was_refused
                 task.attempt.worked_s = worked_s
         return task
 
+    def _shed(self, task: Task) -> str:
+        """Delete the files with which the agent has filled the disk, since nothing could store them. Say which."""
+        if not (task.attempt.free_bytes and is_disk_full(self._store.folder)):
+            return ""
+        sizes = self.worktree.checkout.shed(max(task.attempt.free_bytes // 2, MIN_FREE_BYTES))
+        names = name_list([f"{name} ({format_size(size)})" for name, size in sizes.items()])
+        return f"it filled the disk, so these files were deleted: {names}" if sizes else ""
+
     def _snapshot(self, task: Task) -> None:
         snapshot = self.worktree.checkout.snapshot(task.title)
         has_changes = bool(self._changed(task.merge or self._run.base, snapshot.commit))
-        has_check = bool(self._run.options.check)
         with self._store.editing(task.n) as stored:
             for label, commit in snapshot.side.items():  # a repair may delete it
                 _keep(stored, label, commit)
-            states.answered(stored, snapshot.commit, snapshot.unclean, has_changes=has_changes, has_check=has_check)
+            states.answered(
+                stored,
+                snapshot.commit,
+                snapshot.unclean,
+                has_changes=has_changes,
+                has_check=bool(self._run.options.check),
+                remembers=self.profile not in self._run.stateless,
+            )
 
     def _changed(self, origin: str, commit: str) -> set[str]:
-        return set(compare(self._repository.objects.git, origin, commit, "", "").files)
+        return set(changed_files(self._repository.objects.git, origin, commit))
 
     def _check(self, task: Task) -> None:
-        verdict = self.checker.verify(task.attempt.commit, lambda: self._store.task(task.n).is_cancelled)
-        self._conclude(task.n, verdict.outcome, output=verdict.output)
+        attempt = task.attempt
+        findings = attempt.findings
+        output = task.output
+        if findings.commit != attempt.commit:  # or else the last turn has changed nothing
+            if attempt.processes is not None and attempt.has_agent:
+                self.agent.end_leftovers(attempt.processes)
+            origin = task.merge or self._run.base
+            objects = self._repository.objects
+            findings, output = judge(
+                objects, self._store.run(), self.checker, origin, attempt.commit, self._watch(task)
+            )
+        if not task.is_cancelled:
+            with self._store.editing(task.n) as stored:
+                stored.output = output
+                states.checked(stored, findings)
 
     def _end(self, task: Task, availability: Availability) -> None:
         attempt = task.attempt
+        checkout = self.worktree.checkout
+        if states.may_have_late_work(attempt) and self._takes_late_work(task, has_agent=True):
+            return
         self.agent.end()
         work = {}
-        if attempt.boot:  # before that, the worktree may still be another task's
-            last = self.worktree.checkout.snapshot(task.title)
+        last_commit = attempt.commit
+        if attempt.boot and not checkout.path.exists():
+            work = {"answered": attempt.commit}
+        elif attempt.boot:  # before that, the worktree may still be another task's
+            last = checkout.snapshot(task.title)
+            if states.may_have_late_work(attempt) and self._takes_late_work(task, last, has_agent=False):
+                return
+            last_commit = last.commit
             work = {"answered": attempt.commit, "unfinished": last.commit, **last.side}
-            work |= self.worktree.checkout.save_ignored(task.n, last.commit)
-        states.revise(attempt, work.get("unfinished", ""), lacked_space=self._lacked_space)
+            work |= checkout.save_ignored(task.n, last.commit)
+        states.revise(attempt, last_commit, lacked_space=self._lacked_space)
         origin = task.merge or self._run.base
         has_result = states.has_result(attempt)
         commit = attempt.commit if has_result else origin
-        comparison = compare(self._repository.objects.git, origin, commit, self._run.options.check, self._run.folder)
+        comparison = compare(self._repository.objects.git, origin, commit)
+        findings = attempt.findings
+        if findings.commit != commit:
+            findings = audit(self._repository.objects, self._run, origin, commit) if has_result else Findings()
+        attempt.findings = Findings()
+        attempt.processes = None
         with self._store.editing_run() as run, self._store.editing(task.n) as stored:
             stored.history[-1] = attempt
             if states.replaces_result(attempt):
@@ -244,15 +356,28 @@ class Slot:
                 stored.contains = task.contains if task.merge else {}
                 stored.changes = comparison.changes
                 stored.files = bounded(comparison.files)
-                stored.tests_changed = bounded(comparison.tests_changed)
+                stored.large_files = comparison.large
+                stored.findings = findings
+                stored.tests_changed = bounded(sorted({*findings.tests, *findings.check}))
             for label, other in work.items():
                 if other not in (run.base, stored.start, stored.commit):
                     _keep(stored, label, other)
-            states.close(stored, run.options.attempts, now_ms())
+            states.close(stored, run.options.attempts, now_ms(), has_other_profile=availability.has_other(self.profile))
             run.revision += stored.state != "queued"
             outcome = Obstacle(attempt.outcome, attempt.detail, self._reset_at)
             availability.ended(self.profile, outcome, has_failed=stored.failures != task.failures)
         availability.report(self.name)
+
+    def _takes_late_work(self, task: Task, snapshot: Snapshot | None = None, *, has_agent: bool) -> bool:
+        """Return to the snapshot if the files are no longer those of the answer."""
+        if not self.worktree.checkout.path.exists():  # a restore has no checkouts
+            return False
+        snapshot = snapshot or self.worktree.checkout.snapshot(task.title)
+        if snapshot.commit == task.attempt.commit and not snapshot.unclean:
+            return False
+        with self._store.editing(task.n) as stored:
+            states.take_late_work(stored, has_agent=has_agent)
+        return True
 
 
 def _keep(task: Task, label: str, commit: str) -> None:

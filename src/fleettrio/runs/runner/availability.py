@@ -48,7 +48,9 @@ class Availability:
         is_outage = outcome.reason in OUTAGES
         count = self._failures[profile] + 1 if is_outage or has_failed else 0
         self._failures[profile] = count
-        if is_outage or (count >= _FAILURES_IN_A_ROW and self._usable() - {profile}):
+        if outcome.reason == "agent-start" and not self.has_other(profile):
+            rest_s = min(FIRST_REST_S * count, _MAX_PAUSE_S)
+        elif is_outage or (count >= _FAILURES_IN_A_ROW and self.has_other(profile)):
             rest_s = min(FIRST_REST_S * 2 ** min(count - 1, 16), MAX_REST_S)
         elif count >= _FAILURES_IN_A_ROW and outcome.reason in ("setup-error", "error"):  # as without a network
             rest_s = min(2 ** (count - _FAILURES_IN_A_ROW), _MAX_PAUSE_S)
@@ -58,6 +60,10 @@ class Availability:
 
     def is_usable(self, profile: str) -> bool:
         return profile in self._usable()
+
+    def has_other(self, profile: str) -> bool:
+        """Return whether another profile is usable."""
+        return bool(self._usable() - {profile})
 
     def suits(self, profile: str, failed: Collection[str]) -> bool:
         """Return whether a profile should take a task, which prefers one that has not `failed` it."""

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import bisect
-import functools
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import NamedTuple
 
+from fleettrio.runs.git.command import GitError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import combined_branch
 from fleettrio.runs.model.records import SUCCEEDED, Run
-from fleettrio.runs.runner.workspace import Verdict, Workspace
+from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 from fleettrio.schema.runs import Combined
 
 __all__ = ("Part", "combine", "merge_in_order", "parts_of")
+
+_TASKS_PER_CULPRIT = 8
+"""With more culprits than this, checking each merge in turn costs less than bisecting."""
 
 
 class Part(NamedTuple):
@@ -52,63 +55,138 @@ def merge_in_order(repository: Repository, tip: str, parts: Iterable[Part]) -> _
     return chain
 
 
-def combine(store: RunStore, repository: Repository, workspace: Workspace) -> None:
-    """Store the combined branch and each task's part in it, unless the results change meanwhile."""
+def combine(store: RunStore, repository: Repository, workspace: Workspace, *, is_last: bool) -> None:
+    """Store the combined branch and each task's part in it, unless the results change meanwhile.
+
+    `is_last` means that none of the run's agents is alive to disturb a check.
+    """
     with store.transaction(writes=False):
         run = store.run()
         parts = parts_of(store)
-
-    def is_outdated() -> bool:
-        return store.run().revision != run.revision
-
-    @functools.cache
-    def verify(commit: str) -> Verdict:
-        workspace.remove()  # no file of another commit's check may help
-        verdict = workspace.verify(commit, is_outdated)
-        if is_outdated():
-            raise _Outdated
-        return verdict
-
+    checks = _Checks(store, repository, workspace, run, is_last=is_last)
     try:
-        chain, breaking, verdict = _search(repository, run, parts, verify)
+        chain, breaking = _search(repository, run, parts, checks)
+        verdict = checks.fresh(chain[-1][1]) if chain and run.options.check else None
     except _Outdated:
         return
     merged = {commit for part, _ in chain for commit in (part.commit, *part.contains.values())}
     left_out = {part.n: "breaks-check" if part.n in breaking else "conflict" for part in parts}
+    flaky = {part.n for part, commit in chain if commit in checks.flaky}
     with store.editing_run() as stored:
         if stored.revision != run.revision:
             return
         for task in store.tasks(*SUCCEEDED):
             task.combined = "yes" if task.n in left_out and task.commit in merged else left_out.get(task.n, "dropped")
             task.output = breaking.get(task.n, task.output)
+            task.findings.is_flaky |= task.n in flaky
             store.put(task)
-        check = None if verdict is None else "passed" if verdict.outcome == "passed" else "failed"
+        check = None if verdict is None else "passed" if verdict.is_pass else "failed"
         stored.combined = Combined(combined_branch(run), chain[-1][1], check) if chain else Combined()
         stored.combined_output = verdict.output if verdict and check == "failed" else ""
         stored.combined_revision = run.revision
 
 
-def _search(
-    repository: Repository, run: Run, parts: list[Part], verify: Callable[[str], Verdict]
-) -> tuple[_Chain, dict[int, str], Verdict | None]:
-    """Return the merges, the output for each task that breaks the check, and the verdict on the last merge."""
+class _Checks:
+    """The verdicts of one combining, each from a checkout without the files of another commit's check."""
+
+    def __init__(
+        self, store: RunStore, repository: Repository, workspace: Workspace, run: Run, *, is_last: bool
+    ) -> None:
+        self._store = store
+        self._git = repository.objects.git
+        self._workspace = workspace
+        self._run = run
+        self._is_last = is_last
+        self._fresh: dict[str, Verdict] = {}
+        self._confirmed: set[str] = set()
+        self.flaky: set[str] = set()
+        self._uses_stored = True
+
+    def passes(self, commit: str) -> bool:
+        return (self._stored(commit) or self.fresh(commit)).is_pass
+
+    def fresh(self, commit: str) -> Verdict:
+        """Return a verdict that this combining has reached itself."""
+        return self._fresh.get(commit) or self._check(commit)
+
+    def confirmed(self, commit: str) -> Verdict:
+        """Return a pass, or a failure that has occurred twice or reached a limit."""
+        if stored := self._stored(commit):
+            return stored
+        verdict = self.fresh(commit)
+        if not (verdict.is_pass or verdict.was_stopped or commit in self._confirmed):
+            self._confirmed.add(commit)
+            verdict = self._check(commit)
+            self.flaky |= {commit} if verdict.is_pass else set()
+        self._keep(commit, verdict)
+        return verdict
+
+    def forget(self) -> None:
+        """Discard the verdicts of earlier combinings, because the machine has changed since."""
+        self._uses_stored = False
+        self._store.forget_verdicts()
+
+    def _stored(self, commit: str) -> Verdict | None:
+        if not self._uses_stored or commit in self._fresh or commit == self._run.base:  # the base tests the machine
+            return None
+        stored = self._store.verdict(self._tree(commit))
+        return Verdict(*stored) if stored else None
+
+    def _check(self, commit: str) -> Verdict:
+        try:
+            verdict = self._workspace.verify(commit, Watch(self._is_outdated))
+        except GitError as error:  # every task's commit has been checked out, so the merge is to blame
+            self._workspace.discard()
+            verdict = Verdict("check-error", str(error))
+        if self._is_outdated():
+            raise _Outdated
+        self._fresh[commit] = verdict
+        if verdict.is_pass:
+            self._keep(commit, verdict)
+        return verdict
+
+    def _keep(self, commit: str, verdict: Verdict) -> None:
+        with self._store.transaction():
+            if self._is_last and not self._is_outdated():
+                self._store.put_verdict(self._tree(commit), verdict.outcome, "" if verdict.is_pass else verdict.output)
+
+    def _tree(self, commit: str) -> str:
+        return self._git("rev-parse", f"{commit}^{{tree}}")
+
+    def _is_outdated(self) -> bool:
+        return self._store.run().revision != self._run.revision
+
+
+def _search(repository: Repository, run: Run, parts: list[Part], checks: _Checks) -> tuple[_Chain, dict[int, str]]:
+    """Return the merges, and the output for each task that breaks the check."""
 
     def fails(link: tuple[Part, str]) -> bool:
-        return verify(link[1]).outcome != "passed"
+        return not checks.passes(link[1])
 
     chain = merge_in_order(repository, run.base, parts)
     breaking: dict[int, str] = {}
     good = 0
-    while chain and run.options.check and fails(chain[-1]):
-        good = bisect.bisect_left(chain, True, good, len(chain) - 1, key=fails)
-        if good == 0 and _is_broken(run, verify(run.base)):  # the fault is the machine's, and no task's
-            break
-        culprit, commit = chain[good]
-        breaking[culprit.n] = verify(commit).output
+    while run.options.check and good < len(chain):
+        if len(breaking) * _TASKS_PER_CULPRIT <= good + len(breaking):
+            if not fails(chain[-1]):
+                break
+            good = bisect.bisect_left(chain, True, good, len(chain) - 1, key=fails)
+        suspect, commit = chain[good]
+        verdict = checks.confirmed(commit)
+        if verdict.is_pass:
+            good += 1
+            continue
+        if good == 0 and _is_broken(run, checks.confirmed(run.base)):  # the fault is the machine's, and no task's
+            checks.forget()
+            return chain, breaking
+        breaking[suspect.n] = verdict.output
         tip = chain[good - 1][1] if good else run.base
-        chain[good:] = merge_in_order(repository, tip, (part for part in parts if part.n > culprit.n))
-    return chain, breaking, verify(chain[-1][1]) if chain and run.options.check else None
+        chain[good:] = merge_in_order(repository, tip, (part for part in parts if part.n > suspect.n))
+    if chain and run.options.check and not checks.fresh(chain[-1][1]).is_pass:  # a stored pass no longer holds
+        checks.forget()
+        return _search(repository, run, parts, checks)
+    return chain, breaking
 
 
 def _is_broken(run: Run, base: Verdict) -> bool:
-    return base.outcome != "passed" if run.options.base_check else base.outcome == "setup-error"
+    return not base.is_pass if run.options.base_check else base.outcome == "setup-error"

@@ -1,26 +1,31 @@
 """The runner: check the base, try the agents, work through the tasks, combine them and clean up.
 
-It may be killed at any point. A step that fails because of the machine is repeated, while the run is `stalled`.
+It may be killed at any point. A step that fails because of the machine is repeated, while the run is `stalled`. Any
+other step has a few tries, and then fails its task.
 """
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import os
 import sys
 import threading
 import time
+import traceback
 
 from fleettrio._util.answers import shorten
 from fleettrio._util.shell_commands import end_commands
 from fleettrio.client.errors import ClientError
 from fleettrio.config.paths import Paths
-from fleettrio.errors import FleetTrioError
+from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore, is_disk_full
-from fleettrio.runs.model.records import UNFINISHED
+from fleettrio.runs.model.records import UNFINISHED, RunError
 from fleettrio.runs.runner.agents import AgentError
 from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Availability, Obstacle
+from fleettrio.runs.runner.base_check import BaseCheck
 from fleettrio.runs.runner.combining import combine
 from fleettrio.runs.runner.workspace import Workspace
 
@@ -28,6 +33,7 @@ __all__ = ("Runner",)
 
 POLL_S = 0.25
 RETRY_S = 5.0
+MAX_TRIES = 3
 STALL_S = 60.0
 """How long no task must make progress for a run to stall, and how long one must for the stall to end."""
 QUESTION_S = 600.0
@@ -42,10 +48,14 @@ class Runner:
         self._run = store.run()
         self._repository = Repository(store.folder)
         self._workspace = Workspace(paths, store, self._repository, "all", self._run.check_profile)
+        self._trial = Workspace(paths, store, self._repository, "trial", self._run.check_profile)
         self._slots = [Slot(paths, token, store, self._repository, agent) for agent in self._run.agents]
         self._is_done = threading.Event()
 
     def run(self) -> None:
+        for workspace in self._workspaces():  # an earlier runner's commands no longer have their turn
+            with contextlib.suppress(OSError, FleetTrioError):  # its next step tries again
+                workspace.release()
         if self._run.state == "starting":
             self._start()
         run = self._store.run()
@@ -66,24 +76,19 @@ class Runner:
     def halt(self) -> None:
         """End the running commands, and this process before it can take their end for a result."""
         with self._store.transaction():
-            for workspace in (
-                self._workspace,
-                *(each for slot in self._slots for each in (slot.worktree, slot.checker)),
-            ):
+            for workspace in self._workspaces():
                 end_commands(workspace.cwd)
             os._exit(0)
 
-    def _enter(self, state: str, reason: str = "", detail: str = "") -> None:
-        run = self._store.run()
-        if (run.state, run.reason, run.detail) != (state, reason, detail):
-            with self._store.editing_run() as run:
-                run.enter(state, reason, detail)
+    def _workspaces(self) -> list[Workspace]:
+        return [self._trial, self._workspace, *(each for slot in self._slots for each in (slot.worktree, slot.checker))]
 
     # --- starting
 
     def _start(self) -> None:
+        base_check = BaseCheck(self._store, self._repository, self._trial, self._workspace)
         try:
-            refusal = self._check_base() or self._try_agents()
+            refusal = base_check.refusal() or self._try_agents()
         except (OSError, FleetTrioError) as error:
             refusal = self._obstacle(error)
         with self._store.editing_run() as run:
@@ -91,24 +96,14 @@ class Runner:
                 return run.enter("running")
         self._clean_up()
         refusal = refusal or Obstacle("cancelled")
-        return self._enter("refused", refusal.reason, refusal.detail)
+        return self._store.enter("refused", refusal.reason, refusal.detail)
 
     def _is_abandoned(self) -> bool:
         return self._store.run().is_abandoned
 
-    def _check_base(self) -> Obstacle | None:
-        self._enter("starting", "setup")
-        self._workspace.reset(self._run.base)
-        verdict = self._workspace.set_up(self._is_abandoned)
-        if verdict.outcome == "passed" and self._run.options.base_check:
-            self._enter("starting", "check")
-            verdict = self._workspace.check(self._is_abandoned)
-        self._workspace.remove()
-        return None if verdict.outcome == "passed" else Obstacle(verdict.outcome, verdict.output)
-
     def _try_agents(self) -> Obstacle | None:
         """Start each agent once, while the operator is there to answer its questions."""
-        self._enter("starting", "agents")
+        self._store.enter("starting", "agents")
         problems = []
         for number, slot in enumerate(self._slots):
             if self._is_abandoned():
@@ -143,25 +138,39 @@ class Runner:
     # --- working
 
     def _serve(self, slot: Slot, availability: Availability) -> None:
-        has_failed = False
+        tries = 0
         while not self._is_done.is_set():
             try:
                 if not slot.advance(availability):
                     self._is_done.wait(POLL_S)
-                elif has_failed:
+                elif tries:
                     availability.report(slot.name)
-                has_failed = False
-            except (OSError, FleetTrioError) as error:
-                has_failed = True
+                tries = 0
+            except Exception as error:  # noqa: BLE001 - one task's files must not halt the other agents
+                tries += 1
                 availability.report(slot.name, obstacle := self._obstacle(error))
                 slot.note(obstacle)
+                if tries % MAX_TRIES == 0:
+                    self._give_up(slot, obstacle, error)
                 self._is_done.wait(RETRY_S)
+
+    def _give_up(self, slot: Slot, obstacle: Obstacle, error: Exception) -> None:
+        is_of_host = obstacle.reason != "runner-error" or isinstance(error, (ConfigError, RunError))
+        try:
+            slot.give_up(obstacle, is_of_host=is_of_host)
+        except (OSError, FleetTrioError) as other:
+            self._obstacle(other)
 
     def _obstacle(self, error: Exception) -> Obstacle:
         if isinstance(error, ClientError):  # the daemon has gone; the next runner connects again
             raise error
-        print(error, file=sys.stderr)
-        return Obstacle("disk-full" if is_disk_full(self._store.folder) else "runner-error", str(error))
+        is_expected = isinstance(error, (OSError, FleetTrioError))
+        print(error if is_expected else "".join(traceback.format_exception(error)), file=sys.stderr)
+        if is_disk_full(self._store.folder) or getattr(error, "errno", 0) in (errno.ENOSPC, errno.EDQUOT):
+            return Obstacle("disk-full", str(error))
+        if isinstance(error, AgentError) and error.reason == "paused":
+            return Obstacle("paused", str(error))
+        return Obstacle("runner-error", str(error) if is_expected else repr(error))
 
     def _await_tasks(self, availability: Availability) -> bool:
         """Wait until every task has finished, and combine them whenever none makes progress.
@@ -177,32 +186,32 @@ class Runner:
             obstacle = availability.stall()
             is_due = time.monotonic() - agreed_at > STALL_S
             if obstacle and (is_due or run.state == "stalled"):
-                self._enter("stalled", obstacle.reason, obstacle.detail)
-                self._combine()
+                self._store.enter("stalled", obstacle.reason, obstacle.detail)
+                if run.combined_revision != run.revision and obstacle.reason != "disk-full":
+                    combine(self._store, self._repository, self._workspace, is_last=False)
                 agreed_at = time.monotonic()
             elif not obstacle and (is_due or run.state == "running" or run.revision != revision):
-                self._enter("running")
+                self._store.enter("running")
                 agreed_at = time.monotonic()
             revision = run.revision
             time.sleep(POLL_S)
         return True
-
-    def _combine(self) -> None:
-        run = self._store.run()
-        if run.combined_revision != run.revision:
-            combine(self._store, self._repository, self._workspace)
 
     # --- finishing
 
     def _finish(self) -> None:
         if self._store.numbers(*UNFINISHED):  # the operator has just added one
             return
-        if self._store.run().reason != "runner-error":  # a fault that recurs is one stall
-            self._enter("running", "combining")
-        self._combine()
-        if self._store.numbers(*UNFINISHED):
-            return
+        if self._store.run().reason not in ("runner-error", "disk-full"):  # a fault that recurs is one stall
+            self._store.enter("running", "combining")
         self._clean_up()
+        try:
+            combine(self._store, self._repository, self._workspace, is_last=True)
+        except OSError as error:
+            if (obstacle := self._obstacle(error)).reason == "disk-full":
+                self._store.enter("stalled", obstacle.reason, obstacle.detail)
+            raise
+        self._workspace.discard()
         with self._store.editing_run() as run:
             if run.combined_revision == run.revision and not self._store.numbers(*UNFINISHED):
                 run.enter("finished")
@@ -210,4 +219,5 @@ class Runner:
     def _clean_up(self) -> None:
         for slot in self._slots:
             slot.remove()
-        self._workspace.remove()
+        self._trial.discard()
+        self._workspace.discard()

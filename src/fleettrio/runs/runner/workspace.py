@@ -1,93 +1,215 @@
-"""One of a run's checkouts, with the set-up and the check that run in it."""
+"""One of a run's checkouts, with the set-up, the check and the tear-down that run in it."""
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import math
 import os
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
-from fleettrio._util.shell_commands import Wrapper, end_commands, run_command
+from fleettrio._util.shell_commands import Result, Wrapper, end_commands, run_command
 from fleettrio.config.paths import Paths
 from fleettrio.config.sandbox import checkout_mounts, sandboxed
 from fleettrio.config.settings import load_config
-from fleettrio.errors import ConfigError
+from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.store import RunStore, is_disk_full
+from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_disk_full
+from fleettrio.runs.model.records import Run
+from fleettrio.runs.runner.check_queue import turn
 
-__all__ = ("Verdict", "Workspace", "require_space", "wrapper_for")
+__all__ = ("Verdict", "Watch", "Workspace", "wrapper_for")
+
+_TEARDOWN_S = 300.0
+_NOT_FOUND = 127
+_NOT_FOUND_HINT = "\n[if the program was installed after this host's daemon started, run `fleettrio restart` there]"
 
 
 class Verdict(NamedTuple):
-    """`passed`, `check-failed`, `check-error` or `setup-error`, with the end of the output."""
+    """`passed`, `check-failed`, `check-error`, `setup-error` or `filled-disk`, with the end of the output."""
 
     outcome: str
-    output: str
+    output: str = ""
+    was_stopped: bool = False
+    """Whether a command reached a limit or was cancelled, so that a repeat is of no use."""
+    modified: tuple[str, ...] = ()
+    """The tracked files that the commands changed."""
+    used_bytes: int = 0
+    """The disk space that was in use at the end, beyond the tracked files."""
+
+    @property
+    def is_pass(self) -> bool:
+        return self.outcome == "passed"
+
+    @property
+    def reason(self) -> str:
+        return "disk-full" if self.outcome == "filled-disk" else self.outcome
 
 
-def require_space(folder: Path) -> None:
-    """Raise `OSError` if the disk is full, in which case a failure says nothing about a task."""
-    if is_disk_full(folder):
-        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(folder))
+class Watch(NamedTuple):
+    """The owner of a set-up or a check."""
+
+    is_cancelled: Callable[[], bool]
+    report: Callable[[str, str], object] = lambda _step, _detail: None
+    """Gets `other-check` with the name of the run that is ahead, and `setup` or `check`."""
 
 
-def wrapper_for(paths: Paths, profile: str, checkout: Path, cwd: Path) -> Wrapper:
+def wrapper_for(paths: Paths, profile: str, checkout: Path, cwd: Path, shell: tuple[str, ...]) -> Wrapper:
     """Return the sandbox and the variables of a profile, as it is configured now."""
     config = load_config(paths=paths)
     for found in config.profiles:
         if found.name == profile:
-            shell = msgspec.structs.replace(found, command=Wrapper().argv)
+            command = msgspec.structs.replace(found, command=shell)
             top = checkout.resolve()
-            argv = sandboxed(shell, top / cwd.relative_to(checkout), top, checkout_mounts(top), paths, os.environ)
+            argv = sandboxed(command, top / cwd.relative_to(checkout), top, checkout_mounts(top), paths, os.environ)
             return Wrapper(argv, found.env)
     if profile in HARNESSES and config.clients.builtin_profiles:
-        return Wrapper()
+        return Wrapper(shell)
     raise ConfigError([f"there is no longer a profile {profile}"], hint=f"restore it in {paths.config_file}")
 
 
 class Workspace:
-    """The checkout `name`, whose commands get the sandbox and environment of `profile`."""
+    """The checkout `name`, whose commands get the sandbox and environment of `profile`.
+
+    Methods raise `OSError` if the disk is full, unless the commands have filled it.
+    """
 
     def __init__(self, paths: Paths, store: RunStore, repository: Repository, name: str, profile: str) -> None:
         self._paths = paths
         self._store = store
         self._profile = profile
+        self._needs_teardown = store.folder / f"{name}.teardown"
         self.checkout = repository.checkout(name)
         self.cwd = self.checkout.path / store.run().folder
+        self.teardown_failure = ""
+        """The output of the last tear-down, if it failed."""
 
-    def reset(self, commit: str, merge: str = "") -> None:
-        require_space(self._store.folder)
+    def reset(self, commit: str, merge: str = "", *, warm: bool = False) -> None:
+        if is_disk_full(self._store.folder):
+            self.remove()
+            self._require_space()
+        self.release()
+        self.checkout.reset(commit, merge, warm=warm)
+
+    def set_up(self, watch: Watch) -> Verdict:
+        """Run set-up, and end what it has started."""
+        return self._in_turn(watch, check="", limit_s=math.inf)
+
+    def verify(self, commit: str, watch: Watch, *, warm: bool = False, limit_s: float = math.inf) -> Verdict:
+        """Check out a commit, set it up and check it. What set-up starts lasts until the check has ended."""
+        self.reset(commit, warm=warm)
+        return self._in_turn(watch, self._store.run().options.check, limit_s)
+
+    def has_shell(self, shell: str) -> bool:
+        wrapper = wrapper_for(self._paths, self._profile, self.checkout.path, self.cwd, (shell, "-c"))
+        return run_command(":", self.cwd, wrapper, _TEARDOWN_S, lambda: False).code == 0
+
+    def release(self) -> None:
+        """End what the commands of an interrupted step have left."""
         end_commands(self.cwd)
-        self.checkout.reset(commit, merge)
-
-    def set_up(self, is_cancelled: Callable[[], bool]) -> Verdict:
-        code, output = self._run(self._store.run().options.setup, is_cancelled)
-        return Verdict("passed" if code == 0 else "setup-error", output)
-
-    def check(self, is_cancelled: Callable[[], bool]) -> Verdict:
-        with self.checkout.checking():
-            code, output = self._run(self._store.run().options.check, is_cancelled)
-        return Verdict({0: "passed", None: "check-error"}.get(code, "check-failed"), output)
-
-    def verify(self, commit: str, is_cancelled: Callable[[], bool]) -> Verdict:
-        """Check out a commit, set it up and check it."""
-        self.reset(commit)
-        verdict = self.set_up(is_cancelled)
-        return self.check(is_cancelled) if verdict.outcome == "passed" else verdict
+        if self._needs_teardown.exists():
+            run = self._store.run()
+            with self._turn(run, Watch(lambda: False)):
+                self._tear_down(run)
 
     def remove(self) -> None:
-        end_commands(self.cwd)
+        self.release()
         self.checkout.remove()
 
-    def _run(self, line: str, is_cancelled: Callable[[], bool]) -> tuple[int | None, str]:
-        if not line:
-            return 0, ""
-        wrapper = wrapper_for(self._paths, self._profile, self.checkout.path, self.cwd)
-        result = run_command(line, self.cwd, wrapper, self._store.run().options.idle_timeout_s, is_cancelled)
+    def discard(self) -> None:
+        """Remove the checkout, or else move it out of the way."""
+        try:
+            self.remove()
+        except (OSError, FleetTrioError):
+            self.checkout.set_aside()
+
+    def _in_turn(self, watch: Watch, check: str, limit_s: float) -> Verdict:
+        run = self._store.run()
+        if not (run.options.setup or check):
+            return Verdict("passed")
+        with self._turn(run, watch) as has_turn:
+            if not has_turn:
+                return Verdict("check-error", was_stopped=True)
+            room = free_bytes(self._store.folder)
+            if run.extra.teardown:
+                self._needs_teardown.touch()
+            try:
+                verdict = self._set_up_and_check(run, check, watch, time.monotonic() + limit_s)
+            except (OSError, FleetTrioError) as error:
+                if not is_disk_full(self._store.folder):
+                    raise
+                verdict = Verdict("check-error", str(error))
+            finally:
+                left = free_bytes(self._store.folder)
+                self._tear_down(run)
+        if not verdict.is_pass and left < MIN_FREE_BYTES:
+            verdict = self._blame_full_disk(run, verdict, room)
+        return verdict._replace(output=self.checkout.mask(verdict.output), used_bytes=max(0, room - left))
+
+    def _set_up_and_check(self, run: Run, check: str, watch: Watch, deadline: float) -> Verdict:
+        def execute(step: str, line: str, *, pipefail: bool) -> Result:
+            if not line:
+                return Result(0, "")
+            watch.report(step, "")
+            limit_s = min(run.options.idle_timeout_s, deadline - time.monotonic())
+            return self._run(run.shell_argv(pipefail=pipefail), line, limit_s, must_stop)
+
+        def must_stop() -> bool:
+            return is_disk_full(self._store.folder) or watch.is_cancelled()
+
+        result = execute("setup", run.options.setup, pipefail=False)
         if result.code != 0:
-            require_space(self._store.folder)
-        return result.code, result.output
+            return Verdict("setup-error", result.output, result.code is None)
+        # Without a check of the base, nobody knows which files the check always changes.
+        modified = [] if run.options.base_check and check else self.checkout.modified()
+        if check:
+            with self.checkout.checking():
+                result = execute("check", check, pipefail=run.has_pipefail)
+            modified = self.checkout.modified() if run.options.base_check and result.code == 0 else modified
+        outcome = {0: "passed", None: "check-error"}.get(result.code, "check-failed")
+        return Verdict(outcome, result.output, result.code is None, tuple(modified))
+
+    def _blame_full_disk(self, run: Run, verdict: Verdict, room: int) -> Verdict:
+        """The commands are to blame if they had twice the room that the base needs, and took most of it."""
+        self.checkout.remove()
+        if room < 2 * run.base_bytes + MIN_FREE_BYTES or free_bytes(self._store.folder) < room / 2:
+            raise self._no_space()
+        self._require_space()
+        return Verdict("filled-disk", f"{verdict.output}\n[the commands filled the disk]", was_stopped=True)
+
+    def _tear_down(self, run: Run) -> None:
+        try:
+            if run.extra.teardown:
+                result = self._run(run.shell_argv(pipefail=False), run.extra.teardown, _TEARDOWN_S, lambda: False)
+                self.teardown_failure = "" if result.code == 0 else result.output or f"exit code {result.code}"
+        finally:
+            end_commands(self.cwd)
+        self._needs_teardown.unlink(missing_ok=True)
+
+    @contextlib.contextmanager
+    def _turn(self, run: Run, watch: Watch) -> Iterator[bool]:
+        def keep_waiting(ahead: str) -> bool:
+            watch.report("other-check", ahead)
+            return not watch.is_cancelled()
+
+        queue = self._paths.check_queue_dir
+        with turn(queue, run.name, run.extra.parallel_checks, keep_waiting, is_first=run.state == "starting") as has:
+            yield has
+
+    def _run(self, shell: tuple[str, ...], line: str, limit_s: float, must_stop: Callable[[], bool]) -> Result:
+        wrapper = wrapper_for(self._paths, self._profile, self.checkout.path, self.cwd, shell)
+        result = run_command(line, self.cwd, wrapper, limit_s, must_stop, keep=True)
+        return Result(result.code, result.output + _NOT_FOUND_HINT * (result.code == _NOT_FOUND))
+
+    def _require_space(self) -> None:
+        if is_disk_full(self._store.folder):
+            raise self._no_space()
+
+    def _no_space(self) -> OSError:
+        return OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self._store.folder))

@@ -1,0 +1,112 @@
+"""Try a run's commands before its first task: on broken source files, where they should fail, and then on the base."""
+
+from __future__ import annotations
+
+from fleettrio._util.answers import shorten
+from fleettrio.runs.audit.broken_sources import break_sources
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.runner.availability import Obstacle
+from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
+
+__all__ = ("BaseCheck",)
+
+BROKEN_LIMIT_S = 300.0
+_CANNOT_FAIL = (
+    "the check passes even if every source file is broken, so it does not test a task's work. The usual causes are an "
+    "editable install of another checkout (have --setup install the project inside each checkout), and a lost exit "
+    "code, as after `;` or `|| true`"
+)
+_NO_PIPEFAIL = (
+    "the check passes only without `pipefail`, so it runs without: a failure before the last command of a pipeline "
+    "goes unnoticed"
+)
+
+
+class BaseCheck:
+    """Uses two checkouts, so that a set-up that works only once, or only in one folder, fails at the start."""
+
+    def __init__(self, store: RunStore, repository: Repository, first: Workspace, second: Workspace) -> None:
+        self._store = store
+        self._repository = repository
+        self._first = first
+        self._second = second
+        self._run = store.run()
+
+    def refusal(self) -> Obstacle | None:
+        """Store what the commands show about the project. Return the failure of the base, if any."""
+        options = self._run.options
+        if not (options.setup or options.check):
+            return None
+        self._choose_shell()
+        has_check = bool(options.check and options.base_check)
+        commands = (options.check, options.setup)
+        broken = break_sources(self._repository.objects, self._run.base, commands, self._run.folder) * has_check
+        can_fail = self._try_broken(broken) if broken else None
+        if not broken:
+            self._first.set_up(self._watch())
+        self._first.remove()
+        verdict = self._try_base(has_check=has_check)
+        warnings = []
+        if verdict.outcome == "check-failed" and (without := self._try_without_pipefail()):
+            verdict = without
+            if not self._store.run().has_pipefail:
+                warnings.append(_NO_PIPEFAIL)
+                can_fail = self._try_broken(broken) if broken else None
+        if can_fail is False:
+            warnings.append(_CANNOT_FAIL)
+        if failure := self._second.teardown_failure:
+            warnings.append(f"tear-down failed on your HEAD: {shorten(self._second.checkout.mask(failure), 500)}")
+        self._first.remove()
+        self._second.remove()
+        with self._store.editing_run() as run:
+            run.check_can_fail = can_fail
+            run.warnings = warnings
+            run.base_modified = [*verdict.modified]
+            run.base_bytes = verdict.used_bytes
+        return None if verdict.is_pass else Obstacle(verdict.reason, verdict.output + self._about_folder())
+
+    def _choose_shell(self) -> None:
+        self._first.reset(self._run.base)
+        has_bash = self._first.has_shell("bash")
+        with self._store.editing_run() as run:
+            run.shell = "bash" if has_bash else "/bin/sh"
+            run.has_pipefail = has_bash
+
+    def _try_broken(self, commit: str) -> bool | None:
+        verdict = self._first.verify(commit, self._watch("broken-sources"), limit_s=BROKEN_LIMIT_S)
+        return None if verdict.was_stopped else not verdict.is_pass
+
+    def _try_base(self, *, has_check: bool) -> Verdict:
+        if has_check:
+            return self._second.verify(self._run.base, self._watch())
+        self._second.reset(self._run.base)
+        return self._second.set_up(self._watch())
+
+    def _try_without_pipefail(self) -> Verdict | None:
+        """Return a pass if the base has one, as `cmd | head` may without that option. Keep the option if possible."""
+        if not (self._store.run().has_pipefail and "|" in self._run.options.check.replace("||", "")):
+            return None
+        self._set_pipefail(is_on=False)
+        without = self._try_base(has_check=True)
+        self._set_pipefail(is_on=True)
+        if not without.is_pass:
+            return None
+        self._set_pipefail(is_on=self._try_base(has_check=True).is_pass)  # the first failure may have been chance
+        return without
+
+    def _set_pipefail(self, *, is_on: bool) -> None:
+        with self._store.editing_run() as run:
+            run.has_pipefail = is_on
+
+    def _watch(self, phase: str = "") -> Watch:
+        def report(step: str, detail: str) -> None:
+            self._store.enter("starting", step if detail else phase or step, detail)
+
+        return Watch(lambda: self._store.run().is_abandoned, report)
+
+    def _about_folder(self) -> str:
+        path = self._second.checkout.path
+        if not any(part.startswith(".") for part in path.parts):
+            return ""
+        return f"\n[the checkout was {path}; some programs, such as Express, ignore files below a hidden folder]"

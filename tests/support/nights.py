@@ -1,0 +1,96 @@
+"""A run in the test's process, with real git and checks, and an agent whose progress the test dictates."""
+
+import subprocess
+
+from fleettrio.config.paths import resolve_paths
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host import edits, views
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.runner import attempts
+from fleettrio.runs.runner import main as runner
+from fleettrio.runs.runner.agents import Progress
+from fleettrio.runs.runner.availability import Availability
+from fleettrio.schema.runs import ExtraOptions, NewTask, RunOptions, RunProfile, RunRequest
+from tests.support.repositories import Repo
+from tests.support.run_repository import sh
+
+__all__ = ("DONE", "Night")
+
+DONE = Progress(answer="Done.")
+
+
+class Night:
+    """A run. Each poll takes the next entry of `script`: the shell line that the agent runs, and its progress.
+
+    `base` is a shell line that adds to the project's files.
+    """
+
+    def __init__(self, folder, monkeypatch, script, *, tasks=1, profiles=("claude",), base=":", files=(), **options):
+        self.prompts = []
+        self.on_end = []
+        """Shell lines that run, one each time, when the agent is ended after a prompt."""
+        night = self
+
+        class Agent:
+            def __init__(self, _socket, _token, _name, _profile, cwd, _options):
+                self.cwd = cwd
+
+            def question(self):
+                return ""
+
+            start = outage = question
+            processes = list
+
+            def end_leftovers(self, _earlier):
+                pass
+
+            def end(self):
+                if night.prompts and night.on_end:
+                    subprocess.run(["sh", "-c", night.on_end.pop(0)], cwd=self.cwd, check=True)
+
+            def send(self, text, key):
+                night.prompts.append(text)
+                return key
+
+            def poll(self, *_):
+                line, progress = script.pop(0)
+                subprocess.run(["sh", "-c", line], cwd=self.cwd, check=True)
+                return progress
+
+        monkeypatch.setattr(attempts, "Agent", Agent)
+        self.paths = resolve_paths({"FLEETTRIO_HOME": str(folder / "home")})
+        repo = Repo.new(folder / "shop", README_md="shop", _gitignore="build/\n*.out\n")
+        sh(
+            repo.folder,
+            f"{base}; git add -A; git -c user.name=A -c user.email=a@b.test commit -q --allow-empty -m base",
+        )
+        extra = {name: options.pop(name) for name in ExtraOptions.__struct_fields__ if name in options}
+        items = [NewTask(f"Task {n}", "Do it.", str(n)) for n in range(tasks)]
+        request = RunRequest(
+            name="tasks",
+            project=repo.head,
+            project_name="shop",
+            base=repo.head,
+            tasks=items,
+            options=RunOptions(**options),
+            extra=extra,
+            files={name: (0o600, text.encode()) for name, text in dict(files).items()},
+        )
+        started = edits.start(
+            self.paths.runs_dir, repo.folder, request, [RunProfile(name, True, False) for name in profiles], "box"
+        )
+        self.store = RunStore(self.paths.runs_dir / started.id)
+        agents = self.store.run().agents
+        self.availability = Availability({agent.name: agent.profile for agent in agents})
+        self.slots = [attempts.Slot(self.paths, "", self.store, Repository(self.store.folder), each) for each in agents]
+
+    def work(self, slot=0):
+        while self.slots[slot].advance(self.availability):
+            pass
+
+    def finish(self):
+        runner.Runner(self.paths, "", self.store).run()
+        return views.page(self.store, "box", 1, 2**20)
+
+    def task(self, n=1):
+        return views.detail(self.store, n).task
