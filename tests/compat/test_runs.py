@@ -2,10 +2,10 @@
 
 import pytest
 
-from fleettrio.errors import FAILED
+from fleettrio.errors import FAILED, WAITING
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import before, mixed_fleet, since
+from tests.compat.releases import before, mixed_fleet, restart_with, since
 from tests.support.e2e.attention import items, wait_item
 from tests.support.e2e.teams import grant, new_project
 from tests.support.runs import CHECK, PROFILE, changed, review, run, shown
@@ -41,24 +41,44 @@ def test_a_released_manager_lists_and_dismisses_a_finished_run(fleet, tmp_path):
 
 
 @since("0.5", all_in_ci=True)
-@pytest.mark.parametrize(("near", "far"), [("alpha", "beta"), ("beta", "alpha")], ids=["new to old", "old to new"])
-def test_run_is_started_and_reviewed_from_the_other_host(fleet, tmp_path, near, far):
+def test_run_on_a_released_host_is_updated_and_continues_after_its_upgrade(fleet, tmp_path):
+    alpha, beta = fleet
+    repo = new_project(tmp_path)
+    hang = f"touch {tmp_path}/began; until test -e {tmp_path}/upgraded; do sleep 0.2; done"
+    tasks = ["DO: touch a", f"DO: {hang}; touch b", "DO: touch c"]
+    started = run(alpha, repo, tasks, "--on", "beta", "--check", CHECK)
+    assert started.code == 0, started.err
+    assert run(alpha, repo, tasks, "--on", "beta", "--warm").code == FAILED
+    assert another_list(alpha, repo, "beta").code == FAILED
+    alpha.ok("run", str(tmp_path / "tasks.md"), "--on", "beta", cwd=repo.folder)  # without --with
+    wait_until("the second task hangs", (tmp_path / "began").exists, 300)
+    code, report = review(alpha, repo)
+    assert (code, changed(repo, "main", report["tasks"][0]["branch"])) == (WAITING, ["a"])
+    restart_with(beta, alpha.env.get("PYTHONPATH", ""))
+    (tmp_path / "upgraded").touch()
+    code, report = review(alpha, repo, "--wait")
+    assert (code, [task["state"] for task in report["tasks"]]) == (0, ["passed"] * 3)
+    assert changed(repo, "main", "run/tasks/all") == ["a", "b", "c"]
+
+
+@since("0.5", all_in_ci=True)
+def test_a_released_laptop_starts_updates_and_reviews_a_run(fleet, tmp_path):
+    alpha, beta = fleet
     grant(fleet, "beta", "manage:alpha")
     repo = new_project(tmp_path)
-    started = run(fleet[near], repo, ["DO: touch a"], "--on", far, "--check", CHECK)
+    started = run(beta, repo, ["DO: touch a"], "--on", "alpha", "--check", CHECK)
     assert started.code == 0, started.err
-    other = ("run", "-", "--name", "tasks", "--on", far, "--with", "scripted")
-    assert fleet[near].cli(*other, given=b"- DO: touch b", cwd=repo.folder).code == FAILED
-    if near == "alpha":
-        assert run(fleet[near], repo, ["DO: touch b"], "--on", far, "--warm").code == FAILED
-        assert run(fleet[near], repo, ["DO: touch a"], "--on", far).code == 0
-        fleet[near].ok("run", str(tmp_path / "tasks.md"), "--on", far, cwd=repo.folder)
-    else:
-        with RunStore(*run_folders(fleet[far].paths.runs_dir)).editing_run() as stored:
-            stored.extra.warm = True
-        assert run(fleet[near], repo, ["DO: touch a"], "--on", far, "--attempts", "3").code == 0
-        view = shown(fleet[far], repo)
-        assert (view.options.attempts, view.extra.warm) == (3, True)
-    code, report = review(fleet[near], repo, "--wait")
+    with RunStore(*run_folders(alpha.paths.runs_dir)).editing_run() as stored:
+        stored.extra.warm = True
+    assert another_list(beta, repo, "alpha").code == FAILED
+    assert run(beta, repo, ["DO: touch a"], "--on", "alpha", "--attempts", "3").code == 0
+    view = shown(alpha, repo)
+    assert (view.options.attempts, view.extra.warm) == (3, True)
+    code, report = review(beta, repo, "--wait")
     assert (code, [task["state"] for task in report["tasks"]]) == (0, ["passed"])
     assert changed(repo, "main", "run/tasks/all") == ["a"]
+
+
+def another_list(host, repo, far):
+    command = ("run", "-", "--name", "tasks", "--on", far, "--with", "scripted")
+    return host.cli(*command, given=b"- DO: touch other", cwd=repo.folder)

@@ -8,12 +8,19 @@ from unittest import mock
 import pytest
 import trio
 
+from fleettrio._util.processes import is_running
+from fleettrio.cli.runs import starting
 from fleettrio.daemon.api.attention import methods
 from fleettrio.daemon.api.runs import runners
+from fleettrio.daemon.api.runs.idle_sleep import kept_awake
+from fleettrio.daemon.launch.profiles import Profiles
+from fleettrio.deploy.services import logout
+from fleettrio.deploy.services.systemd import Systemd
 from fleettrio.errors import FAILED
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import run_folders
 from fleettrio.runs.model.records import Attempt, Task
+from fleettrio.schema.runs import StartedRun
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.attention import NOTIFYING, items, manage, notified, wait_item
 from tests.support.e2e.calls import attach, call, send, take
@@ -166,6 +173,33 @@ def test_only_a_branch_of_the_callers_without_dropped_tasks_counts_as_merged(alo
         task.combined = "dropped"
         run.combined.commit = run.base
     assert not is_merged()
+
+
+@pytest.mark.parametrize("is_lingering", [False, True])
+def test_the_laptop_may_sleep_only_if_the_hosts_daemon_outlives_a_logout(alone, repo, capsys, is_lingering):
+    facts = {"is_lingering": lambda _: is_lingering, "logout_kills_sessions": lambda _: True}
+    with (
+        mock.patch.multiple(logout, platform_manager=Systemd, **facts),
+        mock.patch.object(Profiles, "for_run", return_value=[]),
+    ):
+        prepared = call(alone, "run.prepare")
+    view = call(alone, "run.show", host="", run=stored_run(alone.paths, repo, "stalled").folder.name)
+    starting.report(None, prepared, StartedRun(id="", name="", is_new=True), view, is_local=False, as_json=False)
+    out, err = capsys.readouterr()
+    assert ("may sleep" in out, "enable-linger" in err) == (is_lingering, not is_lingering)
+
+
+async def test_idle_sleep_is_inhibited_only_during_the_block(tmp_path):
+    async with kept_awake({"PATH": str(tmp_path)}):  # a missing program is no error
+        pass
+    file = tmp_path / "pid"
+    for name in ("systemd-inhibit", "caffeinate"):
+        (tmp_path / name).write_text(f"#!/bin/sh\necho $$ > {file}\nread line\n")
+        (tmp_path / name).chmod(0o700)
+    async with kept_awake({"PATH": str(tmp_path)}):
+        pid = int(wait_until("it has started", lambda: file.exists() and file.read_text()))
+        assert is_running(pid)
+    assert not is_running(pid)
 
 
 def test_a_run_whose_profile_has_gone_gets_no_more_work_but_can_be_changed(alone, repo):

@@ -123,7 +123,8 @@ class Runners:
         async with self.lock:
             store = self.store(run_id)
             run = await trio.to_thread.run_sync(store.run)
-            if not run.is_disposable or await trio.to_thread.run_sync(upkeep.unsaved_work, store.folder):
+            unsaved = await trio.to_thread.run_sync(upkeep.unsaved_work, store.folder)
+            if unsaved or not run.is_disposable:
                 return False
             await self._delegates.retire(run.runner_name)
             await trio.to_thread.run_sync(remove_tree, store.folder.rename(self.folder / f".{run_id}"))
