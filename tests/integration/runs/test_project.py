@@ -109,6 +109,13 @@ def test_a_checkout_has_the_remote_and_cannot_push_to_it(tmp_path, source):
     assert sh(tmp_path / "origin.git", "git for-each-ref") == before
 
 
+def test_a_remote_that_set_up_adds_is_left_to_it(source):
+    sh(source, "git remote add origin /srv/shop.git")
+    with opened(source) as repo:
+        found = [rules_of(repo, {}, setup).settings for setup in ("make", "git remote add -f origin URL && make")]
+    assert ["remote.origin.url" in settings for settings in found] == [True, False]
+
+
 def test_borrowed_objects_are_found_by_an_absolute_path_and_after_a_move(tmp_path, source):
     run = RunRepository(tmp_path / "run", source)
     run.attempt("echo two > a; git commit -qam own")

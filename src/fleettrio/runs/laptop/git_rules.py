@@ -30,9 +30,13 @@ def branches_to_send(repo: ScratchRepository) -> dict[str, str]:
     return default | {ref: tip for ref, tip in list_refs(repo, *within, _REMOTES).items() if ref in wanted}
 
 
-def rules_of(repo: ScratchRepository, refs: dict[str, str]) -> GitRules:
-    """Return the rules, with the URLs of `origin` and of the remotes that `refs` belong to."""
+def rules_of(repo: ScratchRepository, refs: dict[str, str], commands: str = "") -> GitRules:
+    """Return the rules, with the URLs of `origin` and of the remotes that `refs` belong to.
+
+    A remote that `commands` add is left to them, since they would fail otherwise.
+    """
     remotes = {"origin", *(ref.split("/")[2] for ref in refs if ref.startswith(_REMOTES))}
+    remotes -= set(" ".join(re.findall(r"\bremote +add +([^;&|\n]*)", commands)).split())
     settings = {key: value for key, value in repo.settings.items() if not key.startswith("remote.")}
     settings |= {key: _url(repo, name) for name in remotes if (key := f"remote.{name}.url") in repo.settings}
     info = repo.common_dir / "info"

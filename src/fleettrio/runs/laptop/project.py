@@ -27,7 +27,8 @@ def with_local_state(repo: ScratchRepository, request: RunRequest, features: Col
     """Add the included files to a request, and the caller's rules if the host has that feature."""
     if problem := version_problem(repo.query("--version")):
         raise FileError(problem, reason="old-git", hint="update git on this machine")
-    rules = rules_of(repo, request.refs) if "rules" in features else None
+    commands = f"{request.options.setup}\n{request.options.check}"
+    rules = rules_of(repo, request.refs, commands) if "rules" in features else None
     return msgspec.structs.replace(request, files=_included_files(repo, request.folder), rules=rules)
 
 
