@@ -9,4 +9,5 @@ def test_both_runs_pass_and_the_runner_stays_small():
     with Context(rounds=1) as context:
         task, growth, memory = runs.measure(context, files=50, sizes=(2, 3))
     assert task.measured == growth.peer > 0
-    assert 0 < memory.measured < 60
+    assert task.ratio == task.peer / task.measured
+    assert 0 < memory.measured < 50

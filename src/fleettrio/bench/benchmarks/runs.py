@@ -7,6 +7,7 @@ import itertools
 import json
 import shlex
 import statistics
+import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,6 +15,7 @@ from typing import NamedTuple
 
 import psutil
 
+from fleettrio._util.git import git_environment
 from fleettrio.bench.benchmarks.many_agents import rss_mib
 from fleettrio.bench.context import Context
 from fleettrio.bench.processes import MeasurementFailed
@@ -35,6 +37,19 @@ runtime = "process"
 cwd = "/"
 runs = true
 """
+_LOOP = """
+for number in $(seq "$1"); do
+    git -C agent checkout -qf --detach "$2"
+    git -C agent clean -qffdx
+    (cd agent && sh -c 'echo task > $(mktemp task-XXXXXXXX)')
+    git -C agent add -A
+    git -C agent -c user.name=Agent -c user.email=agent@localhost commit -qm "Task $number"
+    git -C check checkout -qf --detach "$(git -C agent rev-parse HEAD)"
+    git -C check clean -qffdx
+    (cd check && sh -c true)
+done
+"""
+"""The least that gives each task a clean worktree, a commit, and a check in another clean worktree."""
 _POLL_S = 1.0
 
 
@@ -46,8 +61,8 @@ class _Cost(NamedTuple):
     peak_mib: float
 
 
-def measure(context: Context, files: int = 10_000, sizes: tuple[int, int] = (40, 400)) -> Iterator[Row]:
-    """Time one short and one long run, each with one agent on a new host."""
+def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 400)) -> Iterator[Row]:
+    """Time one short and one long run, each with one agent on a new host, and a shell loop that does the same."""
     context.progress.step(f"creating a repository of {files:,} files")
     project = Repository.create(context.folder / "run-project", "README", "0\n")
     project.git("config", "gc.auto", "0")
@@ -57,16 +72,33 @@ def measure(context: Context, files: int = 10_000, sizes: tuple[int, int] = (40,
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(f"{number:>15}\n" * 64)
     project.commit("lead", "README", "1\n")
+    loop = Samples((_loop_s(context, project, sizes[0]),))
     short, long = (_run(context, project.folder, size) for size in sizes)
 
     ours = Samples((long.task_s,))
     peer = Samples((short.task_s,))
-    yield row("runs.task", f"time per task in a run of {sizes[0]}, {files:,} files", "s", peer, goal=at_most(3))
+    title = f"time per task in a run of {sizes[0]}, {files:,} files"
+    yield row("runs.task", title, "s", peer, loop, peer_name="shell loop", goal=ratio_at_least(0.25))
     title = f"time per task in a run of {sizes[1]}"
     notes = [f"without start-up and combining: {long.interval_s:.2f} s against {short.interval_s:.2f} s"]
     yield row("runs.growth", title, "s", ours, peer, peer_name=str(sizes[0]), goal=ratio_at_least(1), notes=notes)
     peak = Samples((max(short.peak_mib, long.peak_mib),))
-    yield row("runs.memory", "peak memory of the runner", "MiB", peak, goal=at_most(60))
+    yield row("runs.memory", "peak memory of the runner", "MiB", peak, goal=at_most(50))
+
+
+def _loop_s(context: Context, project: Repository, size: int) -> float:
+    """Return the loop's time for each task. Like that of a run, it includes the first checkouts."""
+    context.progress.step(f"a shell loop of {size} tasks")
+    folder = context.folder / "run-loop"
+    folder.mkdir()
+    base = project.git("rev-parse", "HEAD").strip()
+    started = time.monotonic()
+    for name in ("agent", "check"):
+        project.git("worktree", "add", "-q", "--detach", str(folder / name))
+    subprocess.run(
+        ["sh", "-ec", _LOOP, "loop", str(size), base], cwd=folder, env=git_environment(str(folder)), check=True
+    )
+    return (time.monotonic() - started) / size
 
 
 def _run(context: Context, project: Path, size: int) -> _Cost:
