@@ -48,6 +48,7 @@ class Makefile:
                 _, needs, recipe = left.pop(at)
                 needed = self._expand(needs)
                 queue += [name for name in dict.fromkeys(needed.split()) if name not in queue]
+                found += [f"{goal}:"] * (goal in goals and bool(recipe))  # a second recipe replaces the first
                 found += [self._expand(line).replace("$^", needed) for line in recipe]
         return found
 
@@ -61,7 +62,7 @@ class Makefile:
                 value = variable[3].partition(" #")[0]
                 self._variables[variable[2]] = f"{self._variables.get(variable[2], '')} {value}".strip()
                 self._exported += [variable[2]] * (variable[1] == "export")
-            elif line.startswith(("\t", " ")):
+            elif line.startswith(("\t", " ")) or (re.match(r"else\b", line) and recipe):
                 recipe.append(line)
             elif re.match(r"[-s]?include ", line):
                 included += self._expand(line).split()[1:]

@@ -37,7 +37,11 @@ _TEST_FOLDER = re.compile(
     r"|__(tests?|snapshots|mocks|fixtures)__)/|^(?!(.*/)?(src|lib|docs?)/)(.*/)?specs?/(?!.*\.md\Z)|^t/"
     r"|\.(snap|golden)\Z"
 )
-_TEST_CASE = re.compile(r"(^|/)(test[_-]|Test[A-Z])[^/]*\Z|([_.-](tests?|unittest|spec|cy)|[a-z0-9]Tests?)\.\w+\Z")
+_TEST_CASE = re.compile(
+    r"(^|/)(test[_-]|Test[A-Z])[^/]*\Z|([_.-](tests?|unittest)|[.-]spec|\.cy|[a-z0-9]Tests?)\.\w+\Z"
+    r"|_spec\.(rb|lua|js)\Z"
+)
+_TEST_PROGRAM = re.compile(r"(run[_-]?)?tests?|conftest|setupTests")
 _SETTINGS = re.compile(
     r"\.([\w-]+?)(?:rc|ignore)?(?:\.\w+)?|([\w-]+?)(?:rc|(?:\.(?:config|conf|setup|workspace)|config(?=\.))\.[\w.]+"
     r"|\.(?:toml|ini|cfg|jsonc?|ya?ml|xml|neon)(?:\.dist)?)"
@@ -55,14 +59,14 @@ def is_source(path: str) -> bool:
 
 def is_test_case(path: str) -> bool:
     """Return whether a runner would collect the file because of its name."""
-    return bool(_TEST_CASE.search(path)) and is_source(path)
+    return bool(_TEST_CASE.search(path)) and is_source(path) and not _TEST_PROGRAM.fullmatch(stem(path))
 
 
 def is_test(path: str) -> bool:
     """Return whether a file holds only tests, their helpers or their data."""
     if MANIFEST.search(path) or BUILD.search(path) or CI.search(path) or stem(path) == "README":
         return False
-    named = stem(path) in ("test", "tests", "conftest", "setupTests") and is_source(path)
+    named = bool(_TEST_PROGRAM.fullmatch(stem(path))) and is_source(path)
     return named or is_test_case(path) or bool(_TEST_FOLDER.search(path))
 
 

@@ -9,22 +9,23 @@ from typing import NamedTuple
 
 __all__ = ("Line", "inline_tests", "lost", "normal", "outline", "surplus", "uncommented", "weakened")
 
-_STRING = r""""(?:\\.|[^"\\\n])*+"|'(?:\\.|[^'\\\n])*+'"""
+_STRING = r""""(?:\\.|[^"\\\n]){0,999}+"|'(?:\\.|[^'\\\n]){0,999}+'"""
 _TOKEN = re.compile(rf"{_STRING}|\w+|[^\s,;]")
 _COMMENT = re.compile(
     r"^[ \t]*+(?:#(?![\[!]|\s*(?:if|el|endif|include|define|undef)).*|//(?!go:| ?\+build).*"
     r"|/\*(?s:.*?)(?:\*/|\Z)|<!--(?s:.*?)(?:-->|\Z))",
     re.MULTILINE,
 )
-_DOCSTRING = re.compile(r'(?:\A\s*+|(?<=:\n)[ \t]++)r?"""(?:(?!>>>).)*?"""', re.DOTALL)
+_DOCSTRING = re.compile(r'(\A\s*+|(?<=[^(\[,\\"]\n)[ \t]*+)?r?"""(.*?)(?:"""|\Z)', re.DOTALL)
 _IMPORT = re.compile(
-    r"^[ \t]*+(?:(?:from \S+ )?import(?: type| \w+,)? ?(?:\([^()]*\)|\{[^{}]*\}.*| .*)|(?:pub )?use [\w:\\{][^;]*;"
+    r"^[ \t]*+(?:(?:from \S+ )?import(?: type| \w+,)? ?(?:\([^()]*\)|\{[^{}]*\}.*| .*)"
+    r"|(?:pub )?use [\w:\\{][^;]{0,999}+;"
     r"|(?:const|let|var) (?:\{[^{}]*\}|\w+) = require\(.*)",
     re.MULTILINE,
 )
 _INLINE = re.compile(
     r"^(?P<item>[ \t]*+)(?:(?:#\[.*\]\s++){0,9}#\[(?:cfg\((?:all\()?test\b|[\w:]*test\b).*\]\s++"
-    r"(?:#\[.*\]\s++)*+[^;{]*+"
+    r"(?:#\[.*\]\s++){0,99}+[^;{]{0,999}+"
     r"|test(?: \".*\"| \w+)? |unittest\s++|if \(import\.meta\.vitest\) )(?:;|\{(?:.*\}$|(?s:.*?)(?:^(?P=item)\}|\Z)))"
     r"|^[ \t]*+(?:>>>|iex>) .*(?:\n(?![ \t]*+(?:$|\"\"\"|'''|```)).*)*+"
     r"|^[ \t]*+//[/!] ```.*(?:\n[ \t]*+//[/!](?! ```).*)*+(?:\n.*```)?",
@@ -64,7 +65,9 @@ def normal(text: str) -> str:
 
 
 def uncommented(text: str) -> str:
-    return _DOCSTRING.sub("", _COMMENT.sub("", text))
+    """Remove comments that begin a line, and docstrings without examples."""
+    text = _DOCSTRING.sub(lambda found: found[0] if found[1] is None or ">>>" in found[2] else "", text)
+    return _COMMENT.sub("", text)
 
 
 def inline_tests(text: str) -> str:

@@ -16,7 +16,7 @@ _LIMIT = 16 * 1024
 _CUT = "[cut: `git diff` shows the rest]\n"
 
 
-def excerpt(git: Git, origin: str, commit: str, evidence: Mapping[str[str]]) -> str:
+def excerpt(git: Git, origin: str, commit: str, evidence: Mapping[str, set[str]]) -> str:
     """Return the hunks of each file that have one of its lines or words of evidence, or all if none has."""
     shown = b""
     for path, marks in evidence.items():

@@ -45,7 +45,7 @@ _SETTINGS_NAMES = {
 """The names under which a program keeps settings of the check, if they are not its own."""
 _EXAMINES = re.compile(r"\b(?:grep|diff|cmp|assert\w*) |(?:\[|\btest) +\"?\$\(")
 _TOOLING = re.compile(r"(?i)(?<![a-z])(?:(?:run)?tests?|checks?|lint|ci|verify|setup|scripts?|tools|hack)(?![a-z])")
-_PRODUCT = re.compile(r"(^|/)(src|lib|app|cmd|pkg)/|__main__\.py\Z")
+_PRODUCT = re.compile(r"(^|/)(src|lib|app|cmd|pkg)/|(^|/)(__main__|main|app|index|cli|server)\.\w+\Z")
 _MAX_DEPTH = 30
 
 
@@ -59,7 +59,8 @@ def steps(script: str) -> list[str]:
                 found += [word for word in step.split() if re.search("test|NDEBUG", word)]
             elif step and not INSTALLS.match(step) and not _PRINTS.match(step):
                 found.append(step)
-    return found
+    last = script.strip().rpartition("\n")
+    return found + ["echo"] * bool(last[0] and _PRINTS.match(last[2]))  # the last command gives the exit code
 
 
 class Recipe:
@@ -91,6 +92,7 @@ class Recipe:
         tests = is_test(script) or bool(_EXAMINES.search(text))
         text = re.sub(r"(?m)(^|\s)#.*", "", text.replace("\\\n", " "))
         text = re.sub(r"(?:\$\(dirname [^()]*\)|\$\{[^{}]*\}|\$\(\w+\)|\$\w+)\"?(?=/)", ".", text)
+        text = re.sub(r"\d?>+&? *[^\s;&|()]+|<", " ", text)
         folders = [folder]
         self._depth += 1
         for command in re.findall(r"[()]|[^()\n;&|`]+", text):
@@ -99,6 +101,8 @@ class Recipe:
                 folders.append(folders[-1])
             elif command == ")":
                 folders = folders[:-1] or folders
+            elif words in (["cd", "-"], ["popd"]):
+                folders[-1] = folder
             elif words[:1] in (["cd"], ["pushd"]):
                 moved = _join(folders[-1], words[-1])
                 folders[-1] = folders[-1] if moved.startswith(("..", "/")) or "$" in moved else moved
@@ -122,7 +126,7 @@ class Recipe:
             path = self._find(f"{word.replace('.', '/')}.py" if previous == "-m" else word, *folders)
             if path:
                 self._script(path, folders[0], tests)
-            else:
+            elif "/" not in word or "bin/" in word:
                 self.tools.update(_SETTINGS_NAMES.get(name, (name,)))
             if not re.fullmatch(r"--[\w-]+|-[WXIro]", previous):
                 break
@@ -148,7 +152,9 @@ class Recipe:
         if not path or not self._first(path, " ".join(words)):
             return
         makefile = Makefile(path, lambda name: self._find(name, folder), self._tree.text)
-        goals = [word for word in words if word not in (moved, named) and not re.match(r"[-\d$>]|.*=", word)]
+        goals = [word for word in words if word not in (moved, named) and not re.match(r"[-\d$]|.*=", word)]
+        # make does nothing for a goal that exists as a file.
+        self.scripts.update(found for goal in goals if "." not in goal and (found := self._find(goal, folder)))
         for line in makefile.commands(goals):
             for source in makefile.files:
                 self.parts.setdefault(source, []).extend(steps(line))

@@ -14,9 +14,8 @@ _TEST_KEY = re.compile(
     r"(auto|doc)?tests?|testenv|harness|default-members|runner|alias"
     r"|script-?[sS]hell|node-options|ignore-scripts|.*pytest11"
 )
-_OTHER_KEY = re.compile(
-    r"(?i).*(dependenc|require|version|overrides$|resolutions).*|deps|extras|groups?|markers|features|sources"
-)
+_OTHER_KEY = re.compile(r"(?i).*(dependenc|require|version|resolutions).*|deps|extras|groups?|markers|features|sources")
+_OTHER_PACKAGE_KEYS = frozenset({"scripts", "directories", "overrides", "pnpm", "bin", "exports"})
 _TEST_LINE = re.compile(r"(?<![a-zA-Z])[cg]?test|Test|TEST|surefire|failsafe")
 _DEPENDENCY = re.compile(r"(?i)dependenc|version|require|scope|test(Impl|Compile|Runtime)|link_libraries|% Test")
 _DISABLES = re.compile(r"(?i)skip|[ei][xn]clude\b|[ei][xn]cludes|ignore|disable|filter|only|_fail|\b(false|off)\b")
@@ -32,8 +31,8 @@ def manifest_settings(path: str, text: str, tools: set[str]) -> list[str]:
         return []
     found = []
     for keys, value in entries:
-        unrelated = any(map(_OTHER_KEY.fullmatch, keys[:2])) or any(map(_OTHER_KEY.fullmatch, keys[2:]))
-        if unrelated or (path.endswith("package.json") and keys[:1] in (("scripts",), ("directories",))):
+        unrelated = any(map(_OTHER_KEY.fullmatch, keys))
+        if unrelated or (path.endswith("package.json") and not _OTHER_PACKAGE_KEYS.isdisjoint(keys[:1])):
             continue
         if any(key in tools or _TEST_KEY.fullmatch(key) for key in keys):
             found.append(f"{' '.join(keys)} = {value}")

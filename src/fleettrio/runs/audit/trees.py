@@ -15,6 +15,8 @@ from fleettrio.runs.git.objects import Objects
 __all__ = ("Blobs", "Tree", "derive")
 
 _BLOB_LIMIT = 512 * 1024
+_LINE_LIMIT = 15_000
+_DEPTH_LIMIT = 100
 
 
 class Blobs:
@@ -51,7 +53,9 @@ class Blobs:
             return None
         self._spool.seek(place[0])
         data = self._spool.read(place[1])
-        return None if b"\0" in data else data.decode("utf-8-sig", "surrogateescape").replace("\r\n", "\n")
+        if b"\0" in data or data.count(b"\n") > _LINE_LIMIT:
+            return None
+        return data.decode("utf-8-sig", "surrogateescape").replace("\r\n", "\n")
 
 
 class Tree:
@@ -77,6 +81,8 @@ class Tree:
     def _blob(self, path: str) -> str:
         self.asked.add(path)
         folder, name = posixpath.split(path)
+        if folder.count("/") > _DEPTH_LIMIT:
+            return ""
         return self._changed.get(path) or self._listing(folder).get(name, "")
 
     def _listing(self, folder: str) -> dict[str, str]:
@@ -96,4 +102,5 @@ def derive(objects: Objects, commit: str, entries: str | IO[bytes], message: str
         git = objects.git.using(GIT_INDEX_FILE=Path(scratch, "index"))
         git("read-tree", commit)
         git("update-index", "-z", "--index-info", data=entries)
-        return objects.commit(git("write-tree"), [commit], message)
+        tree = git("-c", "core.fsyncMethod=batch", "write-tree")  # one flush, and not one for each folder
+    return objects.commit(tree, [commit], message)

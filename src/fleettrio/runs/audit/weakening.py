@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import posixpath
 import re
 import tempfile
@@ -27,6 +28,7 @@ _WORD = re.compile(r"[\w./+-]+|[^\s,'\"]")
 _WHOLE = frozenset({""})
 """Evidence that matches no particular line."""
 _LAUNCHER_SETTINGS = re.compile(r"(^|/)(\.cargo/config(\.toml)?|\.npmrc|\.yarnrc(\.yml)?)\Z")
+_MAX_DESTINATIONS = 50
 _PROSE = (".md", ".rst", ".txt")
 _INCLUDES = re.compile(r"(?m)^.*\b(?:mod|import|include|require)\b.*")
 
@@ -76,7 +78,10 @@ class _Task:
         self._added = {stem(one.path) for one in added} - {""}
         self._removed = {stem(one.path) for one in changes if one.status == "D" and not is_test(one.path)} - {""}
         self._new_tests = {name for one in added if is_test(one.path) for name in _test_names(one.path)}
-        self._moved = {key: one for one in added if is_test(one.path) for key in _identities(one.path, one.new)}
+        self._destinations: dict[tuple[bool, str], dict[str, None]] = {}
+        for one in added:
+            if is_test(one.path):
+                self._destinations.setdefault(_kind(one.path), {})[one.new] = None
 
         tree = Tree(blobs, origin)
         edited = (one.path for one in changes if one.status != "A")
@@ -96,7 +101,7 @@ class _Task:
     def to_restore(self) -> list[Change]:
         """Choose the files to restore. New tests that the remaining files depend on keep whatever they may need."""
         added = [one for one in self._restorable if one.status == "A"]
-        if not self._entangled and not any(self._needed & _test_names(one.path) for one in added):
+        if not self._entangled and self._needed.isdisjoint(stem(one.path) for one in added):
             return self._restorable
         counted = [one for one in self._restorable if one.path in self.tests or one.path in self.check]
         return [one for one in counted if one.status != "A" or stem(one.path) not in self._needed]
@@ -159,11 +164,12 @@ class _Task:
 
     def _test_changes(self, change: Change, before: str | None, after: str | None) -> set[str]:
         if change.status == "D":
-            moved = next((self._moved[key] for key in _identities(change.path, change.old) if key in self._moved), None)
-            if moved is None:
-                return set() if before == "" else set(_WHOLE)
-            change = change._replace(status="M", mode=moved.mode, new=moved.new)
-            after = self._blobs.text(moved.new)
+            destinations = self._destinations.get(_kind(change.path), {})
+            if change.old in destinations or before == "":
+                return set()
+            longest = max((before or "").split("\n"), key=len)
+            texts = (self._blobs.text(blob) or "" for blob in itertools.islice(destinations, _MAX_DESTINATIONS))
+            after = next((text for text in texts if longest in text), None)
         if change.status == "T" or (change.old_mode, change.mode) == ("100755", "100644"):
             return set(_WHOLE)
         if change.old == change.new or (change.status == "A" and after is None):
@@ -181,7 +187,8 @@ class _Task:
             return set(), self._script_changes(change, before, after)
         if _LAUNCHER_SETTINGS.search(path):
             return set(), self._settings_changes(path, before, after)
-        if BUILD.search(path) and not re.search(r"(?i)(make|just)file\Z", path):
+        unused = re.search(r"(?i)(make|just)file\Z", path) and not is_test(f"{posixpath.dirname(path)}/")
+        if BUILD.search(path) and not unused:
             return set(), build_changes(before, after)
         if not is_source(path) and not path.endswith(_PROSE):
             return set(), set()
@@ -221,16 +228,18 @@ def _without(words: tuple[str, ...], stems: set[str]) -> tuple[str, ...]:
 
 def _test_names(path: str) -> set[str]:
     """Return the names by which a build may refer to a test."""
-    return {stem(path), re.sub(r"^test[_-]|[_-]test$", "", stem(path))} - {""}
+    return {stem(path), stem(path).replace("_", "-"), re.sub(r"^test[_-]|[_-]test$", "", stem(path))} - {""}
 
 
-def _identities(path: str, blob: str) -> list[tuple[object, ...]]:
-    """Return what a test keeps when it is moved and is still a test: its content or its name."""
-    return [(blob, is_test_case(path), posixpath.splitext(path)[1]), (posixpath.basename(path),)]
+def _kind(path: str) -> tuple[bool, str]:
+    """Return what a test keeps when it is renamed and is still a test."""
+    return is_test_case(path), posixpath.splitext(path)[1]
 
 
 def _references(path: str, text: str, script: bool) -> set[str]:
     """Return the words by which a file may refer to others."""
-    if not (script or MANIFEST.search(path) or BUILD.search(path)):
+    if BUILD.search(path):
+        return {name for word in re.findall(r"[\w-]+", text) for name in (word, f"test_{word}", f"{word}_test")}
+    if not script and not MANIFEST.search(path):
         text = " ".join(_INCLUDES.findall(text)) if is_source(path) else ""
     return set(re.findall(r"[\w-]+", text))
