@@ -153,6 +153,13 @@ def test_commits_that_were_undone_are_kept(run, undo):
     assert run.has("WORK", *snapshot.side.values())
 
 
+def test_a_repeated_snapshot_sees_each_later_change(run):
+    snapshots = [run.attempt("echo two > a; mkdir deps; echo one > deps/f")]
+    for script in ("echo six > a", "git add -f deps/f", "echo two > deps/f", "git commit -qm own", "git stash -q"):
+        snapshots.append(run.go_on(script))
+        assert snapshots[-1] not in snapshots[:-1]
+
+
 def test_the_agent_has_the_projects_names_and_keeps_its_commits(run):
     snapshot = run.attempt(f"git diff main; git describe | grep ^v1-1-; {WORK}; echo x > new")
     assert run.git(f"log --format=%an:%s {run.base}..{snapshot.commit}").split("\n") == ["Ann:The task", "Ann:own"]
@@ -193,6 +200,16 @@ def test_a_warm_reset_keeps_only_ignored_files_and_the_times_of_untouched_ones(r
     assert (run.path / ".gitignore").stat().st_mtime_ns == written
 
 
+def test_a_reset_restores_the_mode_of_a_file_that_was_written_long_before(run, monkeypatch):
+    monkeypatch.setattr("fleettrio.runs.git.cleaning._MARGIN_NS", -(10**18))
+    run.checkout.reset(run.base)
+    mode = (run.path / "src/b").stat().st_mode
+    run.attempt("", setup="chmod 600 src/b; touch -t 200001010000 src/b")
+    assert run.checkout.modified() == []
+    run.checkout.reset(run.base)
+    assert (run.path / "src/b").stat().st_mode == mode
+
+
 def test_unchanged_files_follow_the_attributes_of_each_commit(run):
     commit = run.attempt("echo 'b eol=crlf' > src/.gitattributes").commit
     for start, contents in ((commit, b"one\r\n"), (run.base, b"one\n")):
@@ -219,7 +236,7 @@ def test_shed_deletes_only_large_files_that_nobody_tracks(run):
 @pytest.mark.parametrize("damage", [": > start.json", "echo '[1]' > start.json", ": > index", "rm -r ../one"])
 def test_work_with_a_damaged_record_is_an_error_and_can_be_set_aside(run, damage):
     def spoil():
-        sh(run.path, f"echo WORK > a; cd ../../indexes/one; {damage}")
+        sh(run.path, f"echo WORK > a; git worktree add -q ../feature; cd ../../indexes/one; {damage}")
 
     run.checkout.reset(run.base)
     spoil()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from fleettrio.runs.git.secret_values import secret_values
+from fleettrio.runs.git.secret_values import secret_values, values_of_files
 
 A = "q8Zr-41xWm0pLk"
 ODD = "Xk9#mQ2$vL7@pR4!wZ"
@@ -33,7 +33,6 @@ EXACT = {
     "URL=https://example.test:8443/a/b\nhttps://example.test/path": set(),
     "A_LONG_VARIABLE_NAME=\nANOTHER_NAME_2=short-1\nMODE=developmentmode\nCOPY=${ANOTHER_NAME_2}": set(),
     "# Note: copy this-file-1 to the server\n#!/usr/bin/env-bash": set(),
-    f"\0\n{A}\n": set(),
 }
 AMONG = {
     f"db.example.test:5432:shop:app:{A}": {A},
@@ -55,3 +54,10 @@ def test_values_and_key_lines_are_secrets_and_names_are_not():
 
 def test_a_secret_within_a_value_counts_by_itself():
     assert {text: values(text) & parts for text, parts in AMONG.items()} == AMONG
+
+
+def test_large_and_binary_files_add_only_their_credentials(tmp_path):
+    rows = "".join(f"2024-01-01,{n:09}\n" for n in range(20_000))
+    for name, text in {"small": f"A={A}", "large": f"{rows}TOKEN={ODD}\n", "binary": f"\0\n{KEY}\n"}.items():
+        (tmp_path / name).write_text(text)
+    assert values_of_files(tmp_path.iterdir()) == {A.encode(), ODD.encode()}

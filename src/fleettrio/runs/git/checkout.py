@@ -40,6 +40,7 @@ from fleettrio.runs.git.worktree_files import (
     mode_of,
     permit,
     stage,
+    with_scratch_index,
 )
 
 __all__ = ("Checkout", "DamagedCheckout", "Snapshot", "begin_merge")
@@ -65,10 +66,12 @@ def _encoded(start: Start) -> bytes:
     return json.dumps(msgspec.structs.asdict(start)).encode()  # paths need not be UTF-8
 
 
-def _blob_id(data: bytes, commit: str) -> str:
-    """Return the id that `data` would have in the repository of `commit`, or "" if it is empty."""
-    algorithm = "sha1" if len(commit) == _SHA1_DIGITS else "sha256"
-    return hashlib.new(algorithm, b"blob %d\0%b" % (len(data), data), usedforsecurity=False).hexdigest() if data else ""
+def _blob_id(path: Path, commit: str) -> str:
+    """Return the id that a file would have in the repository of `commit`, or "" if it is empty."""
+    size = path.stat().st_size
+    hashed = hashlib.new("sha1" if len(commit) == _SHA1_DIGITS else "sha256", b"blob %d\0" % size)
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, lambda: hashed).hexdigest() if size else ""
 
 
 class Checkout:
@@ -104,7 +107,7 @@ class Checkout:
         with self._locked() as git:
             start = self._load()
             if self._is_usable(start):
-                listing = Listing(git, start.submodules, linked_worktrees(self.path), self.path)
+                listing = Listing(with_scratch_index(git), start.submodules, linked_worktrees(self.path), self.path)
                 names = listing.changed.union(listing.nested, listing.unreadable).difference(start.conflicts)
                 start.prepared = {name: digest(self.path, name) for name in names}
                 start.repositories = sorted({folder.rstrip("/") for folder in listing.nested.values()})
@@ -152,7 +155,7 @@ class Checkout:
             start = self._load()
             if not self._is_usable(start):
                 return sorted(Layout(self._objects.git, start.commit).files)
-            return changed_files(git)
+            return changed_files(with_scratch_index(git))
 
     def mask(self, text: str) -> str:
         """Replace each secret of the included files with a mark."""
@@ -187,7 +190,11 @@ class Checkout:
                     delete(path)
                 self._private.rename(self._aside)
             permit(self.path)
+            beside = [self.path.parent / name[3:] for name in linked_worktrees(self.path) if name.startswith("../")]
             self.path.rename(target)
+            for path in beside:
+                with contextlib.suppress(OSError):
+                    path.rename(f"{target}-{path.name}")
         delete(self._private)
         return target
 
@@ -278,7 +285,7 @@ class Checkout:
             names = files_below(self._include)
             for name in names:
                 self._copy_included(name)
-        start.included = {name: _blob_id((self.path / name).read_bytes(), start.commit) for name in names}
+        start.included = {name: _blob_id(self.path / name, start.commit) for name in names}
         self._exclude(names)
 
     def _copy_included(self, name: str) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import stat
 from pathlib import Path
 
 from fleettrio.attachments.scratch_repository import SUBMODULE
@@ -14,6 +13,7 @@ __all__ = ("Layout", "check_out")
 
 _NEVER_KEPT = (".gitignore", "__pycache__", "*.pyc")
 """An untracked `.gitignore` would protect a task's files. Python uses stale bytecode if the size and second match."""
+_MARGIN_NS = 2 * 10**9
 _FOLDER = "040000"
 
 
@@ -39,7 +39,7 @@ class Layout:
 
 
 def check_out(git: Git, layout: Layout, since_ns: int, *, warm: bool) -> None:
-    """Restore the worktree of `git`, which matched its index before `since_ns`. With `warm`, keep ignored files."""
+    """Restore the worktree of `git`, whose index is from `since_ns`. With `warm`, keep ignored files."""
     _sweep(git.cwd, layout, since_ns, warm=warm)
     git("read-tree", "--reset", "-u", layout.commit)
     while warm and ".gitignore" in git("clean", "-ffd", *(f"--exclude=!{pattern}" for pattern in _NEVER_KEPT)):
@@ -47,23 +47,28 @@ def check_out(git: Git, layout: Layout, since_ns: int, *, warm: bool) -> None:
 
 
 def _sweep(top: Path, layout: Layout, since_ns: int, *, warm: bool) -> None:
-    """Delete what the commit lacks, and each file that was touched in any way: git overlooks modes and hard links.
+    """Delete what the commit lacks, and the touched files that git would take for unchanged.
 
-    Only the commit's folders are entered, so the depth of others does not matter. They all get the mode of `top`.
+    git restores a file that was touched in any way, even only in its mode, unless it had written it in the same second.
+    Then it also changed the file's folder, so the files of other folders need no look. Only the commit's folders are
+    entered, so the depth of others does not matter. They all get the mode of `top`.
     """
     mode = top.stat().st_mode
     pending = [""]
     while pending:
         prefix = pending.pop()
-        for entry in list(os.scandir(f"{top}/{prefix}")):
+        folder = f"{top}/{prefix}"
+        status = os.stat(folder)
+        if status.st_mode != mode:
+            os.chmod(folder, mode)
+        is_recent = status.st_ctime_ns >= since_ns - _MARGIN_NS
+        for entry in list(os.scandir(folder)):
             name = prefix + entry.name
-            status = entry.stat(follow_symlinks=False)
+            is_folder = entry.is_dir(follow_symlinks=False)
             if name in layout.files:
-                if status.st_ctime_ns >= since_ns or stat.S_ISDIR(status.st_mode):
+                if is_folder or (is_recent and entry.stat(follow_symlinks=False).st_ctime_ns >= since_ns):
                     delete(top / name)
-            elif name in layout.folders and stat.S_ISDIR(status.st_mode):
-                if status.st_mode != mode:
-                    os.chmod(entry, mode)
+            elif is_folder and name in layout.folders:
                 pending.append(f"{name}/")
             elif not warm or entry.name in (".git", ".gitattributes") or name in layout.submodules:
                 delete(top / name)

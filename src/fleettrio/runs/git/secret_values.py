@@ -8,18 +8,24 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from pathlib import Path
 from urllib.parse import unquote
 
-__all__ = ("MIN_LENGTH", "secret_values")
+__all__ = ("secret_values", "values_of_files")
 
-MIN_LENGTH = 12
+_MIN_LENGTH = 12
+_MAX_LENGTH = 1_024
+"""A longer value counts as several, because a search in pieces repeats as much as the longest."""
+_BUDGET = 2**18
+_CREDENTIAL_WORDS = (b"pass", b"pwd", b"secret", b"token", b"key")
 _MAX_NESTING = 3
 _SCHEME = r"[A-Za-z][\w+.:-]{0,40}://"
 _PLAIN = re.compile(
     rf"""{_SCHEME} (?![^\s/@:]*:\S*@) \S*  # a URL without a password
     | \$\w+ | \$\{{\w+\}}                  # a variable
-    | -----[A-Z0-9 ]+-----""",
+    | -----[A-Z0-9 ]+-----
+    | (?s: .*[\0\n].* )                    # not a line of text""",
     re.VERBOSE,
 )
 _PREFIX = re.compile(r"(?P<comment>(?:[#;]+|//\s)\s*)?(?:(?:-|export|set|readonly|declare -x)\s+)*")
@@ -36,18 +42,48 @@ _EMBEDDED = re.compile(
 )
 
 
+def values_of_files(files: Iterable[Path]) -> set[bytes]:
+    """Return the values of these files, in bounded memory.
+
+    Settings are small, so the smallest files are read in full. In the rest, only lines that name a credential count.
+    """
+    values: set[bytes] = set()
+    whole = _BUDGET
+    partial = _BUDGET
+    for size, path in sorted((path.stat().st_size, path) for path in files):
+        with path.open("rb") as file:
+            if b"\0" in file.peek():
+                continue
+            if (whole := whole - size) >= 0:
+                values |= secret_values(file.read())
+            while partial > 0 and (piece := file.read(_BUDGET) + file.readline(_BUDGET)):
+                if _names_credential(piece):
+                    chosen = b"\n".join(filter(_names_credential, piece.split(b"\n")))
+                    values |= secret_values(chosen)
+                    partial -= len(chosen)
+    return values
+
+
+def _names_credential(text: bytes) -> bool:
+    return any(map(text.lower().__contains__, _CREDENTIAL_WORDS))
+
+
 def secret_values(data: bytes) -> set[bytes]:
     """Return each value or key line that is long enough, and is neither a word nor a URL without a password."""
-    if b"\0" in data:
-        return set()
     found = {value.strip() for value in _in_text(data.decode("utf-8-sig", "surrogateescape"), _MAX_NESTING)}
-    values = (value for value in found if len(value) >= MIN_LENGTH and not value.isalpha())
-    return {value.encode(errors="surrogateescape") for value in values if not _PLAIN.fullmatch(value)}
+    values = (value for value in found if len(value) >= _MIN_LENGTH and not value.isalpha())
+    parts = (part for value in values if not _PLAIN.fullmatch(value) for part in _parts(value))
+    return {part.encode(errors="surrogateescape") for part in parts}
+
+
+def _parts(value: str) -> list[str]:
+    count = -(-len(value) // _MAX_LENGTH)
+    return [value[at * len(value) // count : (at + 1) * len(value) // count] for at in range(count)]
 
 
 def _in_text(text: str, depth: int) -> Iterator[str]:
     for line in map(str.strip, text.split("\n")):
-        if len(line) >= MIN_LENGTH and depth:
+        if len(line) >= _MIN_LENGTH and depth:
             yield from _in_line(line, depth)
 
 

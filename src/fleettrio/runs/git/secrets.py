@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from fleettrio._util.files import locked
 from fleettrio.attachments.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Git, lines
-from fleettrio.runs.git.secret_values import secret_values
+from fleettrio.runs.git.secret_values import values_of_files
 from fleettrio.runs.git.worktree_files import files_below
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ MARK = "[secret]"
 BASE = "refs/kept/base"
 _WORD = 8
 _STRIDE = 4
-"""Every value is longer than `_WORD + _STRIDE - 1`, so it covers a word that starts at a multiple of this."""
+"""A value has at least `_WORD + _STRIDE` bytes, so one of its last words starts at a multiple of this in any data."""
 _BATCH = 1_000
 
 
@@ -38,7 +38,7 @@ def load_secrets(include: Path, git: Git) -> Secrets:
 
 @functools.lru_cache(maxsize=1)
 def _load(versions: tuple[tuple[Path, int, int], ...], env: tuple[tuple[str, str], ...], cwd: Path) -> Secrets:
-    return Secrets({value for file, *_ in versions for value in secret_values(file.read_bytes())}, Git(cwd, dict(env)))
+    return Secrets(values_of_files(file for file, *_ in versions), Git(cwd, dict(env)))
 
 
 class Secrets:

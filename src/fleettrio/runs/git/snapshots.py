@@ -9,7 +9,6 @@ from __future__ import annotations
 import functools
 import os
 import re
-import shutil
 import stat
 from collections.abc import Callable, Collection
 from pathlib import Path
@@ -25,7 +24,7 @@ from fleettrio.runs.git.history import History
 from fleettrio.runs.git.listing import Listing, submodules_of
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.secrets import Secrets
-from fleettrio.runs.git.worktree_files import digest, mode_of, stage
+from fleettrio.runs.git.worktree_files import digest, mode_of, stage, with_scratch_index
 
 __all__ = ("LastSnapshot", "Snapshot", "Snapshotter", "Start")
 
@@ -117,10 +116,9 @@ class Snapshotter:
     """Takes one snapshot of the worktree of `git`, whose index holds `start.tree` and stays unchanged."""
 
     def __init__(self, objects: Objects, git: Git, start: Start, secrets: Secrets) -> None:
-        index = git.env["GIT_INDEX_FILE"]
         self._objects = objects
         self._original = git
-        self._git = git.using(GIT_INDEX_FILE=shutil.copy2(index, f"{index}.snapshot"))
+        self._git = with_scratch_index(git)
         self._start = start
         self._secrets = secrets
         self._given = [commit for commit in (start.commit, start.merge) if commit]

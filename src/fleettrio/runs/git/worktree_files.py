@@ -6,6 +6,7 @@ import contextlib
 import errno
 import hashlib
 import os
+import shutil
 import stat
 from collections.abc import Iterable
 from pathlib import Path
@@ -23,6 +24,7 @@ __all__ = (
     "mode_of",
     "permit",
     "stage",
+    "with_scratch_index",
 )
 
 
@@ -90,6 +92,12 @@ def large_files(top: Path, min_bytes: int) -> dict[str, int]:
                     if stat.S_ISREG(status.st_mode) and status.st_blocks * 512 >= min_bytes:
                         sizes[prefix + entry.name] = status.st_size
     return sizes
+
+
+def with_scratch_index(git: Git) -> Git:
+    """Return git with a copy of its index. `changed_files` updates one, which hides that a file was touched."""
+    index = git.env["GIT_INDEX_FILE"]
+    return git.using(GIT_INDEX_FILE=shutil.copy2(index, f"{index}.snapshot"))
 
 
 def changed_files(git: Git) -> list[str]:
