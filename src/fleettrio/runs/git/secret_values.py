@@ -58,7 +58,7 @@ def values_of_files(files: Iterable[Path]) -> set[bytes]:
                 values |= secret_values(file.read())
             while partial > 0 and (piece := file.read(_BUDGET) + file.readline(_BUDGET)):
                 if _names_credential(piece):
-                    chosen = b"\n".join(filter(_names_credential, piece.split(b"\n")))
+                    chosen = b"\n".join(line for line in piece.split(b"\n") if _names_credential(line))
                     values |= secret_values(chosen)
                     partial -= len(chosen)
     return values
