@@ -42,6 +42,7 @@ BOUNDARIES = {
     "daemon/broker/amqp.py": "aborting one connection: a failure is logged and the others still close",
     "daemon/runtime/tasks/consume.py": "one delivery: a failure is logged and the message is refused",
     "daemon/runtime/tasks/isolation.py": "the work for one agent: a failure is logged and affects only that agent",
+    "runs/runner/main.py": "one step of a task: a failure is logged, and after a few tries fails only that task",
 }
 """The modules that may have one catch-all handler, and the unit of work that it isolates."""
 

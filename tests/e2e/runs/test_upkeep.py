@@ -73,9 +73,11 @@ def test_a_damaged_run_ends_its_agents_and_can_be_stopped(host, repo, server):
 def test_purge_ends_the_agents_and_keeps_what_was_not_fetched(host, repo, server):
     (folder,) = run_folders(host.paths.runs_dir)
     stored_run(host.paths, repo, name="fetched", fetched_at=2**50)
+    unsaved = stored_run(host.paths, repo, name="unsaved", fetched_at=2**50).folder
+    (unsaved / "set-aside/agent").mkdir(parents=True)
     lines = host.ok("uninstall", "--purge", "--yes").out.decode().splitlines()
-    assert (is_running(server), run_folders(host.paths.runs_dir)) == (False, [folder])
-    (command,) = (shlex.split(line) for line in lines if line.startswith("  git fetch"))
+    assert (is_running(server), set(run_folders(host.paths.runs_dir))) == (False, {folder, unsaved})
+    (command,) = (shlex.split(line) for line in lines if line.startswith("  git fetch") and folder.name in line)
     repo.git(*command[1:])
     assert changed(repo, "HEAD", repo.git("rev-parse", "--branches=run/tasks")) == ["a"]
     assert (any(folder.glob("checkouts/*/half")), RunStore(folder).task(2).is_cancelled) == (True, True)

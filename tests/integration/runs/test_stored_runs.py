@@ -122,10 +122,7 @@ def test_prune_removes_only_the_runs_with_nothing_to_fetch(alone, repo):
     with mock.patch.object(runners.Runners, "_run_once", idle_runner):
         orphans = {orphan.what: orphan for orphan in call(alone, "prune").orphans}
         assert alone.cli("prune", "--yes").code == FAILED
-    assert sorted((each.kind, each.gone) for each in orphans.values()) == [
-        ("damaged-run", False),
-        *[("run", False)] * 5,
-    ]
+    assert [(each.kind, each.gone) for each in orphans.values()] == [("run", False)] * 6
     assert set(run_folders(alone.paths.runs_dir)) == kept
     assert str(unsaved / "set-aside") in orphans[str(unsaved)].detail
     repo.git(*shlex.split(re.search(r"`git (.*?)`", orphans[str(damaged)].detail)[1]))

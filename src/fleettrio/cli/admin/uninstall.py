@@ -34,7 +34,7 @@ from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.runs.git.worktree_files import delete
 from fleettrio.runs.host.store import RunStore, run_folders, stored_runs
-from fleettrio.runs.host.upkeep import describe, end_agents, leave_behind
+from fleettrio.runs.host.upkeep import describe, end_agents, leave_behind, unsaved_work
 from fleettrio.ssh.links import read_links
 from fleettrio.ssh.shell import Login
 
@@ -165,7 +165,9 @@ def _warn_of_data_loss(paths: Paths) -> None:
 
 def _warn_of_runs(paths: Paths) -> None:
     for run in stored_runs(paths.runs_dir):
-        if not run.is_disposable:
+        if unsaved := unsaved_work(paths.runs_dir / run.id):
+            echo(f"{one_line(describe(run), 300)}; it will be kept, because {unsaved}", indent="  ")
+        elif not run.is_disposable:
             fate = "they will be kept" if run.is_over else "its agents will be ended, and its work kept"
             echo(f"{one_line(describe(run), 300)}; {fate}", indent="  ")
 
@@ -213,6 +215,7 @@ def _try_undo(harness: str, paths: Paths) -> bool:
 def _owned_paths(paths: Paths) -> list[Path]:
     """Return the existing files and directories that belong to fleettrio, ignoring anything else next to them."""
     store, state = paths.store, paths.state_dir
+    fetched_runs = (paths.runs_dir / run.id for run in stored_runs(paths.runs_dir) if run.is_disposable)
     candidates = [
         paths.config_file,
         paths.keys_dir,
@@ -228,7 +231,7 @@ def _owned_paths(paths: Paths) -> list[Path]:
         paths.files_dir,
         paths.packs_dir,
         paths.check_queue_dir,
-        *(paths.runs_dir / run.id for run in stored_runs(paths.runs_dir) if run.is_disposable),
+        *(folder for folder in fetched_runs if not unsaved_work(folder)),
         *paths.runs_dir.glob(".*"),
         paths.ssh_dir,
         paths.down_marker,

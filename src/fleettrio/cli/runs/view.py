@@ -113,6 +113,8 @@ def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
                 command = command_line("review", str(task.n), *option)
                 echo(f"task {task.n} {' and '.join(doubts)}; see {command}", indent="  ")
         print("you have merged it" if is_merged else f"to merge it: git merge {branch}")
+    elif run.combined.commit:
+        print("the combined branch has not been fetched")
     elif run.state == "finished":
         print("there is no combined branch to merge")
         if run.exit_code and all(task.state == "no-change" or task.combined for task in view.tasks):

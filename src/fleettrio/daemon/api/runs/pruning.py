@@ -20,7 +20,6 @@ async def prune_runs(runners: Runners, remove: bool) -> list[Orphan]:
         orphan = Orphan("run", str(folder), "")
         try:
             if damage := await runners.halt_if_damaged(folder.name):
-                orphan.kind = "damaged-run"
                 orphan.detail = f"{damage}; {damage.hint}"
             else:
                 run = await trio.to_thread.run_sync(RunStore(folder).run)
