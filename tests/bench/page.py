@@ -26,7 +26,7 @@ OTHERS = {
     "pool": ("pool.cpu", "CPU per task, pool of 20"),
     "files": ("files.rate", "Attachment, 200 MiB"),
     "spawn": ("spawn.second", "Second spawn, 50 MiB repository"),
-    "runs": ("runs.task", "Task of a run, 10,000 files"),
+    "runs": ("runs.task", "Task of a run, 5,000 files"),
     "curve": ("curve.in-flight.1", "One message in flight"),
     "scale": ("G10", "CPU tracking 200 hosts"),
     "memory": ("memory.level", "After 48,000 messages"),
