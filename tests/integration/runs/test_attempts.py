@@ -95,9 +95,9 @@ def test_each_task_keeps_its_own_ignored_files_and_build_output_is_kept_once(nig
         [name for commit in task.kept.values() for name in sh(repo, f"git show --format= --name-only {commit}").split()]
         for task in run.store.tasks()
     ] == [
-        ["build/app", "build/report.md", "result.out"],
+        ["build/report.md", "result.out", "build/app"],
         [],
-        ["build/new", "build/report.md", "result.out"],
+        ["build/report.md", "result.out", "build/new"],
         ["build/app", "test.out"],
         [],
     ]

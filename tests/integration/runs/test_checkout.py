@@ -356,7 +356,7 @@ def test_only_the_work_in_an_ignored_clone_is_kept(run, source, options):
     assert set(re.findall(r"(?m)^\+(\w+)", patch)) == {"BRANCH", "STASH", "UNTRACKED"}
 
 
-def test_build_output_is_not_reported_but_stays_on_the_host(run):
+def test_build_output_is_kept_apart_and_a_large_part_stays_on_the_host(run):
     tick = "sleep 0.02"  # the times of files are coarse
     setup = f"{tick}; mkdir -p deps/dist; cat a > deps/lib.js; {tick}"
     checker = run.repository.checkout("check")
@@ -365,9 +365,13 @@ def test_build_output_is_not_reported_but_stays_on_the_host(run):
     with checker.checking():
         sh(checker.path, f"{tick}; touch deps/results")
     script = f"echo two > a; {setup}; cd deps; echo two | tee results dist/app-1f3.js dist/report.md; cp /bin/sh app"
+    script += "; truncate -s 5M dist/bundle.js"
     commit = run.attempt(f"{tick}; {script}", setup=setup).commit
-    assert kept_files(run, commit) == {"ignored-files": ["deps/dist/report.md"]}
-    assert run.changed("refs/kept/build-output-1") == ["a", "deps/app", "deps/dist/app-1f3.js", "deps/lib.js"]
+    assert kept_files(run, commit) == {
+        "ignored-files": ["deps/dist/report.md"],
+        "build-output": ["deps/app", "deps/dist/app-1f3.js", "deps/lib.js"],
+    }
+    assert run.changed("refs/kept/build-output-1") == ["a", "deps/dist/bundle.js"]
 
 
 def test_ignored_secrets_are_kept_apart_from_other_ignored_files(run):

@@ -192,5 +192,5 @@ def _remarks(task: RunTask) -> Iterator[str]:
         yield f"{len(task.denied)} denied"
     if task.questions:
         yield counted(len(task.questions), "question")
-    if task.kept:
+    if any(not ref.rpartition("/")[2].startswith("build-output") for ref in task.kept):
         yield "work kept"

@@ -40,7 +40,7 @@ const remarks = (task) => [...new Set([
   task.denied.length && `${count(task.denied.length, "request")} denied`,
   task.questions.length && `asked ${count(task.questions.length, "question")}`,
   task.attempts > 1 && count(task.attempts, "attempt"),
-  task.kept.length && "has other work kept",
+  task.kept.some((ref) => !/\/build-output[^/]*$/.test(ref)) && "has other work kept",
 ])].filter(Boolean).join(" · ");
 
 const runItem = (run) =>

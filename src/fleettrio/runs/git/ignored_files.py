@@ -9,7 +9,8 @@ are the same, or it is no document and shows two of these signs that it can be m
 3. The task changed tracked files, which explains other contents.
 
 A file with two signs that nobody else has written is most likely build output too, and so is one with one sign that
-set-up writes. These are not reported, but stay on the host as `refs/kept/build-output-TASK`.
+set-up writes. These get a commit that the review's table does not mention. Beyond a few megabytes, they stay on the
+host, as `refs/kept/build-output-TASK`.
 
 Likely secrets get a commit of their own, so that nobody merges one together with a report.
 """
@@ -72,10 +73,20 @@ class _Written:
         self.patches: list[str] = []
         """The files in `patch_folder` that hold the commits of nested repositories."""
         delete(self.patch_folder)
-        ignored = git.fields("ls-files", "--others", "--ignored", "--exclude-standard", "--directory")
+        # Before git 2.32, `ls-files --directory` omits the ignored files in untracked folders.
+        status = git.fields(
+            "status", "--porcelain", "--no-renames", "--ignore-submodules=all", "--ignored=matching", "-uall"
+        )
+        ignored = (entry[3:] for entry in status if entry.startswith("!"))
         paths = {*(name.rstrip("/") for name in ignored), *(name for name in repositories if mode_of(git.cwd, name))}
         for name in self._walk([name for name in paths if not _is_cached(git.cwd, name)]):
             self._read_repository(name)
+
+    def split(self, names: list[str]) -> tuple[list[str], list[str]]:
+        """Return the first of these files that are small in all, and the rest."""
+        totals = itertools.accumulate(self.files[name].st_size for name in names)
+        count = sum(total <= _SMALL_BYTES for total in totals)
+        return names[:count], names[count:]
 
     def _walk(self, pending: list[str]) -> list[str]:
         """Collect the files at or below these paths, and return the repositories among them."""
@@ -167,17 +178,19 @@ class IgnoredFiles:
                 for name in written.patches
                 if name not in writers or writers[name][1] != _patch_digest(written.patch_folder / name)
             ]
-        if built:
-            self._objects.keep(self._commit(git, parent, "", built, set())[1], f"build-output-{n}")
         secrets = load_secrets(self._include, self._objects.git)
-        private = {name for name in names if mode_of(self._include, name) or _has_secret(git.cwd, name, secrets)}
-        names = [name for name in names if name not in private]
-        totals = itertools.accumulate(written.files[name].st_size for name in names)
-        count = sum(total <= _SMALL_BYTES for total in totals)
+        built, large_built = written.split(built)
+        if large_built:
+            self._objects.keep(self._commit(git, parent, "", large_built, set())[1], f"build-output-{n}")
+        private = {
+            name for name in (*names, *built) if mode_of(self._include, name) or _has_secret(git.cwd, name, secrets)
+        }
+        small, large = written.split([name for name in names if name not in private])
         kept = []
-        if count or written.omitted:
-            kept.append(self._commit(git, parent, "ignored-files", names[:count], written.omitted))
-        parts = {"large-ignored-files": names[count:], "secrets": sorted(private)}
+        if small or written.omitted:
+            kept.append(self._commit(git, parent, "ignored-files", small, written.omitted))
+        built = [name for name in built if name not in private]
+        parts = {"large-ignored-files": large, "build-output": built, "secrets": sorted(private)}
         kept += (self._commit(git, parent, label, part, set()) for label, part in parts.items() if part)
         if patches:
             is_private = any(_has_secret(written.patch_folder, name, secrets) for name in patches)
