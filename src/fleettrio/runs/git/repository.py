@@ -130,7 +130,9 @@ class Repository:
         refuse_drivers(git, drivers)  # a task may have named a new one
         git("config", "core.sparseCheckout", "true")
         (tree / ".git/info/sparse-checkout").write_text(".gitattributes\n")
-        git("read-tree", "--reset", "-u", ours)
+        if git.run("read-tree", "--reset", "-u", ours, codes=(0, 128)).returncode:  # git 2.25 needs at least one file
+            git("config", "core.sparseCheckout", "false")
+            git("read-tree", "--reset", "-u", ours)
         return "" if begin_merge(git, theirs) else git("write-tree")
 
 
