@@ -1,8 +1,9 @@
 """Tell the client of a run's agent from its *leftovers*, the processes that its model has started.
 
 The client comprises the processes that ran before the first prompt, any that the daemon or a terminal has started
-since, and their helpers. A *helper*, such as an MCP server, a hook or the program behind a wrapper, is a child that
-gets its input from the client. A model's command gets none, or else has a session of its own.
+since, and their helpers. A *helper*, such as an MCP server, a hook or the program behind a wrapper, is a child whose
+input and output are both pipes, or that shares a new parent's input. A model's command has no input, or a terminal, or
+writes to a file. Where a process's streams are unknown, a helper is a child in its parent's session.
 """
 
 from __future__ import annotations
@@ -10,11 +11,12 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from fleettrio._util.process_trees import Members, end_tree, members_of
-from fleettrio._util.processes import input_of, wait_for_exit
+from fleettrio._util.processes import stream_of, wait_for_exit
 
 __all__ = ("agent_tree", "end_leftovers", "processes_of")
 
 _EXIT_S = 1.0
+_CHANNELS = ("pipe:", "socket:")
 
 
 def agent_tree(name: str, cwd: str) -> str:
@@ -60,13 +62,14 @@ def _is_launched(pid: int, members: Members, daemon: int) -> bool:
     """An orphan has no terminal. It becomes the daemon's child only where that is the first process of a container."""
     status = members[pid]
     is_root = status.session == pid and status.ppid not in members
-    return is_root and (bool(status.tty) or (status.ppid == daemon and input_of(pid) != "/dev/null"))
+    return is_root and (bool(status.tty) or (status.ppid == daemon and stream_of(pid, 0) != "/dev/null"))
 
 
 def _is_helper(pid: int, members: Members, *, is_parent_new: bool) -> bool:
     parent = members[pid].ppid
-    source = input_of(pid)
-    if is_parent_new and source is not None and source == input_of(parent):  # a sandbox may add a session
-        return True
-    has_channel = source is None or source.startswith(("pipe:", "socket:"))
-    return has_channel and members[pid].session == members[parent].session
+    source = stream_of(pid, 0)
+    sink = stream_of(pid, 1)
+    if source is None or sink is None:
+        return members[pid].session == members[parent].session
+    is_wrapped = is_parent_new and source == stream_of(parent, 0)
+    return is_wrapped or (source.startswith(_CHANNELS) and sink.startswith(_CHANNELS))

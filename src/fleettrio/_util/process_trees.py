@@ -99,7 +99,7 @@ def end_tree(*names: str, grace_s: float = 2.0, spare: Callable[[Members], Colle
 
 
 def _number(mark: str) -> int:
-    return int.from_bytes(hashlib.blake2b(os.fsencode(mark), digest_size=4).digest()) % 2**_MARK_BITS
+    return int.from_bytes(hashlib.blake2b(os.fsencode(mark), digest_size=4).digest()) >> (32 - _MARK_BITS)
 
 
 def _stamp_for(env: Iterable[str]) -> int:

@@ -46,7 +46,6 @@ __all__ = (
     "has_open",
     "has_own_mounts",
     "has_variable",
-    "input_of",
     "is_hidden_from",
     "is_running",
     "lock_limit_of",
@@ -55,6 +54,7 @@ __all__ = (
     "set_lock_limit",
     "signal_all",
     "status_of",
+    "stream_of",
     "suspend",
     "user_of",
     "wait_for_exit",
@@ -159,10 +159,10 @@ def set_lock_limit(pid: int, limit: int) -> None:
             resource.prlimit(pid, _RLIMIT_LOCKS, (limit, resource.prlimit(pid, _RLIMIT_LOCKS)[1]))
 
 
-def input_of(pid: int) -> str | None:
-    """Return a process's standard input, such as `/dev/null` or `pipe:[7]`, or None if unknown, as outside Linux."""
+def stream_of(pid: int, descriptor: int) -> str | None:
+    """Return what a descriptor refers to, such as `/dev/null` or `pipe:[7]`, or None if unknown, as outside Linux."""
     try:
-        return os.readlink(f"/proc/{pid}/fd/0")
+        return os.readlink(f"/proc/{pid}/fd/{descriptor}")
     except OSError:
         return None
 

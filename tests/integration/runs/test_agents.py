@@ -44,11 +44,12 @@ print("ready")
 open("go").close()
 pids["late"] = start(sleep, subprocess.PIPE)
 pids["wrapped"] = start(f"sh -c '{{sleep}}'; exit", subprocess.PIPE)
-pids["tool"] = start(sleep, subprocess.PIPE, start_new_session=True)
+pids["tool"] = start(sleep, start_new_session=True)
 pids["daemon"] = start(f"{DETACH} sh -c '{{sleep}}' &")
 children[-1].wait()
 if {sys.platform == "linux"}:
     pids["child"] = start(sleep)
+    pids["hook"] = start(sleep, subprocess.PIPE, start_new_session=True)
 open("new", "w").write(json.dumps(pids))
 os.rename("new", "pids")
 while True:
@@ -180,7 +181,7 @@ def test_leftovers_end_and_the_client_keeps_its_helpers(host, delegate):
     later = Agent(host.paths.socket, delegate.token, "a", "client", delegate.root, RunOptions())
     delegate.agents.append(later)
     later.end_leftovers(earlier)
-    assert {name for name, pid in pids.items() if is_running(pid)} == {"client", "early", "late", "wrapped"}
+    assert {name for name, pid in pids.items() if not is_running(pid)} == pids.keys() & {"tool", "daemon", "child"}
 
 
 def test_a_client_that_the_daemon_started_later_is_no_leftover(delegate):
@@ -193,10 +194,11 @@ def test_a_client_that_the_daemon_started_later_is_no_leftover(delegate):
 
 def test_suspended_delivery_is_an_outage(host, delegate):
     agent = delegate.start("shell")
-    guard = host.executor().gateway.clock_guard
-    with mock.patch.object(guard, "highest", guard.highest + 8 * 3_600_000):
-        msg_id = agent.send("RUN: echo done", "key")
-        progress = wait_until("it is held", lambda: (polled := agent.poll(msg_id, 0.2)).outage and polled)
+    host.executor().gateway.clock_guard.highest += 8 * 3_600_000
+    msg_id = agent.send("RUN: echo done", "key")
+    progress = wait_until("it is held", lambda: (polled := agent.poll(msg_id, 0.2)).outage and polled)
+    host.cli("doctor", "--fix", "clock")
+    assert outcome(agent, "RUN: echo done", "key").answer.strip() == "done"
     assert (progress.outage, "doctor --fix clock" in progress.detail, progress.failure) == ("paused", True, "")
 
 
@@ -226,9 +228,11 @@ def test_a_start_has_a_deadline(delegate, monkeypatch):
     assert outcome(delegate.start("shell"), "RUN: echo yes").answer.strip() == "yes"
 
 
-def test_a_start_that_fails_for_want_of_a_login_is_an_outage(delegate):
+@pytest.mark.parametrize("profile", ["logged-out", "acp"])
+def test_a_start_that_fails_for_want_of_a_login_is_an_outage(delegate, profile):
+    (delegate.root / "logged-out").touch()
     with pytest.raises(AgentError):
-        delegate.start("logged-out")
+        delegate.start(profile)
     assert delegate.agents[0].outage() == "login"
 
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 import trio
 
-from fleettrio._util.process_trees import end_tree, tree_mark
+from fleettrio._util.process_trees import end_tree, stamper, tree_mark
 from fleettrio._util.processes import is_running, wait_for_exit
 from fleettrio.panes.processes import end_process, process_of
 
@@ -33,6 +33,16 @@ def test_orphans_end_and_other_trees_stay(tmp_path):
         assert [is_running(pid) for pid in first + second] == [False] * 3 + [True] * 3
     finally:
         assert end_tree(f"{tmp_path}/2", grace_s=0)
+
+
+def test_a_daemon_that_a_member_started_does_not_end_its_own_children(tmp_path):
+    program = f"""
+import subprocess
+from {end_tree.__module__} import end_tree
+with subprocess.Popen(["cat"], stdin=subprocess.PIPE, start_new_session=True) as child:
+    assert end_tree({str(tmp_path)!r}) and child.poll() is None
+"""
+    subprocess.run([sys.executable, "-c", program], preexec_fn=stamper(tree_mark(str(tmp_path))), check=True)
 
 
 @pytest.mark.parametrize("is_tree", [False, True], ids=["session", "tree"])

@@ -310,13 +310,15 @@ class LaunchRunner:
                 if entity is not None:  # before its worktree is inspected
                     await terminate_program(entity, self.env)
                 await self._end_tree(row)
-                note = await self.launcher.end(
-                    self._started_as(row),
-                    worktree=row.tree,
-                    recorded=recorded,
-                    host=self._stopping_host(row),
-                    discard_ignored=discard_ignored,
-                )
+                # Asking tmux for a pane that cannot exist would be the slowest part of a stop.
+                if row.tree or not (entity and entity.target and entity.transport in COMMAND_TRANSPORTS):
+                    note = await self.launcher.end(
+                        self._started_as(row),
+                        worktree=row.tree,
+                        recorded=recorded,
+                        host=self._stopping_host(row),
+                        discard_ignored=discard_ignored,
+                    )
             except (FleetTrioError, OSError) as error:
                 log.error("failed to stop agent", spawn_id=row.spawn_id, problem=str(error))
                 note = f"the agent's program could not be stopped: {error}"
