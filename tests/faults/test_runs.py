@@ -81,6 +81,10 @@ def small_disk(folder):
         subprocess.run(["umount", "--lazy", folder], check=True)
 
 
+def has_met_the_full_disk(task):
+    return task.state in ("working", "checking") and task.reason == "disk-full"
+
+
 @pytest.mark.needs_root
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_disk_fills_up(tmp_path, seed):
@@ -91,12 +95,11 @@ def test_the_disk_fills_up(tmp_path, seed):
         box = fleet["box"]
         filler = box.paths.runs_dir / "filler"
         fill = f"cat /dev/zero > {filler}"
-        chosen = "|".join(map(str, chance.sample(range(3, 14), 3)))
+        chosen = "|".join(map(str, chance.sample(range(4, 15), 3)))
         in_command = f"echo >> {tmp_path}/count; case $(wc -l < {tmp_path}/count) in {chosen}) {fill};; esac"
         repo = start(box, tmp_path, cases, before_answer=fill, in_command=in_command)
         for _ in range(5):
             await_run(box, repo, lambda view: (view.summary.state, view.summary.reason) == ("stalled", "disk-full"))
-            seen = box.log.count("runner error")
-            await_run(box, repo, lambda _, seen=seen: box.log.count("runner error") > seen)
+            await_run(box, repo, lambda view: any(map(has_met_the_full_disk, view.tasks)))
             filler.unlink()
         check_results(box, repo, tmp_path, cases)

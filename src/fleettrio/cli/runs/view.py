@@ -104,6 +104,11 @@ def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
         task for task in view.tasks if task.combined != "dropped" and (any(_remarks(task)) or not task.combined)
     ]:
         print(f"to look at a task: {command_line('review', str(odd[0].n), *option)}")
+    _print_combined(view, option, is_merged=is_merged)
+
+
+def _print_combined(view: RunView, option: tuple[str, ...], *, is_merged: bool) -> None:
+    run = view.summary
     if branch := run.combined.branch:
         count = sum(task.combined == "yes" for task in view.tasks)
         verdict = {"passed": "passes the check", None: "is unchecked"}.get(run.combined.check, "FAILS the check")

@@ -22,6 +22,7 @@ _RULES = (
     "Nobody is watching, so requests for permission are denied: decide for yourself, and state your assumptions. "
     "Work only in the current repository. You need not commit: whatever it holds when you answer is the result, "
     "except for ignored files that you have not added with `git add --force`. "
+    "Stop your background commands before you answer. "
     f"If you cannot do the task, {_FAILURE}."
 )
 _MERGE = "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work."

@@ -16,6 +16,7 @@ from fleettrio.runs.model.records import Attempt, Findings, Step, Task
 
 __all__ = (
     "OUTAGES",
+    "PROVIDER_OUTAGES",
     "UNSENDABLE",
     "answered",
     "begin",
@@ -38,7 +39,8 @@ __all__ = (
 MAX_REPAIRS = 2
 MAX_CONTINUATIONS = 3
 MAX_EXCUSED = 3
-OUTAGES = ("usage-limit", "overloaded", "login", "credit", "agent-start")
+PROVIDER_OUTAGES = ("usage-limit", "overloaded", "login", "credit")
+OUTAGES = (*PROVIDER_OUTAGES, "agent-start")
 """The outcomes that concern a profile, and not the task."""
 UNSENDABLE = {
     "no-such-recipient": "session-ended",
@@ -88,7 +90,7 @@ _OUTCOMES = {
     **dict.fromkeys(("no answer", "error"), _Rule("failed", is_continued=True, is_retried=True)),
     "filled-disk": _Rule("failed", reason="disk-full", despite=("reboot", "disk-full")),
     "runner-error": _Rule("failed"),
-    **dict.fromkeys(OUTAGES, _Rule("queued")),
+    **dict.fromkeys(PROVIDER_OUTAGES, _Rule("queued")),
     **dict.fromkeys(("agent-start", "reboot", "disk-full", "mode-change"), _Rule("queued", is_bounded=True)),
 }
 _OTHER = _Rule("failed", is_retried=True)

@@ -15,10 +15,10 @@ import msgspec
 from fleettrio._util import agent_trees
 from fleettrio._util.process_trees import stamp_tree
 from fleettrio.client.connection import CallFailed, Client
-from fleettrio.core.model import outage as outages
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses.mode_dialogs import is_optional, lacks_automatic_mode
 from fleettrio.integrations.harnesses.outages import classify
+from fleettrio.runs.model.states import PROVIDER_OUTAGES
 from fleettrio.schema.asks import Answer
 from fleettrio.schema.base import Empty
 from fleettrio.schema.fleet import Status
@@ -108,7 +108,7 @@ class Agent:
         try:
             self._control("spawn", self._spawn, START_S)
         except AgentError as error:
-            self._start_outage = error.reason if error.reason in outages.REASONS else _outage_in(str(error))
+            self._start_outage = error.reason if error.reason in PROVIDER_OUTAGES else _outage_in(str(error))
             raise
 
     def outage(self) -> str:
@@ -123,7 +123,7 @@ class Agent:
         if not peeked.dialog or peeked.dialog.request:
             return ""
         screen = _describe(peeked)
-        return _outage_in(screen) or (outages.LOGIN if re.search(_LOGIN_SCREEN, screen) else "")
+        return _outage_in(screen) or ("login" if re.search(_LOGIN_SCREEN, screen) else "")
 
     def question(self) -> str:
         """Return the first-run dialog or login at which the agent stands, or "" if it can take a task."""

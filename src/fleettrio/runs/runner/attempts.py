@@ -195,7 +195,7 @@ class Slot:
         except AgentError as error:
             if error.reason == "paused":
                 raise
-            return Obstacle("agent-start", str(error))
+            return Obstacle(self.agent.outage() or "agent-start", str(error))
 
     def _merge_others(self, task: Task) -> None:
         """For a conflict, take only the tasks that change the same files, so that the others can still be dropped."""

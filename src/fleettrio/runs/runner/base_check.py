@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from fleettrio._util.answers import shorten
 from fleettrio.runs.audit.broken_sources import break_sources
 from fleettrio.runs.git.repository import Repository
@@ -64,7 +66,7 @@ class BaseCheck:
             run.warnings = warnings
             run.base_modified = [*verdict.modified]
             run.base_bytes = verdict.used_bytes
-        return None if verdict.is_pass else Obstacle(verdict.reason, verdict.output + self._about_folder())
+        return None if verdict.is_pass else Obstacle(verdict.reason, "\n".join((verdict.output, *self._hints())))
 
     def _choose_shell(self) -> None:
         self._first.reset(self._run.base)
@@ -105,8 +107,10 @@ class BaseCheck:
 
         return Watch(lambda: self._store.run().is_abandoned, report)
 
-    def _about_folder(self) -> str:
+    def _hints(self) -> Iterator[str]:
+        """Say how a checkout differs from the operator's clone."""
         path = self._second.checkout.path
-        if not any(part.startswith(".") for part in path.parts):
-            return ""
-        return f"\n[the checkout was {path}; some programs, such as Express, ignore files below a hidden folder]"
+        if any(part.startswith(".") for part in path.parts):
+            yield f"[the checkout was {path}; some programs, such as Express, ignore files below a hidden folder]"
+        if self._run.options.setup and self._second.has_sandbox():
+            yield "[set-up and the check each have their own sandbox, so the check must start any server that it needs]"

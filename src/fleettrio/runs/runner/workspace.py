@@ -110,6 +110,9 @@ class Workspace:
         wrapper = wrapper_for(self._paths, self._profile, self.checkout.path, self.cwd, (shell, "-c"))
         return run_command(":", self.cwd, wrapper, _TEARDOWN_S, lambda: False).code == 0
 
+    def has_sandbox(self) -> bool:
+        return wrapper_for(self._paths, self._profile, self.checkout.path, self.cwd, ("sh",)).argv != ("sh",)
+
     def release(self) -> None:
         """End what the commands of an interrupted step have left."""
         end_commands(self.cwd)
