@@ -54,6 +54,13 @@ class TestNothingIsInherited:
         view = night("touch a", "touch b", tasks=2, setup=setup, check="true", warm=warm).finish()
         assert (view.summary.exit_code, len(log.read_text().split())) == (0, kept)
 
+    def test_a_cache_outside_the_checkout_takes_its_files_for_new(self, night, tmp_path):
+        stamp = f"{tmp_path}/built-$(stat -c %i-%.9Z README.md)"  # as uv decides whether to build an extension
+        setup = f"test -e {stamp} || touch {stamp} app.out"
+        lines = (f"test -e app.out && touch {name}" for name in "ab")
+        view = night(*lines, tasks=2, setup=setup, check="test -e app.out").finish()
+        assert outcomes(view) == [("passed", "yes", [])] * 2
+
     def test_a_set_up_that_works_once_on_a_machine_is_refused_unless_tear_down_undoes_it(self, night, tmp_path):
         setup = f"mkdir {tmp_path}/container"
         view = night(setup=setup).finish()

@@ -114,7 +114,10 @@ def _print_combined(view: RunView, option: tuple[str, ...], *, is_merged: bool) 
         verdict = {"passed": "passes the check", None: "is unchecked"}.get(run.combined.check, "FAILS the check")
         echo(f"{branch} has {count} of {counted(len(view.tasks), 'task')}, and {verdict}", indent="  ")
         for task in view.tasks:
-            if task.combined == "yes" and (doubts := _doubts(task)):
+            doubts = _doubts(task)
+            doubts += ["leaves a tracked file out of date"] * bool(task.stale_files)
+            doubts += ["adds a large file"] * bool(task.large_files)
+            if task.combined == "yes" and doubts:
                 command = command_line("review", str(task.n), *option)
                 echo(f"task {task.n} {' and '.join(doubts)}; see {command}", indent="  ")
         print("you have merged it" if is_merged else f"to merge it: git merge {branch}")
@@ -140,7 +143,7 @@ def print_task(detail: TaskDetail, base: str) -> None:
         suffix = " (not counted)" * (not attempt.is_counted)
         suffix += f", with {counted(len(attempt.problems), 'repair')}" * bool(attempt.problems)
         echo(f"attempt at {format_time(attempt.started_at)} by {attempt.agent}{suffix}: {result}", indent="  ")
-    print_quoted("check output", detail.output)
+    print_quoted("set-up output" if task.reason == "setup-error" else "check output", detail.output)
     for text in task.denied:
         print_quoted("denied request", text)
     for text in task.questions:
@@ -149,7 +152,7 @@ def print_task(detail: TaskDetail, base: str) -> None:
     if doubts := _doubts(task):
         echo(f"the task {' and '.join(doubts)}: {name_list(task.tests_changed)}", indent="  ")
         print_quoted("the changed lines", detail.changed_lines)
-    if task.original_check == "passed":
+    if task.original_check == "passed" and doubts:
         print("the check also passes with the tests as the task found them")
     if "flaky" in task.notes:
         print("the check failed once, and passed when it was repeated")

@@ -23,7 +23,7 @@ import msgspec
 
 from fleettrio._util.files import locked, make_folder, sync_files
 from fleettrio.errors import FleetTrioError
-from fleettrio.runs.git.cleaning import Layout, check_out
+from fleettrio.runs.git.cleaning import Layout, check_out, renew
 from fleettrio.runs.git.command import Git, GitError
 from fleettrio.runs.git.git_folders import linked_worktrees
 from fleettrio.runs.git.ignored_files import IgnoredFiles
@@ -88,18 +88,19 @@ class Checkout:
         self._record = self._private / "start.json"
         self._last = LastSnapshot()
 
-    def reset(self, commit: str, merge: str = "", *, warm: bool = False) -> None:
+    def reset(self, commit: str, merge: str = "", *, warm: bool = False, renews: bool = False) -> None:
         """Make it a fresh clone of `commit` with the included files. With `warm`, keep its ignored files.
 
-        With `merge`, leave that merge in progress. Nothing is durable before `prepared`.
+        With `renews`, unchanged files get new times too, for which git has to read them all. With `merge`, leave that
+        merge in progress. Nothing is durable before `prepared`.
         """
         with self._locked() as git:
             start = Start(commit, merge if merge and not self._objects.git.contains(commit, merge) else "")
             try:
-                self._fill(git, start, self._forget(), warm=warm)
+                self._fill(git, start, self._forget(), warm=warm, renews=renews)
             except (GitError, DamagedCheckout, PermissionError):
                 self._discard()
-                self._fill(git, start, Start(""), warm=False)
+                self._fill(git, start, Start(""), warm=False, renews=False)
             self._record.write_bytes(_encoded(start))
 
     def prepared(self) -> None:
@@ -256,7 +257,7 @@ class Checkout:
             with contextlib.suppress(PermissionError):
                 delete(Path(os.path.normpath(self.path.resolve() / name)))
 
-    def _fill(self, git: Git, start: Start, previous: Start, *, warm: bool) -> None:
+    def _fill(self, git: Git, start: Start, previous: Start, *, warm: bool, renews: bool) -> None:
         if not previous.mode or not self._is_usable(previous):
             self._discard()
             make_folder(self.path.parent)
@@ -264,12 +265,15 @@ class Checkout:
         self._delete_worktrees()
         start.mode = previous.mode if self._index.exists() else self.path.stat().st_mode
         self.path.chmod(start.mode)
+        began_ns = self.path.stat().st_ctime_ns
         for name in previous.included:  # although git ignores them
             if mode_of(self.path, name):
                 delete(self.path / name)
         layout = Layout(git, start.commit)
         start.attributes = layout.attributes | ({"": start.merge} if start.merge else {})
         check_out(git, layout, previous.reset_ns if previous.attributes == start.attributes else 0, warm=warm)
+        if renews:
+            renew(git, layout, began_ns)
         self._objects.lend(self.path, start.commit)
         index = shutil.copy2(self._index, self.path / ".git/index")  # git compares its time with those of the files
         if start.merge:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import os
+import time
 from pathlib import Path
 
 from fleettrio.attachments.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Git
 from fleettrio.runs.git.worktree_files import delete
 
-__all__ = ("Layout", "check_out")
+__all__ = ("Layout", "check_out", "renew")
 
 _NEVER_KEPT = (".gitignore", "__pycache__", "*.pyc")
 """An untracked `.gitignore` would protect a task's files. Python uses stale bytecode if the size and second match."""
-_MARGIN_NS = 2 * 10**9
+_SECOND_NS = 10**9
+_MARGIN_NS = 2 * _SECOND_NS
 _FOLDER = "040000"
 
 
@@ -44,6 +46,21 @@ def check_out(git: Git, layout: Layout, since_ns: int, *, warm: bool) -> None:
     git("read-tree", "--reset", "-u", layout.commit)
     while warm and ".gitignore" in git("clean", "-ffd", *(f"--exclude=!{pattern}" for pattern in _NEVER_KEPT)):
         pass
+
+
+def renew(git: Git, layout: Layout, since_ns: int) -> None:
+    """Give the files that were not written since then new times, as in a fresh clone.
+
+    A cache outside the checkout, such as uv's, would otherwise skip a build whose output has been cleaned away. The new
+    times lie just before this second, since git reads a file again for as long as it is not older than the index.
+    """
+    new_ns = time.time_ns() // _SECOND_NS * _SECOND_NS - 1
+    top = git.cwd
+    old = [path for path in (f"{top}/{name}" for name in layout.files) if os.lstat(path).st_mtime_ns < since_ns]
+    for path in old:
+        os.utime(path, ns=(new_ns, new_ns), follow_symlinks=False)
+    if old:
+        git("update-index", "-q", "--ignore-submodules", "--refresh")
 
 
 def _sweep(top: Path, layout: Layout, since_ns: int, *, warm: bool) -> None:

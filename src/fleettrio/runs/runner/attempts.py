@@ -183,7 +183,9 @@ class Slot:
             return states.tell(stored, first_prompt(stored, self._run.options))
 
     def _set_up(self, task: Task, *, warm: bool) -> Verdict:
-        self.worktree.reset(task.start or self._run.base, task.merge, warm=warm)
+        self.worktree.reset(
+            task.start or self._run.base, task.merge, warm=warm, has_commands=bool(self._run.options.setup)
+        )
         return self.worktree.set_up(self._watch(task))
 
     def _start_agent(self) -> Obstacle | None:

@@ -66,7 +66,7 @@ class BaseCheck:
             run.warnings = warnings
             run.base_modified = [*verdict.modified]
             run.base_bytes = verdict.used_bytes
-        return None if verdict.is_pass else Obstacle(verdict.reason, "\n".join((verdict.output, *self._hints())))
+        return None if verdict.is_pass else Obstacle(verdict.reason, "\n".join((verdict.output, *self._hints(verdict))))
 
     def _choose_shell(self) -> None:
         self._first.reset(self._run.base)
@@ -107,10 +107,10 @@ class BaseCheck:
 
         return Watch(lambda: self._store.run().is_abandoned, report)
 
-    def _hints(self) -> Iterator[str]:
+    def _hints(self, verdict: Verdict) -> Iterator[str]:
         """Say how a checkout differs from the operator's clone."""
         path = self._second.checkout.path
-        if any(part.startswith(".") for part in path.parts):
+        if verdict.outcome == "check-failed" and any(part.startswith(".") for part in path.parts):
             yield f"[the checkout was {path}; some programs, such as Express, ignore files below a hidden folder]"
         if self._run.options.setup and self._second.has_sandbox():
             yield "[set-up and the check each have their own sandbox, so the check must start any server that it needs]"

@@ -28,7 +28,9 @@ __all__ = ("Verdict", "Watch", "Workspace", "wrapper_for")
 
 _TEARDOWN_S = 300.0
 _NOT_FOUND = 127
-_NOT_FOUND_HINT = "\n[if the program was installed after this host's daemon started, run `fleettrio restart` there]"
+_NOT_FOUND_HINT = (
+    "\n[commands get the PATH of a login shell at the daemon's start; correct it, and run `fleettrio restart`]"
+)
 
 
 class Verdict(NamedTuple):
@@ -90,12 +92,12 @@ class Workspace:
         self.teardown_failure = ""
         """The output of the last tear-down, if it failed."""
 
-    def reset(self, commit: str, merge: str = "", *, warm: bool = False) -> None:
+    def reset(self, commit: str, merge: str = "", *, warm: bool = False, has_commands: bool = True) -> None:
         if is_disk_full(self._store.folder):
             self.remove()
             self._require_space()
         self.release()
-        self.checkout.reset(commit, merge, warm=warm)
+        self.checkout.reset(commit, merge, warm=warm, renews=has_commands and not warm)
 
     def set_up(self, watch: Watch) -> Verdict:
         """Run set-up, and end what it has started."""
