@@ -5,6 +5,7 @@ Its token is the first line of its input. It exits when that input closes, so it
 
 from __future__ import annotations
 
+import functools
 import os
 import sys
 import threading
@@ -20,24 +21,24 @@ from fleettrio.runs.runner.main import Runner
 def main() -> None:
     folder = Path(sys.argv[1])
     token = sys.stdin.readline().strip()
-    threading.excepthook = _crash
     with take_lock(folder / "runner", wait_s=30):
         runner = Runner(resolve_paths(os.environ), token, RunStore(folder))
+        threading.excepthook = functools.partial(_crash, runner)
         threading.Thread(target=_work, args=(runner,), daemon=True).start()
         sys.stdin.read()
-        runner.halt()
+        runner.halt(0)
 
 
 def _work(runner: Runner) -> None:
     runner.run()
-    os._exit(0)
+    runner.halt(0)
 
 
-def _crash(failure: threading.ExceptHookArgs) -> None:
+def _crash(runner: Runner, failure: threading.ExceptHookArgs) -> None:
     try:
         traceback.print_exception(failure.exc_value)
     finally:
-        os._exit(1)
+        runner.halt(1)
 
 
 if __name__ == "__main__":

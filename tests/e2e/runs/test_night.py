@@ -144,3 +144,19 @@ def test_a_restricted_host_needs_a_profile_for_runs_and_keeps_a_run_until_it_was
         box.up()
         wait_until("the fetched run has expired", lambda: not folder.exists())
         assert unfetched.exists()
+
+
+def test_a_check_ends_with_its_daemon_and_is_torn_down_at_the_next_start(tmp_path):
+    repo = new_project(tmp_path)
+    check = f"! test -e a || test -e {tmp_path}/go || {{ echo $$ >> {tmp_path}/checks; sleep 900; }}"
+    options = ("--setup", f"mkdir {tmp_path}/container", "--check", check, "--teardown", f"rmdir {tmp_path}/container")
+    with Fleet(None, "box", more=PROFILE) as fleet:
+        box = fleet["box"]
+        run(box, repo, ["DO: touch a"], *options, agents="scripted:2")
+        [pid] = wait_until("it checks", lambda: (file := tmp_path / "checks").exists() and file.read_text().split())
+        box.stop()
+        wait_until("the check has ended", lambda: not is_running(int(pid)))
+        (tmp_path / "go").touch()
+        box.up()
+        code, report = review(box, repo, "--wait")
+    assert (code, report["tasks"][0]["notes"], (tmp_path / "checks").read_text().split()) == (0, [], [pid])

@@ -225,12 +225,16 @@ def test_modified_names_the_tracked_files_whose_contents_differ(run):
     assert run.checkout.modified() == ["a", "src/b"]
 
 
-def test_shed_deletes_only_large_files_that_nobody_tracks(run):
-    run.checkout.reset(run.base)
-    sh(run.path, "mkdir deps; head -c 99999 /dev/urandom | tee a added new deps/log >/dev/null; git add added")
+def test_shed_deletes_only_the_bulk_of_the_agents_files_that_nobody_tracks(run):
+    run.attempt("", setup="mkdir deps; head -c 99999 /dev/urandom > deps/installed; sleep 0.02")
+    sh(
+        run.path,
+        "mkdir data; for n in $(seq 30); do echo $n > data/$n; done; head -c 99999 /dev/urandom | tee a added new deps/log >/dev/null; git add added",
+    )
     sh(run.path, "echo x > small; truncate -s 1M sparse")
-    assert run.checkout.shed(50_000) == {"new": 99_999, "deps/log": 99_999}
-    assert sh(run.path, "git ls-files --others; cat a added | wc -c").split()[-3:] == ["small", "sparse", "199998"]
+    assert run.checkout.shed(2**20) == {}
+    assert set(run.checkout.shed(20_000)) == {"new", "deps/log", *(f"data/{n}" for n in range(1, 31))}
+    assert sh(run.path, "ls small sparse; cat a added deps/installed | wc -c").split() == ["small", "sparse", "299997"]
 
 
 @pytest.mark.parametrize("damage", [": > start.json", "echo '[1]' > start.json", ": > index", "rm -r ../one"])

@@ -93,7 +93,13 @@ def test_a_fault_of_the_host_is_waited_for_until_the_run_is_stopped(night, monke
 @pytest.mark.needs_root
 @pytest.mark.usefixtures("small_disk")
 @pytest.mark.parametrize(
-    "line", ["touch runaway", "touch work; cat /dev/zero > log.out || true"], ids=["check", "agent"]
+    "line",
+    [
+        "touch runaway",
+        "touch work; cat /dev/zero > log.out || true",
+        "touch work; mkdir data; cd data; split -b 200k /dev/zero || true",
+    ],
+    ids=["check", "agent", "small files"],
 )
 def test_a_task_that_fills_the_disk_fails_and_keeps_its_work(night, capsys, line):
     view = night(line, "touch a", tasks=2, check="! test -e runaway || cat /dev/zero > log.out").finish()

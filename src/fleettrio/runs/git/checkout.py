@@ -16,6 +16,7 @@ import os
 import re
 import shutil
 import stat
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -36,16 +37,17 @@ from fleettrio.runs.git.worktree_files import (
     delete,
     digest,
     files_below,
-    large_files,
     mode_of,
     permit,
     stage,
     with_scratch_index,
+    written_since,
 )
 
 __all__ = ("Checkout", "DamagedCheckout", "Snapshot", "begin_merge")
 
 _SHA1_DIGITS = 40
+_SPARED_PART = 4
 _MISSING = "The working directory has been deleted or replaced, so none of your work can be found."
 
 
@@ -163,19 +165,34 @@ class Checkout:
         return self._secrets().mask(text)
 
     def shed(self, min_bytes: int) -> dict[str, int]:
-        """Delete the untracked and ignored files that occupy at least `min_bytes`, and return their sizes by name."""
-        if not (sizes := large_files(self.path, min_bytes)):
+        """If the agent's untracked files take `min_bytes`, delete all but a small part. Return their sizes by name.
+
+        Ignored files go first, and then the largest files of the fullest folders, which spares hand-written ones.
+        """
+        sizes = written_since(self.path, self._record.stat().st_mtime_ns) if self._record.exists() else {}
+        if sum(sizes.values()) < min_bytes:
             return {}
         with self._locked() as git:
-            tracked = set(Layout(git, BASE).files)
             for index in (self._index, self.path / ".git/index"):
                 with contextlib.suppress(GitError):
-                    if stat.S_ISREG(mode_of(index)):
-                        tracked.update(git.using(GIT_INDEX_FILE=index).fields("ls-files"))
-            sizes = {name: size for name, size in sizes.items() if name not in tracked}
-            for name in sizes:
-                delete(self.path / name)
-            return sizes
+                    tracked = git.using(GIT_INDEX_FILE=index).fields("ls-files") if stat.S_ISREG(mode_of(index)) else []
+                    sizes = {name: sizes[name] for name in sizes.keys() - tracked}
+            if (left := sum(sizes.values())) < min_bytes:
+                return {}
+            visible = set(git.fields("ls-files", "--others", "--exclude-standard"))
+            folders = Counter[str]()
+            for name, size in sizes.items():
+                folders[os.path.dirname(name)] += size
+            deleted = {}
+            ranks = {name: (name in visible, -folders[os.path.dirname(name)], -size) for name, size in sizes.items()}
+            for name in sorted(ranks, key=ranks.__getitem__):
+                if left > min_bytes // _SPARED_PART:
+                    delete(self.path / name)
+                    deleted[name] = sizes[name]
+                    left -= sizes[name]
+            for partial in self._objects.path.glob("objects/*/tmp_*"):  # of a snapshot that found no room
+                partial.unlink(missing_ok=True)
+            return deleted
 
     def set_aside(self) -> Path | None:
         """Move it, in any state, to a new folder that is never reused. Return that, or None if there is no checkout.

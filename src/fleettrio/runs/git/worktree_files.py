@@ -20,11 +20,11 @@ __all__ = (
     "digest",
     "files_below",
     "is_too_long",
-    "large_files",
     "mode_of",
     "permit",
     "stage",
     "with_scratch_index",
+    "written_since",
 )
 
 
@@ -75,8 +75,8 @@ def files_below(folder: Path) -> list[str]:
     return sorted(os.path.relpath(path, folder) for path in paths)
 
 
-def large_files(top: Path, min_bytes: int) -> dict[str, int]:
-    """Return the size of each regular file outside `.git` that occupies at least `min_bytes` of the disk."""
+def written_since(top: Path, since_ns: int) -> dict[str, int]:
+    """Return the disk space of each regular file outside `.git` that has changed since then."""
     sizes = {}
     pending = [""] if stat.S_ISDIR(mode_of(top)) else []
     while pending:
@@ -89,8 +89,8 @@ def large_files(top: Path, min_bytes: int) -> dict[str, int]:
                     continue
                 with contextlib.suppress(OSError):
                     status = entry.stat(follow_symlinks=False)
-                    if stat.S_ISREG(status.st_mode) and status.st_blocks * 512 >= min_bytes:
-                        sizes[prefix + entry.name] = status.st_size
+                    if stat.S_ISREG(status.st_mode) and status.st_ctime_ns >= since_ns:
+                        sizes[prefix + entry.name] = status.st_blocks * 512
     return sizes
 
 

@@ -6,6 +6,7 @@ It has a rollback journal, so that it can be read on a full disk, and erased tex
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shutil
 import sqlite3
@@ -167,6 +168,11 @@ class RunStore:
         with self.transaction():
             yield (task := self.task(n))
             self.put(task)
+
+    def spare_reserve(self) -> None:
+        """Raise `OSError` if all that is free may be the released reserve, which only the database may use."""
+        if free_bytes(self.folder) < 2 * _RESERVE_BYTES:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self.folder))
 
     def _manage_reserve(self) -> None:
         reserve = self.folder / "reserve"

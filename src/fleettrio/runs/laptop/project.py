@@ -67,6 +67,8 @@ def notes(repo: ScratchRepository, request: RunRequest, file: Path | None, *, ha
         yield "you sign your commits, but those of the run are unsigned"
     everything = repo.diff("diff-tree", "-r", repo.git("mktree"), repo.head)
     omitted = omissions_of(repo, Snapshot(repo.head, [], {"submodule": ()}), everything)
+    # A set-up that mentions `submodule` or `lfs` fetches those files.
+    omitted = {reason: paths for reason, paths in omitted.items() if reason not in request.options.setup}
     yield from (f"warning: the base {phrase}" for phrase in describe(omitted))
     if resolve(repo, "refs/heads/run"):
         yield "warning: you have a branch named run, so the run's branches get hyphens in place of slashes"

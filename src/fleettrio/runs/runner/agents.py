@@ -231,7 +231,7 @@ class Agent:
         """Say what holds up a task or its reply, unless the agent is at fault."""
         if view.wait_reason in _NEEDS_OPERATOR:
             return view.sentence
-        is_undelivered = view.wait_reason == "not-ready"
+        is_undelivered = view.state in ("waiting", "held")
         if not is_undelivered and time.monotonic() < self._healthy_until:
             return ""
         obstacle = self._host_obstacle(("store", "clock") if is_undelivered else ("store",))

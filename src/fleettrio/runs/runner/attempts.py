@@ -36,6 +36,8 @@ _RECORD_S = 30.0
 _BRIEF_S = 120.0
 """A task does not move, and so start again, for an outage that is shorter."""
 _MAX_DETAIL = 2_000
+_SHARE_OF_DISK = 4
+"""An agent has filled the disk if its files take this part of what was free, since a snapshot and a check copy them."""
 _STARTING = threading.Lock()
 """Simultaneous starts can invalidate a shared login."""
 
@@ -282,11 +284,12 @@ class Slot:
         """Delete the files with which the agent has filled the disk, since nothing could store them. Say which."""
         if not (task.attempt.free_bytes and is_disk_full(self._store.folder)):
             return ""
-        sizes = self.worktree.checkout.shed(max(task.attempt.free_bytes // 2, MIN_FREE_BYTES))
-        names = name_list([f"{name} ({format_size(size)})" for name, size in sizes.items()])
-        return f"it filled the disk, so these files were deleted: {names}" if sizes else ""
+        sizes = self.worktree.checkout.shed(max(task.attempt.free_bytes // _SHARE_OF_DISK, MIN_FREE_BYTES))
+        size = format_size(sum(sizes.values()))
+        return f"it filled the disk, so {size} of its files were deleted: {name_list(sizes)}" if sizes else ""
 
     def _snapshot(self, task: Task) -> None:
+        self._store.spare_reserve()
         snapshot = self.worktree.checkout.snapshot(task.title)
         has_changes = bool(self._changed(task.merge or self._run.base, snapshot.commit))
         with self._store.editing(task.n) as stored:
@@ -327,6 +330,7 @@ class Slot:
         if states.may_have_late_work(attempt) and self._takes_late_work(task, has_agent=True):
             return
         self.agent.end()
+        self._store.spare_reserve()
         work = {}
         last_commit = attempt.commit
         if attempt.boot and not checkout.path.exists():
@@ -374,6 +378,7 @@ class Slot:
         """Return to the snapshot if the files are no longer those of the answer."""
         if not self.worktree.checkout.path.exists():  # a restore has no checkouts
             return False
+        self._store.spare_reserve()
         snapshot = snapshot or self.worktree.checkout.snapshot(task.title)
         if snapshot.commit == task.attempt.commit and not snapshot.unclean:
             return False

@@ -27,7 +27,7 @@ from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.base_check import BaseCheck
 from fleettrio.runs.runner.combining import combine
-from fleettrio.runs.runner.workspace import Workspace
+from fleettrio.runs.runner.workspace import HALTING, Workspace
 
 __all__ = ("Runner",)
 
@@ -73,12 +73,14 @@ class Runner:
                 thread.join()
             self._finish()
 
-    def halt(self) -> None:
-        """End the running commands, and this process before it can take their end for a result."""
-        with self._store.transaction():
-            for workspace in self._workspaces():
+    def halt(self, code: int) -> None:
+        """End the running commands, and then this process. Any thread may call it."""
+        HALTING.set()
+        try:
+            for workspace in self._workspaces() * 2:  # a command may have been starting
                 end_commands(workspace.cwd)
-            os._exit(0)
+        finally:
+            os._exit(code)
 
     def _workspaces(self) -> list[Workspace]:
         return [self._trial, self._workspace, *(each for slot in self._slots for each in (slot.worktree, slot.checker))]

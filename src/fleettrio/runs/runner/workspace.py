@@ -6,6 +6,7 @@ import contextlib
 import errno
 import math
 import os
+import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -24,8 +25,10 @@ from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_d
 from fleettrio.runs.model.records import Run
 from fleettrio.runs.runner.check_queue import turn
 
-__all__ = ("Verdict", "Watch", "Workspace", "wrapper_for")
+__all__ = ("HALTING", "Verdict", "Watch", "Workspace", "wrapper_for")
 
+HALTING = threading.Event()
+"""Is set when the runner exits. No command may start then, nor its end be taken for a result."""
 _TEARDOWN_S = 300.0
 _NOT_FOUND = 127
 _NOT_FOUND_HINT = (
@@ -74,6 +77,11 @@ def wrapper_for(paths: Paths, profile: str, checkout: Path, cwd: Path, shell: tu
     if profile in HARNESSES and config.clients.builtin_profiles:
         return Wrapper(shell)
     raise ConfigError([f"there is no longer a profile {profile}"], hint=f"restore it in {paths.config_file}")
+
+
+def _block_if_halting() -> None:
+    if HALTING.is_set():
+        threading.Event().wait()
 
 
 class Workspace:
@@ -209,7 +217,9 @@ class Workspace:
 
     def _run(self, shell: tuple[str, ...], line: str, limit_s: float, must_stop: Callable[[], bool]) -> Result:
         wrapper = wrapper_for(self._paths, self._profile, self.checkout.path, self.cwd, shell)
+        _block_if_halting()
         result = run_command(line, self.cwd, wrapper, limit_s, must_stop, keep=True)
+        _block_if_halting()
         return Result(result.code, result.output + _NOT_FOUND_HINT * (result.code == _NOT_FOUND))
 
     def _require_space(self) -> None:
