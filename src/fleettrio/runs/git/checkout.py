@@ -105,16 +105,17 @@ class Checkout:
                 self._fill(git, start, Start(""), warm=False, renews=False)
             self._record.write_bytes(_encoded(start))
 
-    def prepared(self) -> None:
+    def prepared(self, *, has_setup: bool = True) -> None:
         """Record that the changes so far are those of set-up, and not the task's work."""
         with self._locked() as git:
             start = self._load()
-            if self._is_usable(start):
+            if self._is_usable(start) and (has_setup or start.merge):
                 listing = Listing(with_scratch_index(git), start.submodules, linked_worktrees(self.path), self.path)
                 names = listing.changed.union(listing.nested, listing.unreadable).difference(start.conflicts)
                 start.prepared = {name: digest(self.path, name) for name in names}
                 start.repositories = sorted({folder.rstrip("/") for folder in listing.nested.values()})
                 self._exclude({*listing.changed, *listing.nested.values()})
+            if self._is_usable(start):
                 sync_files([self._index])
                 write_durably(self._record, _encoded(start))
 

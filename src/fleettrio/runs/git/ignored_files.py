@@ -20,6 +20,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import fnmatch
+import functools
 import hashlib
 import itertools
 import json
@@ -30,7 +31,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from fleettrio._util.files import locked
-from fleettrio._util.git import CACHE_MARKS, CACHES
+from fleettrio._util.git import CACHE_MARKS, CACHES, git_version
 from fleettrio.attachments.likely_secrets import OVERLAP, by_content, by_name
 from fleettrio.attachments.omissions import name_list
 from fleettrio.runs.git.command import Git, GitError
@@ -46,6 +47,7 @@ _SETUP = -1
 """These two stand among the numbers of tasks."""
 _SMALL_BYTES = 4 * 2**20
 """Files beyond this total get a commit of their own, so that they cannot keep the others from being fetched."""
+_LISTS_ALL_IGNORED = (2, 32)
 _INTERMEDIATE = (
     *(".git", ".cache", ".venv", ".coverage", ".coverage.*", ".hypothesis", ".nyc_output", ".terraform", ".dart_tool"),
     *(".next", ".nuxt", ".svelte-kit", ".angular", ".zig-cache", "CMakeFiles", "*.o", "*.class", "*.tsbuildinfo"),
@@ -73,12 +75,10 @@ class _Written:
         self.patches: list[str] = []
         """The files in `patch_folder` that hold the commits of nested repositories."""
         delete(self.patch_folder)
-        # Before git 2.32, `ls-files --directory` omits the ignored files in untracked folders.
-        status = git.fields(
-            "status", "--porcelain", "--no-renames", "--ignore-submodules=all", "--ignored=matching", "-uall"
-        )
-        ignored = (entry[3:] for entry in status if entry.startswith("!"))
-        paths = {*(name.rstrip("/") for name in ignored), *(name for name in repositories if mode_of(git.cwd, name))}
+        paths = {
+            *(name.rstrip("/") for name in _ignored(git)),
+            *(name for name in repositories if mode_of(git.cwd, name)),
+        }
         for name in self._walk([name for name in paths if not _is_cached(git.cwd, name)]):
             self._read_repository(name)
 
@@ -126,6 +126,21 @@ class _Written:
             if any(file.startswith(f"{name}/") for file in self.files):
                 for file in repository.committed_files():
                     self.files.pop(f"{name}/{file}", None)
+
+
+def _ignored(git: Git) -> list[str]:
+    """Return the ignored files and folders. `status` is slow, but an older `ls-files` overlooks untracked folders."""
+    if _installed_git() >= _LISTS_ALL_IGNORED:
+        return git.fields("ls-files", "--others", "--ignored", "--exclude-standard", "--directory")
+    status = git.fields(
+        "status", "--porcelain", "--no-renames", "--ignore-submodules=all", "--ignored=matching", "-uall"
+    )
+    return [entry[3:] for entry in status if entry.startswith("!")]
+
+
+@functools.cache
+def _installed_git() -> tuple[int, ...]:
+    return git_version(Git(Path("/"), {})("--version"))
 
 
 def _is_cached(top: Path, name: str) -> bool:

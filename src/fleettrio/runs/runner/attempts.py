@@ -174,7 +174,7 @@ class Slot:
         can_repair = task.start and verdict.outcome == "setup-error"  # a follow-up may be meant to
         if not (verdict.is_pass or can_repair):
             return self._conclude(task.n, verdict.outcome, output=verdict.output)
-        self.worktree.checkout.prepared()
+        self.worktree.checkout.prepared(has_setup=bool(self._run.options.setup))
         if obstacle := self._start_agent():
             return self._conclude(task.n, obstacle.reason, obstacle.detail)
         processes = self.agent.processes()
