@@ -227,10 +227,8 @@ def test_modified_names_the_tracked_files_whose_contents_differ(run):
 
 def test_shed_deletes_only_the_bulk_of_the_agents_files_that_nobody_tracks(run):
     run.attempt("", setup="mkdir deps; head -c 99999 /dev/urandom > deps/installed; sleep 0.02")
-    sh(
-        run.path,
-        "mkdir data; for n in $(seq 30); do echo $n > data/$n; done; head -c 99999 /dev/urandom | tee a added new deps/log >/dev/null; git add added",
-    )
+    sh(run.path, "mkdir data; for n in $(seq 30); do echo $n > data/$n; done")
+    sh(run.path, "head -c 99999 /dev/urandom | tee a added new deps/log >/dev/null; git add added")
     sh(run.path, "echo x > small; truncate -s 1M sparse")
     assert run.checkout.shed(2**20) == {}
     assert set(run.checkout.shed(20_000)) == {"new", "deps/log", *(f"data/{n}" for n in range(1, 31))}
