@@ -11,7 +11,7 @@ import trio
 
 __all__ = ("kept_awake",)
 
-_SYSTEMD = ("systemd-inhibit", "--what=idle", "--who=fleettrio", "--why=A run is under way")
+_SYSTEMD = ("systemd-inhibit", "--what=idle", "--who=fleettrio", "--why=runs")
 _INHIBITOR = ("caffeinate", "-i") if sys.platform == "darwin" else _SYSTEMD
 
 
