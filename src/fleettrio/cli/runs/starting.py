@@ -1,4 +1,4 @@
-"""Follow the start of a run, and say what came of it."""
+"""Follow the start of a run, and report its outcome."""
 
 from __future__ import annotations
 

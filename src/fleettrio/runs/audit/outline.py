@@ -120,7 +120,7 @@ def surplus(lines: list[Line], others: list[Line]) -> Iterator[int]:
 
 
 def lost(old: list[Line], new: list[Line], *, lists: bool = False) -> set[str]:
-    """Return the lines that were changed or removed, and not just wrapped anew.
+    """Return the lines that were changed or removed, and not just rewrapped.
 
     A table or a function's parameters may gain items, and with `lists` any line may.
     """

@@ -1,4 +1,4 @@
-"""Tell the work in a clone or a submodule within a checkout from what came from its upstream."""
+"""Distinguish local work from upstream commits in a clone or a submodule within a checkout."""
 
 from __future__ import annotations
 

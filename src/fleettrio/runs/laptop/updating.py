@@ -1,4 +1,4 @@
-"""What the caller must work out before an update, because the host cannot."""
+"""Client-side preparation and validation of an update to a run."""
 
 from __future__ import annotations
 
