@@ -4,7 +4,7 @@ import subprocess
 
 from fleettrio.config.paths import resolve_paths
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host import edits, views
+from fleettrio.runs.host import starting, views
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.runner import attempts
 from fleettrio.runs.runner import main as runner
@@ -76,7 +76,7 @@ class Night:
             extra=extra,
             files={name: (0o600, text.encode()) for name, text in dict(files).items()},
         )
-        started = edits.start(
+        started = starting.start(
             self.paths.runs_dir, repo.folder, request, [RunProfile(name, True, False) for name in profiles], "box"
         )
         self.store = RunStore(self.paths.runs_dir / started.id)

@@ -2,7 +2,7 @@
 
 from fleettrio.runs.git.comparison import compare
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host import edits
+from fleettrio.runs.host import starting
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model.records import Attempt, now_ms
 from fleettrio.schema.runs import Combined, NewTask, RunOptions, RunProfile, RunRequest
@@ -20,7 +20,7 @@ def stored_run(paths, repo, state="finished", *, name="tasks", text="Add a file"
         files={".env": (0o700, b"SECRET=1\n")},
     )
     drafts = paths.state_dir / "drafts"
-    started = edits.start(drafts, repo.folder, request, [RunProfile("scripted", False, False)], "")
+    started = starting.start(drafts, repo.folder, request, [RunProfile("scripted", False, False)], "")
     store = RunStore(drafts / started.id)
     repository = Repository(store.folder)
     checkout = repository.checkout("agent")

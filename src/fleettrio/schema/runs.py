@@ -92,13 +92,15 @@ class PreparedRun(msgspec.Struct):
     """The command that the host needs, if a logout there would stop its daemon."""
 
 
-class NewTask(msgspec.Struct, forbid_unknown_fields=True):
+class NewTask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """One item of a task file."""
 
     title: Line
     text: _Text
     key: Line
     """Identifies the item in later versions of the file."""
+    after: Annotated[list[Line], Meta(max_length=MAX_TASKS)] = []
+    """The keys of the items that it builds on. Each is that of an earlier task or of a ticked item."""
 
 
 class RunOptions(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -119,9 +121,10 @@ class ExtraOptions(msgspec.Struct, kw_only=True):
     teardown: Path = ""
     warm: bool = False
     parallel_checks: Annotated[int, Meta(ge=1, le=64)] = 1
+    settle: bool = True
 
 
-FEATURES = (*ExtraOptions.__struct_fields__, "source", "rules")
+FEATURES = (*ExtraOptions.__struct_fields__, "source", "rules", "plans")
 """This release's `PreparedRun.features`."""
 
 
@@ -169,6 +172,19 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     source: Line = ""
     """Identifies the caller's clone and task file. It is `CLONE/FILE`, and only that list can update the run."""
     rules: GitRules | None = None
+    format: Line = ""
+    """How the file was read: `list`, `sections`, `steps`, `taskmaster`, `beads` or `ralph`.
+
+    This field, those below and `NewTask.after` need the feature `plans`.
+    """
+    in_order: bool = False
+    """Whether `--in-order` has chained the tasks."""
+    list_name: Line = ""
+    """The name of the run if the file were read as a list. Empty if the caller has chosen the name."""
+    list_keys: list[Line] = []
+    """The keys of its open items in that reading, if the file is a plan."""
+    merged: list[Commit] = []
+    """Commits of an earlier run with this name, whose changes `base` has. The new run omits their tasks."""
 
 
 class RunTransfer(msgspec.Struct, forbid_unknown_fields=True):
@@ -193,6 +209,8 @@ class StartedRun(msgspec.Struct, kw_only=True):
     repeated: list[int] = []
     cancelled: list[int] = []
     """The listed tasks that stay cancelled. The last four are numbers of tasks."""
+    continues: str = ""
+    """The name of the run whose remaining tasks a new run has taken over."""
 
 
 class ListRuns(msgspec.Struct, forbid_unknown_fields=True):
@@ -289,7 +307,10 @@ class RunTask(msgspec.Struct, kw_only=True):
     n: int
     title: str
     state: str
-    """`queued`, `working`, `checking`, `passed`, `unchecked`, `no-change`, `check-failed`, `failed` or `cancelled`."""
+    """While unfinished: `queued`, `working` or `checking`.
+
+    Then `passed`, `unchecked`, `no-change`, `check-failed`, `failed`, `cancelled` or `blocked`.
+    """
     reason: str
     agent: str | None
     branch: str | None
@@ -308,11 +329,23 @@ class RunTask(msgspec.Struct, kw_only=True):
     original_check: str | None = None
     """`passed` or `failed`, with the tests as the task found them; null if that check did not run."""
     notes: list[str] = []
-    """Any of `needs-own-tests`, `check-changed`, `tests-changed` and `flaky`."""
+    """Any of `needs-own-tests`, `check-changed`, `tests-changed`, `flaky` and `left-failing`."""
     stale_files: list[str] = []
     """The tracked files that set-up or the check changes on its commit, but not on the base."""
     large_files: dict[str, int] = {}
     """The size of each large file that it adds."""
+    after: list[int] = []
+    """The tasks that it builds on."""
+    blocked_by: list[int] = []
+    """If it is `blocked`, the tasks whose failure, cancellation or drop is the cause."""
+    origin: str | None = None
+    """The commit from which its changes are measured."""
+    settled: bool = False
+    """Whether an agent has merged it with other tasks, because it conflicted or broke the check."""
+    conflicts: list[str] = []
+    """If `combined` is `conflict`, the files that conflict."""
+    conflicts_with: list[int] = []
+    """The combined tasks that change those files."""
 
 
 class RunView(msgspec.Struct, kw_only=True):
@@ -333,6 +366,8 @@ class RunView(msgspec.Struct, kw_only=True):
     """Whether set-up or the check failed on broken source files; null if that is not known."""
     warnings: list[str] = []
     """What the start has found out about the commands."""
+    look_first: int = 0
+    """The task that blocks the most others, or 0."""
 
 
 class OneTask(msgspec.Struct, forbid_unknown_fields=True):
@@ -360,6 +395,8 @@ class AttemptView(msgspec.Struct, kw_only=True):
     """The outcomes that the model was asked to repair."""
     is_counted: bool = True
     """False if an outage, a reboot or a full disk ended it."""
+    is_settlement: bool = False
+    """Whether the run queued it, to merge the finished task with others."""
 
 
 class TaskDetail(msgspec.Struct, kw_only=True):
@@ -374,6 +411,10 @@ class TaskDetail(msgspec.Struct, kw_only=True):
     files: list[str]
     changed_lines: str = ""
     """Its changes to existing tests and to what defines the check, as a patch."""
+    settlement: str = ""
+    """The answer of its last settlement, even one that failed."""
+    merge_changes: str = ""
+    """If it is `settled`, what the agent changed in the merge, as a patch."""
 
 
 class TaskDiff(msgspec.Struct):
@@ -383,7 +424,7 @@ class TaskDiff(msgspec.Struct):
 
 
 class ChangeTask(msgspec.Struct, forbid_unknown_fields=True):
-    """Continue a finished task with a follow-up, or leave a task out. The run then combines its tasks again."""
+    """Continue a finished task with a follow-up, or drop a task. The result names other tasks that it affects."""
 
     host: Line
     run: Line

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from fleettrio.attachments.projects.packs import opened
-from fleettrio.runs.host import edits
+from fleettrio.runs.host import edits, starting
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.laptop.source import source_of
 from fleettrio.runs.model.records import RunError
@@ -33,7 +33,7 @@ class Host:
         )
         request = msgspec.structs.replace(request, **fields)
         try:
-            return edits.start(self.folder, self.repo.folder, request, [RunProfile("agent", False, False)], operator)
+            return starting.start(self.folder, self.repo.folder, request, [RunProfile("agent", False, False)], operator)
         except RunError as error:
             return error.reason
 

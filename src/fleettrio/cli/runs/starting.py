@@ -17,7 +17,7 @@ from fleettrio.cli.runs.questions import Questions
 from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.view import counted, status_of
 from fleettrio.errors import FleetTrioError
-from fleettrio.runs.host.edits import nothing_to_do
+from fleettrio.runs.host.updates import nothing_to_do
 from fleettrio.runs.laptop.fetching import read_run
 from fleettrio.runs.laptop.finding import forget
 from fleettrio.runs.laptop.sending import RunPlan, start_run

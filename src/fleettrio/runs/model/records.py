@@ -127,6 +127,7 @@ class Task(msgspec.Struct, kw_only=True):
     denied: list[str] = []
     questions: list[str] = []
     combined: str | None = None
+    after: list[int] = []
 
     @property
     def attempt(self) -> Attempt:
@@ -192,6 +193,15 @@ class Run(msgspec.Struct, kw_only=True):
     """The tracked files that the commands change on the base. None if the run came from 0.5.0."""
     base_bytes: int = 0
     """The disk space that the commands needed on the base."""
+    base_lacks_setup: bool = False
+    """Whether set-up fails on the base, as before a plan has created the project."""
+    format: str = ""
+    in_order: bool = False
+    """The last two are as in `RunRequest`."""
+    done_before: list[str] = []
+    """The keys of the items that it omits, because they were merged or dropped in the runs that it continues."""
+    is_stopped: bool = False
+    """Whether the operator's last command was a stop, after which no settlement starts."""
 
     @property
     def is_over(self) -> bool:

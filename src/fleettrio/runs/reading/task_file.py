@@ -69,6 +69,8 @@ class TaskFile(NamedTuple):
     tasks: list[NewTask]
     ticked: list[str]
     unused: list[int]
+    format: str = "list"
+    warnings: Sequence[str] = ()
 
 
 class _Line(NamedTuple):

@@ -27,7 +27,7 @@ from fleettrio.deploy.services.catalogue import platform_manager
 from fleettrio.deploy.services.logout import check_logout
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host import edits, packing, views
+from fleettrio.runs.host import edits, packing, starting, views
 from fleettrio.runs.model.records import Run
 from fleettrio.schema import Done, runs
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
@@ -139,13 +139,13 @@ class RunMethods:
         return transfer.state.started
 
     async def _create(self, request: runs.RunRequest, origin: Origin) -> runs.StartedRun:
-        earlier = await self._on_disk(edits.run_to_update, self._runners.folder, request, origin.host)
+        earlier = await self._on_disk(starting.run_to_update, self._runners.folder, request, origin.host)
         profiles = self._launches.profiles.for_run(_profiles_of(earlier) if earlier else request.profiles)
         if request.cwd:
             source = await self._on_disk(resolve_cwd, request.cwd, self._launches.profiles.get(profiles[0].name).roots)
         else:
             source = self._launches.launcher.projects.find(request.project)
-        return await self._edit(edits.start, self._runners.folder, source, request, profiles, origin.host)
+        return await self._edit(starting.start, self._runners.folder, source, request, profiles, origin.host)
 
     # --- reading and changing
 

@@ -1,0 +1,118 @@
+"""Decide whether a request creates a run or updates one. Functions block, and raise `FleetTrioError` or `OSError`."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import secrets
+from collections.abc import Sequence
+from pathlib import Path
+
+from fleettrio._util.files import make_folder, remove_tree, sync_folder
+from fleettrio.errors import USAGE
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.edits import stop
+from fleettrio.runs.host.ownership import Listing, other_origin, refusal
+from fleettrio.runs.host.store import RunStore, stored_runs
+from fleettrio.runs.host.updates import NEW_RUN, add_tasks, extra_options, update
+from fleettrio.runs.model.records import Run, RunError
+from fleettrio.schema.runs import (
+    ExtraOptions,
+    RunAgent,
+    RunProfile,
+    RunRequest,
+    StartedRun,
+)
+
+__all__ = ("run_to_update", "start")
+
+
+def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[RunProfile], host: str) -> StartedRun:
+    """Create a run for the operator of `host`, or update the one with its list. Calls must not overlap."""
+    runs = _runs_of(runs_dir, request.project)
+    for run in [run for run in runs if run.state == "refused" and request.name in (run.stem, run.name)]:
+        stop(RunStore(runs_dir / run.id))
+        runs.remove(run)
+    if earlier := run_to_update(runs_dir, request, host):
+        return update(RunStore(runs_dir / earlier.id), request)
+    if not request.tasks:
+        raise RunError("no-tasks", "the file has no open task", "write each task as an item of a list", USAGE)
+    taken = {name.casefold() for name in (*request.taken, *(run.name for run in runs))}
+    names = (request.name + f"-{number}" * (number > 1) for number in itertools.count(1))
+    run_id = secrets.token_hex(8)
+    run = Run(
+        id=run_id,
+        name=next(name for name in names if name.casefold() not in taken),
+        stem=request.name,
+        project=request.project,
+        project_name=request.project_name,
+        base=request.base,
+        operator_host=host,
+        options=request.options,
+        agents=[RunAgent(f"{each.name[:20]}-{run_id[:6]}-{n}", each.name) for n, each in enumerate(profiles, 1)],
+        check_profile=max(profiles, key=lambda each: each.has_sandbox).name,
+        stateless=[each.name for each in profiles if each.is_stateless],
+        folder=request.folder,
+        extra=extra_options(ExtraOptions(), request),
+        source=request.source,
+    )
+    return _create(runs_dir, source, request, run)
+
+
+def run_to_update(runs_dir: Path, request: RunRequest, host: str) -> Run | None:
+    """Return the newest run with the request's name and list, or None if the request starts a new run."""
+    found: list[tuple[Run, str]] = []
+    for run in () if request.new else _runs_of(runs_dir, request.project):
+        if request.name in (run.stem, run.name) and run.state != "refused":
+            with contextlib.suppress(RunError):  # it is damaged
+                found.append((run, _other_origin(RunStore(runs_dir / run.id), request, host)))
+    if not found:
+        return None
+    run, origin = min(found, key=lambda each: bool(each[1]))
+    if run.base != request.base:
+        _check_successor(RunStore(runs_dir / run.id), request)
+        return None
+    if origin:
+        raise refusal(run.name, origin)
+    return run
+
+
+def _runs_of(runs_dir: Path, project: str) -> list[Run]:
+    return [run for run in stored_runs(runs_dir) if run.project == project and not run.is_abandoned]
+
+
+def _other_origin(store: RunStore, request: RunRequest, host: str) -> str:
+    run = store.run()
+    stored = Listing(run.source, run.folder, {task.key for task in store.tasks() if not task.dropped_by})
+    given = Listing(request.source, request.folder, {*request.ticked, *(task.key for task in request.tasks)})
+    return other_origin(stored, given, is_known=host == run.operator_host and run.name in request.taken)
+
+
+def _check_successor(store: RunStore, request: RunRequest) -> None:
+    run = store.run()
+    moved = f"HEAD has moved since the run {run.name} started from {run.base[:12]}"
+    if not run.is_over:
+        hint = f"wait with `fleettrio review --wait`, cancel it with `fleettrio stop run:{run.name}`, or {NEW_RUN}"
+        raise RunError("head-moved", f"{moved}, and that run has not finished", hint)
+    keys = {task.key for task in store.tasks()}
+    if repeated := [task.title for task in request.tasks if task.key in keys]:
+        hint = f"tick or remove them, check out that commit to continue the run, or {NEW_RUN} with them"
+        raise RunError(
+            "head-moved", f"{moved}, and the file still has {len(repeated)} of its tasks, such as {repeated[0]!r}", hint
+        )
+
+
+def _create(runs_dir: Path, source: Path, request: RunRequest, run: Run) -> StartedRun:
+    make_folder(draft := runs_dir / f".{run.id}")
+    try:
+        Repository(draft).create(source, request)
+        store = RunStore(draft)
+        store.create(run)
+        with store.transaction():
+            added = add_tasks(store, request)
+        draft.rename(runs_dir / run.id)
+    except BaseException:
+        remove_tree(draft)
+        raise
+    sync_folder(runs_dir)
+    return StartedRun(id=run.id, name=run.name, is_new=True, added=added)
