@@ -14,18 +14,27 @@ _SCRIPT = f"""
 reply() {{ echo "$ANSWER" | {sys.executable} -P -m fleettrio reply "$FLEETTRIO_MSG_ID" - "$@"; }}
 ANSWER='Done. All tests pass.'
 prompt=$(cat)
-line=$(printf '%s\\n' "$prompt" | sed -n 's/.*DO: //p' | tail -n 1)
+line=$(printf '%s\\n' "${{prompt##*Now do this:}}" "$prompt" | sed -n 's/.*DO: //p' | head -n 1)
+part() {{
+    text=$(printf '%s\\n' "DO: $line" | sed -n "s/.*$1: //p" | sed -E 's/ (FIX|MERGE): .*//')
+    eval "$text"
+}}
 case $prompt in
-    *' FIX: '*'Your work so far'*) line=${{line#* FIX: }} ;;
-    *'Your work so far'*) line= ;;
+    *'This task is finished, but'*'Your work so far'*) ;;
+    *'This task is finished, but'*) part MERGE ;;
+    *'Your work so far'*) part FIX ;;
+    *'is being merged into your files'*) part MERGE; part DO ;;
+    *) part DO ;;
 esac
-eval "${{line%% FIX: *}}"
 reply
 """
 
 
 def profile(name, **env):
-    """Its agents run the shell line after the last `DO: `, and that after its ` FIX: ` if they are asked to repair."""
+    """Its agents run parts of the line `DO: work FIX: repair MERGE: merge`, from the last follow-up or else the task.
+
+    A settlement runs only `merge`, and any other merge runs it before `work`. An absent part does nothing.
+    """
     variables = ", ".join(f"{key} = {json.dumps(value)}" for key, value in env.items())
     return f"""
 [[profile]]
