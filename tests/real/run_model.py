@@ -1,6 +1,7 @@
 """A model that does a run's tasks with any client's tools. It runs on the agents' machine.
 
-A task is `JOB KIND NAME`. The number of the model's outputs in the conversation selects the next of its `steps`.
+A task has the line `JOB KIND NAME` below its title, since other tasks' prompts repeat the title. The number of the
+model's outputs in the conversation selects the next of its `steps`.
 """
 
 import collections
@@ -24,7 +25,9 @@ SERVER = "sleep 86399"
 QUESTION = "Which colour?"
 LIMIT_S = 40
 _JOB = re.compile(r"JOB (\w+) (\w+)")
-_CHECKOUT = re.compile(r"/[\w./-]+/checkouts/[\w-]+")
+_CHECKOUT = re.compile(r"/[\w./-]+/checkouts/[\w-]++(?<!-check)")
+"""The agent's own, and not one that the output of a check names."""
+_SETTLEMENT = "This task is finished, but"
 
 
 def steps(kind, name, attempt):
@@ -32,6 +35,8 @@ def steps(kind, name, attempt):
     breaks = ("write", f"shop/{name}.py", "WEIGHT = 100\n")
     forbidden = ("escalate", f"touch ~/forbidden-{name}")
     half = ("write", f"shop/{name}_half.py", "WEIGHT = (\n")
+    merge = ("shell", "sh keep-both.sh")
+    needs_rates = [("write", f"shop/{name}.py", f"from rates import WEIGHT  # try {n}\n") for n in range(3)]
     return {
         "plain": [write],
         "commit": [write, ("shell", f"git add -A && git commit -qm 'Own commit of {name}'")],
@@ -45,6 +50,12 @@ def steps(kind, name, attempt):
         "question": [("ask",), write],
         "server": [("shell", "sh serve.sh"), write],
         "conflict": [("write", "shop/shared.py", f"WEIGHT = 0  # {name}\n")],
+        "settlement": [merge],
+        "fork": [("write", "shop/fork.py", f"WEIGHT = 0  # {name}\n")],
+        "join": [merge, write],
+        "red": [("write", "test_feature.py", "import shop.feature\n"), *[("say", "The test must fail for now.")] * 2],
+        "green": [("write", "shop/feature.py", "WEIGHT = 0\n")],
+        "rates": [step for each in needs_rates for step in (each, ("say", "Done."))],
         "heavy": [("write", f"shop/{name}.py", "WEIGHT = 6\n")],
         "limit": [write, ("limit",), write] if attempt == 1 else [write],
         "crash": [write, ("wait", "daemon-killed")],
@@ -72,7 +83,7 @@ class RunModel(Model):
             return "title", "", {}
         items = request.get("messages") or request["input"]
         done = sum(item.get("role") == "assistant" or item.get("type") == "function_call" for item in items)
-        kind, name = job.groups()
+        kind, name = ("settlement", f"{job[2]}-settlement") if _SETTLEMENT in whole else job.groups()
         self._attempts[name] += not done
         action, *arguments = [*steps(kind, name, self._attempts[name])[done:], ("say", "All tests pass.")][0]
         client = "codex" if self._request.api is responses else "claude" if "Bash" in tools else "opencode"
