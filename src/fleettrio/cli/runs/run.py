@@ -1,32 +1,31 @@
-"""`fleettrio run`: give a list of tasks to agents on one host."""
+"""`fleettrio run`: give a plan or a list of tasks to agents on one host."""
 
 from __future__ import annotations
 
 import contextlib
 import re
-import sys
 from pathlib import Path
 
 import click
 from click.core import ParameterSource
 
-from fleettrio._util.sizes import format_size
 from fleettrio.attachments.projects.packs import opened
 from fleettrio.cli.agents.spawn import resolve_cwd
 from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.group import SectionedCommand
 from fleettrio.cli.common.options import DURATION, json_option, not_blank
-from fleettrio.cli.common.output import echo, note, print_json, warn
+from fleettrio.cli.common.output import echo, note, print_json
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.common.transfer import progress_bar
+from fleettrio.cli.runs.reading import describe_reading, list_keys, load, print_tasks, read
 from fleettrio.cli.runs.review import show_review
 from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.starting import report, start
-from fleettrio.cli.runs.view import as_document, counted, print_quoted
+from fleettrio.cli.runs.view import as_document
 from fleettrio.deploy.downloads.tmux import ensure_tmux
-from fleettrio.runs.laptop.sending import RunPlan, run_name, send_run
-from fleettrio.runs.reading.task_file import TaskFile, TaskFileError, read_tasks
-from fleettrio.schema.runs import MAX_REQUEST_BYTES, RunOptions
+from fleettrio.runs.laptop.plan_file import Place, place_of, run_name
+from fleettrio.runs.laptop.sending import RunPlan, send_run
+from fleettrio.schema.runs import RunOptions
 
 __all__ = ("run",)
 
@@ -55,6 +54,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
 @click.command(
     cls=SectionedCommand,
     sections={
+        "Order": "--in-order --as-list --settle",
         "Agents": "--on --with --skip-permissions --cwd",
         "Checks": "--setup --check --teardown --no-base-check --warm --parallel-checks",
         "Limits": "--idle-timeout --task-timeout --attempts",
@@ -62,10 +62,18 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     },
     epilog="\b\nExamples:\n"
     "  fleettrio run tasks.md --on box --setup 'uv sync' --check 'uv run pytest'\n"
+    "  fleettrio run specs/003-init/tasks.md --on box --check 'npm test'\n"
     "  fleettrio run tasks.md --with claude:2,codex --check 'make test' --wait\n"
     "  gh issue list --json title,body | fleettrio run - --dry-run",
 )
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
+@click.option("--in-order", is_flag=True, help="Make each task build on the one before it.")
+@click.option("--as-list", is_flag=True, help="Read FILE as a list of independent items, even if it is a plan.")
+@click.option(
+    "--settle/--no-settle",
+    default=True,
+    help="Have an agent merge each task that conflicts with others or breaks their check (default: on).",
+)
 @click.option("--on", "host", metavar="HOST", callback=not_blank, help="A host that you manage (default: this one).")
 @click.option(
     "--with",
@@ -80,7 +88,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
 @click.option(
     "--teardown", metavar="CMD", callback=not_blank, help="Stop what set-up has started elsewhere, such as containers."
 )
-@click.option("--no-base-check", is_flag=True, help="Start even if the check fails on HEAD.")
+@click.option("--no-base-check", is_flag=True, help="Start even if set-up or the check fails on HEAD.")
 @click.option("--warm/--no-warm", help="Keep ignored files, such as build output, between tasks and between checks.")
 @click.option(
     "--parallel-checks",
@@ -113,16 +121,22 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     "--attempts", type=click.IntRange(1, 10), default=2, show_default=True, metavar="N", help="Attempts per task."
 )
 @click.option(
-    "--name", metavar="NAME", callback=not_blank, help="The run's name (default: the file's, without its suffix)."
+    "--name",
+    metavar="NAME",
+    callback=not_blank,
+    help="The run's name (default: the file's or, for a plan with a name such as tasks.md, its folder's).",
 )
 @click.option("--new", is_flag=True, help="Start a new run, even if one has this name.")
-@click.option("--rerun-failed", is_flag=True, help="Repeat the run's failed and cancelled tasks.")
+@click.option("--rerun-failed", is_flag=True, help="Repeat failed and cancelled tasks, and continue blocked ones.")
 @click.option("--cwd", default="", metavar="DIR", help="A clone on the host that supplies the history.")
-@click.option("--dry-run", is_flag=True, help="Print the tasks, and send nothing.")
+@click.option("--dry-run", is_flag=True, help="Print the tasks and their order, and send nothing.")
 @click.option("--wait", is_flag=True, help="Wait until the run has finished, and review it.")
 @json_option
 def run(
     file: str,
+    in_order: bool,
+    as_list: bool,
+    settle: bool,
     host: str,
     profiles: list[str],
     setup: str,
@@ -143,22 +157,29 @@ def run(
     wait: bool,
     as_json: bool,
 ) -> int:
-    """Turn a list of tasks into checked branches.
+    """Turn a plan or a list of tasks into checked branches.
 
-    FILE is a Markdown list, one task on each line, or JSON; - is standard input. Each task starts from your HEAD, in a
-    clean checkout and a new conversation. The command returns once the host can continue alone. `fleettrio review`
-    fetches the results, and `fleettrio stop run:NAME` cancels the rest.
+    FILE is a plan from spec-kit, OpenSpec, Kiro, superpowers, Task Master, beads or Ralph, a Markdown list, one task on
+    each line, or JSON; - is standard input. Each task starts from your HEAD and the work of the tasks that it builds
+    on, in a clean checkout and a new conversation. The command returns once the host can continue alone.
+    `fleettrio review` fetches the results, and `fleettrio stop run:NAME` cancels the rest.
 
     Run it again after editing FILE to add and drop tasks. Nothing is repeated, and omitted options keep their values.
+    After you have merged a part of the results, it starts a new run with the rest.
 
     Set-up and checks run code that agents wrote, with the account's full rights unless the profile has a sandbox.
     """
     if name and name != run_name(name):
         raise click.UsageError(f"--name must be fit for a branch name, such as {run_name(name)}")
-    tasks = _read(file)
+    is_file = file != "-" and Path(file).is_file()
+    data = load(file)
+    place = place_of(Path(file), Path()) if is_file else Place()
+    tasks = read(file, data, place.path, as_list=as_list, in_order=in_order)
     if dry_run:
-        _print_tasks(tasks, as_json=as_json)
+        print_tasks(tasks, as_json=as_json)
         return 0
+    note(describe_reading(tasks))
+    is_plan = tasks.format != "list"
     options = RunOptions(
         setup=setup,
         check=check,
@@ -168,11 +189,10 @@ def run(
         task_timeout_s=task_timeout_s,
         attempts=attempts,
     )
-    extra = {"teardown": teardown, "warm": warm, "parallel_checks": parallel_checks}
+    extra = {"teardown": teardown, "warm": warm, "parallel_checks": parallel_checks, "settle": settle}
     source_of = click.get_current_context().get_parameter_source
-    is_file = Path(file).is_file()
     plan = RunPlan(
-        name=name or run_name(Path(file).stem if is_file else "stdin"),
+        name=name or (place.plan_name if is_plan else place.list_name),
         tasks=tasks,
         options=options,
         omitted=[field for field in options.__struct_fields__ if source_of(field) is ParameterSource.DEFAULT],
@@ -184,6 +204,10 @@ def run(
         cwd=resolve_cwd(cwd, is_local=not host),
         new=new,
         rerun_failed=rerun_failed,
+        as_list=as_list,
+        in_order=in_order,
+        list_name="" if name else place.list_name,
+        list_keys=list_keys(data) if is_plan and not name else [],
     )
     with contextlib.ExitStack() as stack:
         repo = stack.enter_context(opened(plan.directory))
@@ -205,37 +229,3 @@ def run(
     else:
         echo("to see the results: fleettrio review")
     return 0
-
-
-def _read(file: str) -> TaskFile:
-    label = "standard input" if file == "-" else file
-    if file == "-" and sys.stdin.isatty():
-        note("reading tasks from the terminal; end with Ctrl-D")
-    with click.open_file(file, "rb") as stream:
-        data = stream.read(MAX_REQUEST_BYTES + 1)
-    if len(data) > MAX_REQUEST_BYTES:
-        raise TaskFileError(
-            0, f"{label} is larger than {format_size(MAX_REQUEST_BYTES)}", "split it into several files"
-        )
-    try:
-        found = read_tasks(data)
-    except TaskFileError as error:
-        raise TaskFileError(0, f"{label}: {error}", error.hint) from None
-    if not found.tasks:
-        raise TaskFileError(0, f"{label} has no {'unticked ' * bool(found.ticked)}task")
-    if found.unused:
-        warn(f"{label}: the text at line {found.unused[0]} is not sent, because no task follows it in its section")
-    return found
-
-
-def _print_tasks(found: TaskFile, *, as_json: bool) -> None:
-    if as_json:
-        print_json({"tasks": [{"title": task.title, "text": task.text} for task in found.tasks]})
-        return
-    for number, task in enumerate(found.tasks, 1):
-        print_quoted(f"task {number}", task.text)
-    echo(
-        counted(len(found.tasks), "task")
-        + f", and {len(found.ticked)} ticked" * bool(found.ticked)
-        + "; nothing was sent"
-    )

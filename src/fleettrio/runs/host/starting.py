@@ -55,6 +55,8 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         folder=request.folder,
         extra=extra_options(ExtraOptions(), request),
         source=request.source,
+        format=request.format,
+        in_order=request.in_order,
     )
     return _create(runs_dir, source, request, run)
 

@@ -18,6 +18,7 @@ from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.attachments.snapshot import Snapshot, omissions_of
 from fleettrio.runs.laptop.git_rules import changes_commits, rules_of
 from fleettrio.runs.laptop.included_files import INCLUDE, include_lists, select
+from fleettrio.runs.laptop.plan_file import is_in_head
 from fleettrio.schema.runs import MAX_REQUEST_BYTES, RunRequest
 
 __all__ = ("check_size", "notes", "with_local_state")
@@ -44,17 +45,24 @@ def _included_files(repo: ScratchRepository, folder: str) -> dict[str, tuple[int
     return {name: (stat.S_IMODE(status.st_mode), (repo.tree / name).read_bytes()) for name, status in found.items()}
 
 
-def _uncommitted(repo: ScratchRepository, folder: str, file: Path | None, *, has_untracked: bool) -> set[str]:
+def _uncommitted(repo: ScratchRepository, folder: str, *, has_untracked: bool) -> set[str]:
     changed, untracked = repo.changes()
     staged = repo.diff("diff-index", "--cached", repo.head)
     paths = {*(change.path for change in (*changed, *staged)), *untracked * has_untracked}
-    return paths - {*map(str, include_lists(repo, folder)), os.path.relpath(file, repo.tree) if file else ""}
+    return paths - {*map(str, include_lists(repo, folder))}
 
 
 def notes(repo: ScratchRepository, request: RunRequest, file: Path | None, *, has_untracked: bool) -> Iterator[str]:
     """Say what is included and omitted. `file` is the task file, which need not be committed."""
-    if changed := _uncommitted(repo, request.folder, file, has_untracked=has_untracked):
-        yield f"warning: uncommitted changes stay behind: {name_list(changed)}"
+    changed = _uncommitted(repo, request.folder, has_untracked=has_untracked)
+    name = os.path.relpath(file, repo.tree) if file else ""
+    if others := changed - {name}:
+        yield f"warning: uncommitted changes stay behind: {name_list(others)}"
+    if file and request.format not in ("", "list") and (name in changed or not is_in_head(repo, file)):
+        yield (
+            "warning: this version of the plan is not committed, so its neighbours stay behind unless they are; "
+            "agents get its tasks, and can read only what HEAD has"
+        )
     if request.folder:
         yield f"the project is all of {repo.tree}; agents, set-up and checks start in {request.folder}"
     if request.files:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import unicodedata
 from collections.abc import Callable
 from pathlib import Path
 
@@ -34,9 +32,7 @@ from fleettrio.schema.runs import (
     StartedRun,
 )
 
-__all__ = ("RunPlan", "run_name", "send_run", "start_run")
-
-_MAX_NAME_BYTES = 50
+__all__ = ("RunPlan", "send_run", "start_run")
 
 
 class RunPlan(msgspec.Struct, kw_only=True):
@@ -57,12 +53,11 @@ class RunPlan(msgspec.Struct, kw_only=True):
     cwd: str = ""
     new: bool = False
     rerun_failed: bool = False
-
-
-def run_name(text: str) -> str:
-    """Make `text` fit for a branch name."""
-    name = re.sub(r"[^\w-]+", "-", unicodedata.normalize("NFC", text))
-    return name.encode()[:_MAX_NAME_BYTES].decode(errors="ignore").strip("-") or "tasks"
+    as_list: bool = False
+    in_order: bool = False
+    list_name: str = ""
+    list_keys: list[str] = []
+    """The last three are as in `RunRequest`."""
 
 
 def send_run(
@@ -74,7 +69,8 @@ def send_run(
     profiles = plan.profiles or ([] if plan.new else earlier_profiles(call, repo, plan.host, plan.name, source))
     prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(plan.host, profiles))
     host = prepared.host
-    _check_options(plan, prepared)
+    extra = _extra_for(plan, prepared)
+    _check_order(plan, prepared)
     _check_host(repo, plan, host)
     branch = branches_to_send(repo)
     tips = [*dict.fromkeys((repo.head, *branch.values()))]
@@ -99,8 +95,13 @@ def send_run(
         taken=_taken(repo, plan.name),
         new=plan.new,
         rerun_failed=plan.rerun_failed,
-        extra=plan.extra,
+        extra=extra,
     )
+    if "plans" in prepared.features:
+        request.format = "" if plan.as_list else plan.tasks.format
+        request.in_order = plan.in_order
+        request.list_name = plan.list_name
+        request.list_keys = plan.list_keys
     if "source" in prepared.features:
         request.source = source
     else:
@@ -131,13 +132,24 @@ def start_run(call: Call, repo: ScratchRepository, plan: RunPlan, prepared: Prep
     return started
 
 
-def _check_options(plan: RunPlan, prepared: PreparedRun) -> None:
+def _extra_for(plan: RunPlan, prepared: PreparedRun) -> dict[str, object]:
+    """Return the options that the host knows, and refuse any other that would make a difference."""
     for name, value in plan.extra.items():
-        if name not in prepared.features:
+        if name not in prepared.features and (name, value) != ("settle", False):  # such a host never settles
             option = "--" + "no-" * (value is False) + name.replace("_", "-")
             text = f"the release on {prepared.host} cannot honour {option}"
             hint = f"omit it, or update fleettrio on {prepared.host}"
             raise FileError(text, reason="unknown-option", hint=hint, exit_code=FAILED)
+    return {name: value for name, value in plan.extra.items() if name in prepared.features}
+
+
+def _check_order(plan: RunPlan, prepared: PreparedRun) -> None:
+    is_flat = plan.tasks.format == "list" and not any(task.after for task in plan.tasks.tasks)
+    if not is_flat and "plans" not in prepared.features:
+        text = f"the release on {prepared.host} cannot run a plan, or tasks in order"
+        flat = "omit --in-order" if plan.in_order else "add --as-list"
+        hint = f"update fleettrio on {prepared.host}, or {flat} to run each item independently"
+        raise FileError(text, reason="unknown-option", hint=hint, exit_code=FAILED)
 
 
 def _check_host(repo: ScratchRepository, plan: RunPlan, host: str) -> None:

@@ -1,0 +1,87 @@
+"""Read the file that `fleettrio run` is given, and say how it was read."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import sys
+
+import click
+
+from fleettrio._util.sizes import format_size
+from fleettrio.cli.common.output import echo, note, print_json, warn
+from fleettrio.cli.runs.view import counted, print_quoted
+from fleettrio.runs.reading.plans import read_plan
+from fleettrio.runs.reading.task_file import TaskFile, TaskFileError
+from fleettrio.schema.runs import MAX_REQUEST_BYTES
+
+__all__ = ("describe_reading", "list_keys", "load", "print_tasks", "read")
+
+
+def _label(file: str) -> str:
+    return "standard input" if file == "-" else file
+
+
+def load(file: str) -> bytes:
+    if file == "-" and sys.stdin.isatty():
+        note("reading tasks from the terminal; end with Ctrl-D")
+    with click.open_file(file, "rb") as stream:
+        data: bytes = stream.read(MAX_REQUEST_BYTES + 1)
+    if len(data) > MAX_REQUEST_BYTES:
+        text = f"{_label(file)} is larger than {format_size(MAX_REQUEST_BYTES)}"
+        raise TaskFileError(0, text, "split it into several files")
+    return data
+
+
+def read(file: str, data: bytes, path: str, *, as_list: bool, in_order: bool) -> TaskFile:
+    """Return at least one task, and print the reader's warnings. `path` is as for `read_plan`."""
+    label = _label(file)
+    try:
+        found = read_plan(data, path, as_list=as_list, in_order=in_order)
+    except TaskFileError as error:
+        raise TaskFileError(0, f"{label}: {error}", error.hint) from None
+    for warning in found.warnings:
+        warn(f"{label}: {warning}")
+    if not found.tasks and found.format != "list":
+        raise TaskFileError(0, f"{label} is a plan with no open task", "add a task, or open a finished one again")
+    if not found.tasks:
+        raise TaskFileError(0, f"{label} has no {'unticked ' * bool(found.ticked)}task")
+    if found.unused:
+        warn(f"{label}: the text at line {found.unused[0]} is not sent, because no task follows it in its section")
+    return found
+
+
+def list_keys(data: bytes) -> list[str]:
+    """Return the keys of a plan's open items, if it can also be read as a list."""
+    with contextlib.suppress(TaskFileError):
+        return [task.key for task in read_plan(data, as_list=True).tasks]
+    return []
+
+
+def describe_reading(found: TaskFile) -> str:
+    count = len(found.tasks)
+    done = f", and {len(found.ticked)} {'ticked' if found.format == 'list' else 'finished'}" * bool(found.ticked)
+    if count == 1:
+        return ("1 task" if found.format == "list" else "a plan of 1 step") + done
+    if not any(_predecessors(found)):
+        return f"{count} independent tasks{done}; add --in-order if they build on each other"
+    if all(first.key in second.after for first, second in itertools.pairwise(found.tasks)):
+        return f"a plan of {counted(count, 'step')} in order{done}"
+    return f"a plan of {counted(count, 'step')}, each after those that it builds on{done}"
+
+
+def print_tasks(found: TaskFile, *, as_json: bool) -> None:
+    rows = [*zip(itertools.count(1), found.tasks, _predecessors(found))]
+    if as_json:
+        tasks = [{"n": n, "title": task.title, "text": task.text, "after": after} for n, task, after in rows]
+        print_json({"format": found.format, "tasks": tasks})
+        return
+    for n, task, after in rows:
+        print_quoted(f"task {n}" + f", after {', '.join(map(str, after))}" * bool(after), task.text)
+    echo(f"{describe_reading(found)}; nothing was sent")
+
+
+def _predecessors(found: TaskFile) -> list[list[int]]:
+    """Return the numbers of each task's open predecessors."""
+    numbers = {task.key: n for n, task in enumerate(found.tasks, 1)}
+    return [sorted(numbers[key] for key in task.after if key in numbers) for task in found.tasks]
