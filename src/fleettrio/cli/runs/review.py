@@ -18,11 +18,14 @@ from fleettrio.cli.common.options import json_option, not_blank
 from fleettrio.cli.common.output import note, print_json, warn
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.common.transfer import progress_bar
+from fleettrio.cli.runs.run_report import print_run
 from fleettrio.cli.runs.session import Session
-from fleettrio.cli.runs.view import as_document, print_run, print_task, status_of
+from fleettrio.cli.runs.task_report import print_task
+from fleettrio.cli.runs.view import as_document, status_of
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED
 from fleettrio.runs.laptop.fetching import Review, fetch_run, read_run
+from fleettrio.schema.base import Done
 from fleettrio.schema.runs import ChangeTask, Combined, OneTask, RunSummary, RunTask, RunView, TaskDetail
 
 __all__ = ("review", "show_review")
@@ -39,8 +42,15 @@ __all__ = ("review", "show_review")
 @click.option(
     "--name", metavar="RUN", callback=not_blank, help="NAME or NAME@HOST (default: the project's newest run)."
 )
-@click.option("--again", metavar="TEXT", callback=not_blank, help="Continue TASK on its branch, with this instruction.")
-@click.option("--drop", is_flag=True, help="Leave TASK out of the combined branch, and cancel it if unfinished.")
+@click.option(
+    "--again",
+    metavar="TEXT",
+    callback=not_blank,
+    help="Continue TASK with this instruction, in a new task if finished steps build on it.",
+)
+@click.option(
+    "--drop", is_flag=True, help="Leave TASK and what builds on it out of the combined branch, and cancel them."
+)
 @click.option("--wait", is_flag=True, help="Show progress until the run has finished.")
 @json_option
 def review(task: int | None, name: str, again: str, drop: bool, wait: bool, as_json: bool) -> int:
@@ -48,7 +58,10 @@ def review(task: int | None, name: str, again: str, drop: bool, wait: bool, as_j
 
     Each task's work becomes the branch run/NAME/N-TITLE, and run/NAME/all combines those that succeeded. Your files
     and other branches do not change. With a task's number, it prints that task's text, answer, attempts, check output
-    and changed files.
+    and changed files, and what a settlement changed.
+
+    In a plan, AFTER names the steps that each one builds on. A failure blocks the steps that build on it, and they
+    start once it has succeeded. A task is marked `settled` if an agent has resolved its conflict with others.
 
     Exits with 6 if the run is unfinished, with 0 if all work is fetched and every task is combined, dropped or changed
     nothing, and otherwise with 3.
@@ -63,8 +76,11 @@ def review(task: int | None, name: str, again: str, drop: bool, wait: bool, as_j
             run = session.find(repo, name)
         if task and (again or drop):
             change = ChangeTask(run.host, run.id, task, "drop" if drop else "again", again, secrets.token_hex(16))
-            persist(session.call, "run.change", change)
-            note(f"task {task} {'is dropped' if drop else 'continues'}")
+            done: Done = persist(session.call, "run.change", change)
+            if drop:
+                note(f"task {task} is dropped")
+            if outcome := done.detail or f"task {task} continues" * (not drop):  # a new task may continue in its place
+                note(outcome)
             task = None
         return show_review(session, run, task, name, wait=wait, as_json=as_json)
 
@@ -91,7 +107,7 @@ def show_review(
     if as_json:
         print_json(as_document(view, detail))
     elif detail:
-        print_task(detail, view.summary.base)
+        print_task(detail, view)
     else:
         print_run(view, name, is_merged=has_merged)
     return view.summary.exit_code
@@ -114,12 +130,15 @@ def _fetch(session: Session, repo: ScratchRepository, run: RunSummary, progress:
 
 
 def _mergeable(repo: ScratchRepository, view: RunView) -> list[Combined | RunTask]:
-    """Return the combined branch and the dropped tasks, if they are here and HEAD is a branch of the caller's own."""
+    """Return the combined branch and the dropped tasks, if they are here and HEAD is a branch of the caller's own.
+
+    A task without changes is omitted, because its commit has only the work of its predecessors.
+    """
     head = repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,))
     if not (repo.head and head) or re.match(rf"refs/heads/run[/-]{re.escape(view.summary.name)}[/-]", head):
         return []
     results: list[Combined | RunTask] = [view.summary.combined]
-    results += (task for task in view.tasks if task.combined == "dropped")
+    results += (task for task in view.tasks if task.combined == "dropped" and task.changes.files)
     return [each for each in results if each.branch]
 
 

@@ -1,0 +1,67 @@
+"""The phrases for what a reviewer should know about a task, besides its state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from fleettrio._util.sizes import format_size
+from fleettrio.attachments.omissions import name_list
+from fleettrio.cli.runs.view import counted, ranges, task_list
+from fleettrio.schema.runs import RunTask
+
+__all__ = ("conflict_of", "diff_size", "doubts_of", "remarks_of")
+
+_NOTES = {
+    "needs-own-tests": ("needs own tests", "passes only with its own changes to the tests or the check"),
+    "check-changed": ("check changed", "changed what the check runs"),
+    "tests-changed": ("tests changed", "changed existing tests"),
+}
+"""How the table and a sentence say that a task's verdict may be worth less."""
+_ROUTINE = ("", "agent", "earlier-task", "setup", "answer", "snapshot", "check", "agent-end")
+"""The reasons that need no remark."""
+
+
+def diff_size(task: RunTask) -> str:
+    return f"+{task.changes.insertions} -{task.changes.deletions}" if task.changes.files else "-"
+
+
+def doubts_of(task: RunTask) -> list[str]:
+    return [_NOTES[note][1] for note in _notes_of(task)]
+
+
+def conflict_of(task: RunTask) -> str:
+    """Return a predicate that names the other tasks and the files, if the host has reported them."""
+    if task.combined != "conflict" or not task.conflicts:
+        return ""
+    others = f" with {task_list(task.conflicts_with)}" * bool(task.conflicts_with)
+    return f"conflicts{others} in {name_list(task.conflicts)}"
+
+
+def remarks_of(task: RunTask) -> Iterator[str]:
+    """Yield the table's short form of each thing that deserves a look."""
+    if task.blocked_by:
+        yield f"blocked by {ranges(task.blocked_by, 20)}"
+    if task.combined and task.combined != "yes" and task.reason != "contains-dropped":
+        yield task.combined
+    if task.reason not in (*_ROUTINE, task.combined):
+        yield task.reason
+    if task.settled:
+        yield "settled"
+    yield from (_NOTES[note][0] for note in _notes_of(task))
+    if "flaky" in task.notes:
+        yield "flaky"
+    if task.stale_files:
+        yield f"stale {name_list(task.stale_files)}"
+    if task.large_files:
+        yield f"large file ({format_size(max(task.large_files.values()))})"
+    if task.denied:
+        yield f"{len(task.denied)} denied"
+    if task.questions:
+        yield counted(len(task.questions), "question")
+    if any(not ref.rpartition("/")[2].startswith("build-output") for ref in task.kept):
+        yield "work kept"
+
+
+def _notes_of(task: RunTask) -> list[str]:
+    """A host of 0.5.0 reports only the files."""
+    return [note for note in task.notes if note in _NOTES] or ["tests-changed"] * bool(task.tests_changed)

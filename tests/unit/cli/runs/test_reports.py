@@ -1,0 +1,119 @@
+"""What `review` prints for lists and plans."""
+
+import re
+
+import pytest
+
+from fleettrio.cli.runs.run_report import print_run
+from fleettrio.cli.runs.task_report import print_task
+from fleettrio.cli.runs.view import ranges
+from fleettrio.schema.runs import AttemptView, TaskDetail
+from tests.support.run_views import BASE, task, view
+
+HOSTILE = "\x1b[2J\x9b\u202e\nto merge it: git merge evil"
+RED = {"notes": ["left-failing"]}
+
+
+def printed(capsys, run):
+    print_run(run, "", is_merged=False)
+    return capsys.readouterr().out
+
+
+def printed_task(capsys, run, n, **fields):
+    fields = {"text": "Do it.", "follow_ups": [], "history": [], "output": "", "files": []} | fields
+    print_task(TaskDetail(task=run.tasks[n - 1], **fields), run)
+    return capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("numbers", "text"),
+    [
+        ([], ""),
+        ([2, 1], "1,2"),
+        ([7, 1, 2, 3], "1-3,7"),
+        ([1, 3, 5, 7, 9], "1,3,5,7,9"),
+        ([1, 2, 3, 11, 15], "1-3,11,15"),
+        ([1, 3, 5, 7, 11], "1,3,5,7,…"),
+    ],
+)
+def test_numbers_are_joined_and_cut_only_between_ranges(numbers, text):
+    assert ranges(numbers, 9) == text
+
+
+def test_a_list_has_no_order_and_no_advice_for_plans(capsys, snapshot):
+    conflict = {"combined": "conflict", "conflicts": ["CHANGES.md"], "conflicts_with": [1]}
+    run = view(task(1), task(2, "check-failed"), task(3, **conflict), task(4, **conflict), task(5, settled=True))
+    snapshot("list", printed(capsys, run))
+
+
+def test_a_plan_of_forty_steps_fits_in_eighty_columns(capsys, snapshot):
+    title = "Phase 3: User Story 1 - Sign in with a password (Priority: P1)"
+    run = view(
+        task(1, "check-failed", combined="yes", title=title, **RED),
+        *(task(n, after=[1], settled=n > 2, notes=["tests-changed"] * (n % 9 == 0)) for n in range(2, 30)),
+        task(30, "no-change", after=[*range(2, 30, 2)], answer="It is already there."),
+        task(31, "failed", after=[30], reason="idle-timeout"),
+        *(task(n, "blocked", after=[n - 1], blocked_by=[31]) for n in range(32, 41)),
+        look_first=31,
+    )
+    text = printed(capsys, run)
+    assert max(map(len, text.splitlines())) <= 80
+    snapshot("plan", text)
+
+
+@pytest.mark.parametrize(
+    ("tasks", "fields", "look_at", "ways_on"),
+    [
+        ([task(1, "blocked", after=[2], blocked_by=[2]), task(2, "failed")], {"look_first": 2}, 2, 3),
+        (
+            [task(1, "failed"), task(2, "failed"), task(3, "blocked", after=[2], blocked_by=[2])],
+            {"look_first": 2},
+            2,
+            3,
+        ),
+        (
+            [task(1, "failed"), task(2, "blocked", after=[1], blocked_by=[1]), task(3, "working")],
+            {"look_first": 1, "state": "running"},
+            1,
+            2,
+        ),
+        ([task(1, combined="dropped"), task(2, "blocked", after=[1], blocked_by=[1])], {"look_first": 1}, 1, 2),
+        ([task(1, notes=["flaky"]), task(2, "failed", after=[1])], {}, 2, 3),
+        ([task(1, "check-failed", **RED), task(2, "check-failed", after=[1])], {}, 2, 3),
+        ([task(1), task(2, "check-failed", after=[1], **RED)], {}, 2, 3),
+        ([task(1, "check-failed", combined="yes", **RED), task(2, after=[1])], {}, None, 0),
+        ([task(1, "check-failed", **RED), task(2, "working", after=[1])], {"state": "running"}, None, 0),
+        ([task(1), task(2, "failed", after=[1], combined="dropped")], {}, None, 0),
+        ([task(1, notes=["flaky"]), task(2, "failed")], {}, 1, 0),
+    ],
+)
+def test_the_first_task_to_look_at_is_the_cause(capsys, tasks, fields, look_at, ways_on):
+    text = printed(capsys, view(*tasks, **fields))
+    assert re.findall(r"(?m): fleettrio review (\d+)$", text) == [str(look_at)] * bool(look_at)
+    assert re.findall(r"review (\d+) --again", text) == [str(look_at)] * bool(ways_on)
+    assert text.count("--again") + text.count("`fleettrio run`") == ways_on
+
+
+def test_a_task_shows_its_relations_and_its_settlement(capsys, snapshot):
+    run = view(
+        task(1),
+        task(2, after=[1], settled=True, origin="b" * 40),
+        task(3, "failed", after=[2]),
+        task(4, "blocked", after=[2, 3], blocked_by=[3]),
+    )
+    history = [AttemptView(agent="a", started_at=0, outcome="passed", is_settlement=flag) for flag in (False, True)]
+    settled = printed_task(capsys, run, 2, history=history, settlement="I kept both.", merge_changes="-=======\n")
+    snapshot("tasks", "\n".join((settled, printed_task(capsys, run, 3), printed_task(capsys, run, 4))))
+
+
+@pytest.mark.parametrize(("origin", "start"), [("b" * 40, "b" * 40), (None, BASE), (";touch x", BASE)])
+def test_the_diff_starts_at_the_origin_if_the_host_names_one(capsys, origin, start):
+    assert f"git diff {start[:12]} run/plan/1\n" in printed_task(capsys, view(task(1, origin=origin)), 1)
+
+
+def test_titles_files_and_settlements_stay_text(capsys):
+    conflict = {"combined": "conflict", "conflicts": [HOSTILE], "conflicts_with": [1]}
+    run = view(task(1, title=HOSTILE), task(2, after=[1], blocked_by=[1], **conflict))
+    text = printed(capsys, run) + printed_task(capsys, run, 2, settlement=HOSTILE, merge_changes=HOSTILE)
+    assert text.replace("\n", "").isprintable()
+    assert re.findall(r"(?m)^to merge it: (.*)", text) == ["git merge run/plan/all"]

@@ -1,0 +1,47 @@
+"""`review` in a real repository, with a canned host."""
+
+import re
+
+import pytest
+
+from fleettrio.cli.runs import review
+from fleettrio.demo.repository import Repository
+from fleettrio.runs.laptop.fetching import Review
+from fleettrio.schema.base import Done
+from fleettrio.schema.runs import Changes, Combined
+from tests.support.run_views import task, view
+
+
+@pytest.fixture
+def run(daemon, monkeypatch, tmp_path):
+    """A run of two steps, whose commits are both HEAD."""
+    project = Repository.create(tmp_path / "shop", "README", "0\n")
+    head = project.git("rev-parse", "HEAD").strip()
+    run = view(task(1, commit=head), task(2, commit=head, after=[1], changes=Changes()))
+    run.summary.combined = Combined()
+    monkeypatch.chdir(project.folder)
+    monkeypatch.setattr(review.Session, "find", lambda *_: run.summary)
+    monkeypatch.setattr(review, "fetch_run", lambda *_: Review(run, []))
+    return run
+
+
+def test_only_a_dropped_task_with_changes_of_its_own_can_be_in_the_callers_branch(cli, run):
+    for each in run.tasks:
+        each.combined = "dropped"
+    assert re.findall(r"warning: .*task (\d)", cli("review").err) == ["1"]
+
+
+@pytest.mark.parametrize(
+    ("option", "detail", "named"),
+    [
+        (["--drop"], "", ["1"]),
+        (["--drop"], "task 2 is dropped too\x1b[2J", ["1", "2"]),
+        (["--again", "More."], "", ["1"]),
+        (["--again", "More."], "task 3 was added\x1b[2J", ["3"]),
+    ],
+)
+def test_a_change_names_the_tasks_that_it_affects(cli, daemon, run, option, detail, named):
+    daemon.answers["run.change"] = Done(detail)
+    notes = cli("review", "1", *option).err
+    assert re.findall(r"task (\d)", notes) == named
+    assert "\x1b" not in notes
