@@ -27,6 +27,7 @@ def test_run_of_a_managed_host_is_reviewed_as_text_on_a_phone(fleet, open_page, 
     page = open_page(url, viewport={"width": 360, "height": 740})
     page.click(f"#attention [data-key='{store.folder.name}@beta'] a.button")
     expect(page.locator(".tasks tbody tr")).to_have_count(150)
+    expect(page.locator(".tasks .after")).to_have_count(0)
     with store.editing(150) as task:
         task.state = "failed"
     expect(page.locator(".tasks [data-key='150'] .badge")).to_have_text("failed")
@@ -36,6 +37,37 @@ def test_run_of_a_managed_host_is_reviewed_as_text_on_a_phone(fleet, open_page, 
     for part in ("text", "answer", "output", "diff"):
         expect(page.locator(f"[data-key={part}] pre")).to_contain_text(MARKUP)
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
+    assert page.locator("#detail img").count() == 0
+
+
+def test_plan_shows_its_order_and_leads_to_the_cause_of_a_failure(fleet, open_page, url, tmp_path):
+    store = stored_run(fleet["alpha"].paths, new_project(tmp_path), text=MARKUP)
+    with store.editing(1) as task:
+        task.is_settled = True
+        task.settlement = MARKUP
+        task.unresolved = task.origin
+    steps = {
+        2: {"state": "check-failed", "is_left_failing": True, "combined": "yes"},
+        3: {"state": "passed", "combined": "conflict", "conflicts": [MARKUP], "conflicts_with": [1], "after": [2]},
+        4: {"state": "blocked", "after": [1, 2, 3, 5], "blocked_by": [5]},
+        5: {"state": "failed", "after": [2]},
+    }
+    with store.transaction():
+        for n, fields in steps.items():
+            store.put(Task(n=n, key=str(n), title=MARKUP, text="", **fields))
+    page = open_page(url, viewport={"width": 360, "height": 740})
+    page.click(f"#attention [data-key='{store.folder.name}@alpha'] a.button")
+    expect(page.locator(".tasks .after")).to_have_text(["", "", "2", "1\u20133, 5", "2"])
+    expect(page.locator(".tasks tr:has(.badge.bad)")).to_have_attribute("data-key", "5")
+    expect(page.locator(".tasks .look-first")).to_have_attribute("data-key", "5")
+    expect(page.locator(".tasks [data-key='3'] .remarks")).to_contain_text(MARKUP)
+    assert page.evaluate("document.documentElement.scrollWidth") <= 360
+    assert page.locator("#detail img").count() == 0
+    page.click(".tasks [data-key='4'] a")
+    expect(page.locator("dt:text('Blocked by') + dd a")).to_have_attribute("href", f"#/run/{store.folder.name}@alpha/5")
+    page.click("dt:text('Builds on') + dd a >> nth=0")
+    for part in ("settlement", "merge"):
+        expect(page.locator(f"[data-key={part}] pre")).to_contain_text(MARKUP)
     assert page.locator("#detail img").count() == 0
 
 

@@ -5,7 +5,6 @@ import { load, state } from "./state.js";
 import { age, agentLink, badge, count, empty, name, problemText, runUrl, time } from "./widgets.js";
 
 const LEFT_OUT = new Map([
-  ["conflict", "left out: it conflicts with another task"],
   ["breaks-check", "left out: it breaks the combined check"],
   ["dropped", "dropped"],
 ]);
@@ -13,6 +12,12 @@ const NOTES = new Map([
   ["needs-own-tests", "passes only with its own changes to the tests"],
   ["check-changed", "changed what the check runs"],
   ["flaky", "passed only when the check was repeated"],
+  ["left-failing", "left the check failing"],
+]);
+const UNFINISHED = ["queued", "working", "checking"];
+const WAITS = new Map([
+  ["earlier-task", ""],
+  ["settling", "settling: an agent merges it with other tasks"],
 ]);
 const LINE_KINDS = [["diff --git ", "file"], ["@@", "hunk"], ["+", "added"], ["-", "removed"]];
 
@@ -27,14 +32,38 @@ const shellWord = (text) => (/^[\p{L}\p{N}_/-]+$/u.test(text) ? text : `'${text.
 /** A finished run is green only if `fleettrio review` would succeed. */
 const runBadge = (run) => badge(run.state !== "finished" ? run.state : run.exit_code ? "ended" : "done", run.state);
 
+/** Consecutive numbers are joined, as in "1–3, 7". */
+function ranges(numbers) {
+  const all = new Set(numbers);
+  const isInner = (n) => all.has(n - 1) && all.has(n + 1);
+  return [...all].sort((a, b) => a - b).filter((n) => !isInner(n)).map((n, index) => (!index ? n : all.has(n - 1) && all.has(n - 2) ? `–${n}` : `, ${n}`)).join("");
+}
+
+const taskList = (numbers) => `task${numbers.length === 1 ? "" : "s"} ${ranges(numbers)}`;
+const taskLink = (n, ...label) => h("a", { href: `${runUrl(state.runId)}/${n}` }, label);
+const taskLinks = (numbers) => numbers.length && numbers.map((n, index) => [index && ", ", taskLink(n, `task ${n}`)]);
+const isFixedLater = (task) => task.notes.includes("left-failing") && task.combined === "yes";
+
+/** Only a task that needs a look is red, so that the cause of a failure stands out from its consequences. */
+const taskBadge = (task) => badge(task.state === "blocked" || isFixedLater(task) ? "neutral" : task.state, task.state);
+
 const diffSize = ({ files, insertions, deletions }) =>
   files > 0 && [`${count(files, "file")} `, h("span", { class: "added" }, `+${insertions}`), " ", h("span", { class: "removed" }, `−${deletions}`)];
 
+function conflict({ conflicts: files, conflicts_with: others }) {
+  const place = files.length ? ` in ${files.slice(0, 3).join(", ")}${files.length > 3 ? " and more" : ""}` : "";
+  return `left out: it conflicts with ${others.length ? taskList(others) : "another task"}${place}`;
+}
+
 const remarks = (task) => [...new Set([
-  task.reason && (task.state === "failed" ? task.reason : `waits for: ${task.reason}`),
+  task.reason && (WAITS.get(task.reason) ?? (UNFINISHED.includes(task.state) ? `waits for: ${task.reason}` : task.reason)),
+  task.blocked_by.length && `blocked by ${taskList(task.blocked_by)}`,
+  task.combined === "conflict" && conflict(task),
   LEFT_OUT.get(task.combined),
+  task.settled && "settled by an agent",
   task.tests_changed.length && `changed ${count(task.tests_changed.length, "test file")}`,
   ...task.notes.map((note) => NOTES.get(note)),
+  isFixedLater(task) && "fixed by a later step",
   task.stale_files.length && `leaves ${count(task.stale_files.length, "file")} out of date`,
   Object.keys(task.large_files).length && `adds ${count(Object.keys(task.large_files).length, "large file")}`,
   task.denied.length && `${count(task.denied.length, "request")} denied`,
@@ -61,15 +90,20 @@ export function runList() {
   ];
 }
 
-const taskRow = (task) =>
-  h("tr", { "data-key": task.n },
+const taskRow = (task, isPlan, lookFirst) =>
+  h("tr", { "data-key": task.n, class: task.n === lookFirst && "look-first" },
     h("td", { class: "number" }, String(task.n)),
-    h("td", {}, badge(task.state)),
-    h("td", {}, h("a", { href: `${runUrl(state.runId)}/${task.n}` }, name(task.title || "Untitled")), h("div", { class: "remarks" }, name(remarks(task)))),
+    h("td", {}, taskBadge(task)),
+    isPlan && h("td", { class: "after" }, ranges(task.after)),
+    h("td", { class: "task" }, taskLink(task.n, name(task.title || "Untitled")), h("div", { class: "remarks" }, name(remarks(task)))),
     h("td", { class: "number" }, diffSize(task.changes)));
 
-function overview({ summary: run, options, agents, detail, tasks, warnings }) {
+function overview({ summary: run, options, agents, detail, tasks, warnings, look_first: lookFirst }) {
   const { branch, check } = run.combined;
+  const isPlan = tasks.some((task) => task.after.length);
+  const cause = tasks.find((task) => task.n === lookFirst);
+  const blocked = tasks.filter((task) => task.blocked_by.includes(lookFirst)).map((task) => task.n);
+  const settled = tasks.filter((task) => task.settled && task.combined === "yes").map((task) => task.n);
   const canMerge = run.state === "finished" && branch && check !== "failed";
   return [
     h("article", { class: "card", "data-key": "summary" },
@@ -77,34 +111,43 @@ function overview({ summary: run, options, agents, detail, tasks, warnings }) {
         State: [runBadge(run), " ", name(run.reason), " since ", time(run.since)],
         Project: [name(run.project_name), " on ", name(run.host), ", from ", code(run.base.slice(0, 8))],
         Tasks: counts(run),
+        "Look first": cause && [taskLink(cause.n, `${cause.n}. `, name(cause.title)), h("div", { class: "hint" }, `It blocks ${taskList(blocked)}.`)],
         Agents: agents.length && agents.map((one) => h("div", {}, agentLink(`${one.name}@${run.host}`, one.name), " ", one.state !== "ready" && [badge(one.state), " ", name(one.detail)])),
         "Set-up": options.setup && code(options.setup),
         Check: options.check ? code(options.check) : "none",
         Combined: branch && [code(branch), " ", badge(check ?? "unchecked")],
+        Settled: settled.length && `${taskList(settled)}: worth a look, because an agent has resolved the conflicts`,
         Next: run.state !== "refused" && [h("div", {}, code(`fleettrio review --name ${shellWord(run.name)}`)), canMerge && code(`git merge ${shellWord(branch)}`)],
       }),
       warnings.map((warning) => problemText(`Warning: ${warning}`)),
       verbatim(detail)),
     h("div", { class: "card", "data-key": "tasks" }, h("table", { class: "tasks" },
-      h("thead", {}, h("tr", {}, h("th", { class: "number" }, "#"), h("th", {}, "State"), h("th", {}, "Task"), h("th", { class: "number" }, "Changes"))),
-      lazy(h("tbody", {}), tasks, () => tasks.map(taskRow)))),
+      h("thead", {}, h("tr", {}, h("th", { class: "number" }, "#"), h("th", {}, "State"), isPlan && h("th", {}, "After"), h("th", {}, "Task"), h("th", { class: "number" }, "Changes"))),
+      lazy(h("tbody", {}), tasks, () => tasks.map((task) => taskRow(task, isPlan, lookFirst))))),
   ];
+}
+
+function coloured(text) {
+  const line = (each) => h("span", { class: LINE_KINDS.find(([start]) => each.startsWith(start))?.[1] }, each);
+  return lazy(h("pre", { class: "diff", dir: "ltr", tabindex: 0 }), text, () => text.split(/(?<=\n)/).map(line));
 }
 
 function diff({ n, commit }) {
   const patch = load("run-diff", `${state.runId}/${n}`, { commit });
   if (patch?.problem) return problemText(patch.problem);
   if (!patch?.text) return empty(patch ? "Nothing has changed." : "Loading…");
-  const line = (text) => h("span", { class: LINE_KINDS.find(([start]) => text.startsWith(start))?.[1] }, text);
-  return lazy(h("pre", { class: "diff", dir: "ltr", tabindex: 0 }), patch, () => patch.text.split(/(?<=\n)/).map(line));
+  return coloured(patch.text);
 }
 
 const attempt = (one) =>
-  h("div", {}, time(one.started_at), " ", name(one.agent), ": ", name(one.outcome || "working"), !one.is_counted && " (not counted)", h("div", { class: "hint" }, name(one.detail)));
+  h("div", {}, time(one.started_at), " ", name(one.agent), ": ", name(one.outcome || "working"), one.is_settlement ? " (settlement)" : !one.is_counted && " (not counted)", h("div", { class: "hint" }, name(one.detail)));
 
-const taskDetails = ({ task, text, follow_ups: followUps, history, output, files, changed_lines: changedLines }) => [
+const taskDetails = ({ task, text, follow_ups: followUps, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges }) => [
   h("article", { class: "card", "data-key": "summary" }, facts({
-    State: [badge(task.state), " ", h("span", { class: "remarks" }, name(remarks(task)))],
+    State: [taskBadge(task), " ", h("span", { class: "remarks" }, name(remarks(task)))],
+    "Builds on": taskLinks(task.after),
+    "Blocked by": taskLinks(task.blocked_by),
+    "Conflicts with": taskLinks(task.conflicts_with),
     Branch: task.branch && [code(task.branch), task.commit && [" at ", code(task.commit.slice(0, 8))]],
     Changes: diffSize(task.changes),
     Attempts: history.length && history.map(attempt),
@@ -113,6 +156,9 @@ const taskDetails = ({ task, text, follow_ups: followUps, history, output, files
   card("text", "Task", verbatim(text)),
   card("follow-ups", "Follow-ups", followUps.length && followUps.map(verbatim)),
   card("answer", "Answer", verbatim(task.answer)),
+  card("conflicts", "Files that conflict", verbatim(task.conflicts.join("\n"))),
+  card("settlement", "Answer of the settlement", verbatim(settlement)),
+  card("merge", "What the settlement changed in the merge", mergeChanges && coloured(mergeChanges)),
   card("output", "Check output", verbatim(output)),
   card("denied", "Denied requests", task.denied.length && task.denied.map(verbatim)),
   card("questions", "Questions that the agent had to decide itself", task.questions.length && task.questions.map(verbatim)),
