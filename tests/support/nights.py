@@ -2,9 +2,11 @@
 
 import subprocess
 
+import msgspec
+
 from fleettrio.config.paths import resolve_paths
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host import starting, views
+from fleettrio.runs.host import starting, updates, views
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.runner import attempts
 from fleettrio.runs.runner import main as runner
@@ -22,10 +24,14 @@ DONE = Progress(answer="Done.")
 class Night:
     """A run. Each poll takes the next entry of `script`: the shell line that the agent runs, and its progress.
 
-    `base` is a shell line that adds to the project's files.
+    `base` is a shell line that adds to the project's files. `after` has the predecessors of tasks, by number. A run
+    settles nothing unless `settle` is given.
     """
 
-    def __init__(self, folder, monkeypatch, script, *, tasks=1, profiles=("claude",), base=":", files=(), **options):
+    def __init__(
+        self, folder, monkeypatch, script, *, tasks=1, profiles=("claude",), base=":", files=(), after=None, **options
+    ):
+        options.setdefault("settle", False)
         self.prompts = []
         self.on_end = []
         """Shell lines that run, one each time, when the agent is ended after a prompt."""
@@ -65,8 +71,9 @@ class Night:
             f"{base}; git add -A; git -c user.name=A -c user.email=a@b.test commit -q --allow-empty -m base",
         )
         extra = {name: options.pop(name) for name in ExtraOptions.__struct_fields__ if name in options}
-        items = [NewTask(f"Task {n}", "Do it.", str(n)) for n in range(tasks)]
-        request = RunRequest(
+        keys = {n - 1: [str(each - 1) for each in numbers] for n, numbers in (after or {}).items()}
+        items = [NewTask(f"Task {n}", "Do it.", str(n), keys.get(n, [])) for n in range(tasks)]
+        self.request = request = RunRequest(
             name="tasks",
             project=repo.head,
             project_name="shop",
@@ -91,6 +98,9 @@ class Night:
     def finish(self):
         runner.Runner(self.paths, "", self.store).run()
         return views.page(self.store, "box", 1, 2**20)
+
+    def update(self, **fields):
+        return updates.update(self.store, msgspec.structs.replace(self.request, **fields))
 
     def task(self, n=1):
         return views.detail(self.store, n).task

@@ -23,13 +23,14 @@ from pathlib import Path
 import msgspec
 
 from fleettrio._util.files import locked, make_folder, sync_files
+from fleettrio._util.usertext import escaped
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.cleaning import Layout, check_out, renew
-from fleettrio.runs.git.command import Git, GitError
+from fleettrio.runs.git.command import Git, GitError, lines
 from fleettrio.runs.git.git_folders import linked_worktrees
 from fleettrio.runs.git.ignored_files import IgnoredFiles
 from fleettrio.runs.git.listing import Listing, submodules_of
-from fleettrio.runs.git.objects import Objects, write_durably
+from fleettrio.runs.git.objects import BRANCH, Objects, write_durably
 from fleettrio.runs.git.secrets import BASE, Secrets, load_secrets
 from fleettrio.runs.git.snapshots import LastSnapshot, Snapshot, Snapshotter, Start
 from fleettrio.runs.git.worktree_files import (
@@ -64,6 +65,23 @@ def begin_merge(git: Git, commit: str) -> set[str]:
     return conflicts or ({"."} if code else set())  # a conflict of renamed folders has no path
 
 
+def _begin_merges(git: Git, start: Start) -> set[str]:
+    """Leave one merge of several commits in progress, which git itself refuses if they conflict."""
+    git_dir = git.cwd / ".git"
+    conflicts: set[str] = set()
+    *others, last = start.merge.split()
+    for commit in others:
+        conflicts |= begin_merge(git, commit)
+        stage(git, conflicts)
+        head = git("commit-tree", "-p", "HEAD", "-p", commit, "-m", "Merge", git("write-tree"))
+        (git_dir / BRANCH).write_text(f"{head}\n")
+        (git_dir / "MERGE_HEAD").unlink(missing_ok=True)
+    conflicts |= begin_merge(git, last)
+    (git_dir / BRANCH).write_text(f"{start.commit}\n")
+    (git_dir / "MERGE_HEAD").write_text(lines(start.given[1:]))
+    return conflicts
+
+
 def _encoded(start: Start) -> bytes:
     return json.dumps(msgspec.structs.asdict(start)).encode()  # paths need not be UTF-8
 
@@ -93,17 +111,24 @@ class Checkout:
     def reset(self, commit: str, merge: str = "", *, warm: bool = False, renews: bool = False) -> None:
         """Make it a fresh clone of `commit` with the included files. With `warm`, keep its ignored files.
 
-        With `renews`, unchanged files get new times too, for which git has to read them all. With `merge`, leave that
-        merge in progress. Nothing is durable before `prepared`.
+        With `renews`, unchanged files get new times too, for which git has to read them all. Leave the merge of the
+        commits in `merge`, which spaces separate, in progress. Nothing is durable before `prepared`.
         """
         with self._locked() as git:
-            start = Start(commit, merge if merge and not self._objects.git.contains(commit, merge) else "")
+            start = Start(commit, " ".join(one for one in merge.split() if not self._objects.git.contains(commit, one)))
             try:
                 self._fill(git, start, self._forget(), warm=warm, renews=renews)
             except (GitError, DamagedCheckout, PermissionError):
                 self._discard()
                 self._fill(git, start, Start(""), warm=False, renews=False)
             self._record.write_bytes(_encoded(start))
+
+    def merge_in_progress(self) -> tuple[str, list[str]]:
+        """Return a commit of the merge as the last reset left it, and the files that conflict."""
+        with self._locked():
+            start = self._load()
+        commit = self._objects.commit(start.tree, start.given, "Merge, before any conflict is resolved")
+        return commit, sorted(map(escaped, start.conflicts))
 
     def prepared(self, *, has_setup: bool = True) -> None:
         """Record that the changes so far are those of set-up, and not the task's work."""
@@ -295,7 +320,7 @@ class Checkout:
         self._objects.lend(self.path, start.commit)
         index = shutil.copy2(self._index, self.path / ".git/index")  # git compares its time with those of the files
         if start.merge:
-            conflicts = begin_merge(git.using(GIT_DIR=self.path / ".git", GIT_INDEX_FILE=index), start.merge)
+            conflicts = _begin_merges(git.using(GIT_DIR=self.path / ".git", GIT_INDEX_FILE=index), start)
             shutil.copy2(index, self._index)
             stage(git, conflicts)
             present = (name for name in conflicts if mode_of(self.path, name))

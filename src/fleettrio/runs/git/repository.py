@@ -101,8 +101,15 @@ class Repository:
             if not drivers:  # `merge-tree` overlooks attributes
                 with contextlib.suppress(GitError):  # it also needs git 2.38
                     tree = self._git("merge-tree", "--write-tree", ours, theirs)
-            tree = tree or self._merge_in_worktree(Path(scratch, "tree"), ours, theirs, drivers)
+            tree = tree or self._merge_in_worktree(Path(scratch, "tree"), ours, theirs, drivers)[0]
         return self.objects.commit(tree, [ours, theirs], message) if tree else None
+
+    def conflicts(self, ours: str, theirs: str) -> list[str]:
+        """Return the files that conflict in a merge."""
+        make_folder(self._folder / "indexes")
+        with tempfile.TemporaryDirectory(dir=self._folder / "indexes") as scratch:
+            drivers = self._merge_attributes(Path(scratch), ours, theirs)
+            return sorted(map(escaped, self._merge_in_worktree(Path(scratch, "tree"), ours, theirs, drivers)[1]))
 
     def pack(self, commits: Iterable[str], have: Iterable[str], file: IO[bytes], limit: int, *, thin: bool) -> None:
         """Append what the owner of `have` lacks of `commits`, unless the file would be longer than `limit`."""
@@ -124,7 +131,8 @@ class Repository:
         found = git.fields("check-attr", "--cached", "--stdin", "merge", data=terminated(paths))
         return set(found[2::3]) - {"unspecified"}
 
-    def _merge_in_worktree(self, tree: Path, ours: str, theirs: str, drivers: set[str]) -> str:
+    def _merge_in_worktree(self, tree: Path, ours: str, theirs: str, drivers: set[str]) -> tuple[str, set[str]]:
+        """Return the merged tree, or else the paths that conflict."""
         self.objects.lend(tree, ours)
         git = self._git.using(GIT_DIR=tree / ".git", GIT_WORK_TREE=tree)
         refuse_drivers(git, drivers)  # a task may have named a new one
@@ -133,7 +141,8 @@ class Repository:
         if git.run("read-tree", "--reset", "-u", ours, codes=(0, 128)).returncode:  # git 2.25 needs at least one file
             git("config", "core.sparseCheckout", "false")
             git("read-tree", "--reset", "-u", ours)
-        return "" if begin_merge(git, theirs) else git("write-tree")
+        conflicts = begin_merge(git, theirs)
+        return "" if conflicts else git("write-tree"), conflicts
 
 
 def _copy_repository(source: Path, draft: Objects) -> None:

@@ -57,6 +57,7 @@ class Start(msgspec.Struct):
 
     commit: str
     merge: str = ""
+    """The commits that are being merged into it, separated by spaces."""
     tree: str = ""
     """The commit, or the tree of the merge with any conflict markers. Empty until the reset is complete."""
     conflicts: dict[str, int] = {}
@@ -75,6 +76,10 @@ class Start(msgspec.Struct):
     """The mode of a new folder."""
     reset_ns: int = 0
     """A time of the file system at which no tracked file had been touched yet."""
+
+    @property
+    def given(self) -> list[str]:
+        return [self.commit, *self.merge.split()]
 
 
 class Snapshot(msgspec.Struct):
@@ -121,7 +126,7 @@ class Snapshotter:
         self._git = with_scratch_index(git)
         self._start = start
         self._secrets = secrets
-        self._given = [commit for commit in (start.commit, start.merge) if commit]
+        self._given = start.given
         self._history = History(objects, git, self._given)
         self._linked = linked_worktrees(git.cwd)
         self._problems = [_REBASING] * self._history.is_rebasing
@@ -204,7 +209,7 @@ class Snapshotter:
         self._git("read-tree", tree)
         undo = (f"{one.old_mode} {one.old}\t{one.path}" for one in withheld)
         self._git("update-index", "-z", "--index-info", data=terminated(undo))
-        parents = [self._start.commit] if self._start.merge in lost else self._given
+        parents = [one for one in self._given if one == self._start.commit or one not in lost]
         return self._commit(self._git("write-tree"), parents, message)
 
     def _without_empty_history(self, commit: str) -> str:

@@ -9,55 +9,103 @@ import contextlib
 import secrets
 from collections.abc import Iterator
 
+from fleettrio._util.answers import shorten
 from fleettrio.errors import USAGE
+from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.model import states
-from fleettrio.runs.model.records import UNFINISHED, Run, RunError, Task
+from fleettrio.runs.model import follow_ups
+from fleettrio.runs.model.graph import Graph, Node
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, RunError, Task
 from fleettrio.schema.runs import (
+    MAX_TASKS,
     MAX_TEXT,
     Combined,
 )
 from fleettrio.states import ERASED_TEXT
 
-__all__ = ("drop", "erase", "follow_up", "is_being_cancelled", "leave_out", "reopen", "stop")
+__all__ = ("NEW_RUN", "drop", "erase", "follow_up", "is_being_cancelled", "leave_out", "next_number", "reopen", "stop")
+
+NEW_RUN = "add --new to start another run"
+_FOLLOW_UP = "follow-up:"
 
 
-def follow_up(store: RunStore, n: int, text: str, key: str) -> None:
-    """Queue a finished task again, to continue from its commit."""
-    if key in store.task(n).follow_ups:
-        return
-    with _changing(store), store.editing(n) as task:
-        if task.state in UNFINISHED:
-            raise RunError("unfinished", f"task {n} has not finished", "wait for it with `fleettrio review --wait`")
-        if not text.strip() or sum(map(len, (text, *task.follow_ups.values()))) > MAX_TEXT:
-            problem = f"a follow-up needs a text, and those of a task can have {MAX_TEXT} characters in all"
-            raise RunError("usage", problem, "say briefly what to change", USAGE)
-        store.forget_verdicts()
-        task.follow_ups[key or secrets.token_hex(8)] = text
-        task.earlier_answer = task.answer or task.earlier_answer
-        task.start = task.commit
-        if task.combined in ("conflict", "breaks-check"):
-            task.needs_merge = task.combined
-        if any(other.dropped_by or not other.commit for other in map(store.task, task.contains)):
-            task.start = ""  # its commit has work that is no longer wanted
-            task.merge = ""
-        failure = task.reason if task.state == "failed" else ""
-        states.requeue(task)
-        task.earlier_failure = failure
+def follow_up(store: RunStore, n: int, text: str, key: str) -> str:
+    """Queue a finished task again or, if others have built on it, a new task after those. Say which."""
+    key = key or secrets.token_hex(8)
+    with store.transaction():
+        task = store.task(n)
+        graph = store.graph()
+        number = next((node.n for node in graph if node.key == _FOLLOW_UP + key), n)
+        if number == n and key not in task.follow_ups:
+            with _changing(store):
+                number = _queue_follow_up(store, graph, task, text, key)
+            if blockers := store.task(number).blocked_by:
+                hint = f"continue that first, with `fleettrio review {blockers[0]} --again TEXT`"
+                raise RunError("blocked", f"task {n} cannot continue, because task {blockers[0]} blocks it", hint)
+    if number != n:
+        return f"later tasks have built on task {n}, so its follow-up is the new task {number}"
+    return f"task {n} continues"
 
 
-def drop(store: RunStore, n: int) -> None:
-    if store.task(n).dropped_by != "review":
-        with _changing(store) as run:
-            task = store.task(n)
-            task.dropped_by = "review"
-            leave_out(store, run, task)
+def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: str) -> int:
+    if task.state in UNFINISHED:
+        raise RunError("unfinished", f"task {task.n} has not finished", "wait for it with `fleettrio review --wait`")
+    if not text.strip() or sum(map(len, (text, *task.follow_ups.values()))) > MAX_TEXT:
+        problem = f"a follow-up needs a text, and those of a task can have {MAX_TEXT} characters in all"
+        raise RunError("usage", problem, "say briefly what to change", USAGE)
+    store.forget_verdicts()
+    if successors := [node.n for node in graph.descendants(task.n) if _has_built(graph, node)]:
+        task = Task(
+            n=next_number(store, 1),
+            key=_FOLLOW_UP + key,
+            title=shorten(f"Follow-up to task {task.n}: {task.title}", 200),
+            text=task.text,
+            after=graph.furthest(successors),
+            continues=task.n,
+            earlier_answer=task.answer or "",
+        )
+    else:
+        follow_ups.shed_unwanted_work(task, graph)
+        follow_ups.resume(task, graph)
+        task.settled_for = []
+    task.follow_ups[key] = text
+    store.put(task)
+    return task.n
+
+
+def _has_built(graph: Graph, node: Node) -> bool:
+    """Return whether a task has used the work of its predecessors, and its own may be combined."""
+    has_begun = node.state in (*SUCCEEDED, "no-change", "working", "checking") or node.is_settling
+    return has_begun and not graph.has_unwanted_work(node.contains)
+
+
+def next_number(store: RunStore, count: int) -> int:
+    """Return the first number for `count` new tasks."""
+    if (used := len(store.numbers())) + count > MAX_TASKS:
+        raise RunError("too-many", f"a run can have {MAX_TASKS} tasks, including the dropped ones", NEW_RUN, USAGE)
+    return used + 1
+
+
+def drop(store: RunStore, n: int) -> str:
+    """Drop a task and all that builds on it. Say which tasks are now left out."""
+    with store.transaction():
+        if store.task(n).dropped_by != "review":
+            with _changing(store) as run:
+                for task in map(store.task, (n, *(node.n for node in store.graph().descendants(n)))):
+                    task.dropped_by = "review"
+                    leave_out(store, run, task)
+        graph = store.graph()
+    successors = (node.n for node in graph if graph.builds_on(node.n, n))
+    containing = (node.n for node in graph if n in node.contains and node.state in SUCCEEDED and not node.dropped_by)
+    others = ", ".join(map(str, sorted({*successors, *containing})))
+    return f"task {n} is dropped" + f", and so is what builds on it: {others}" * bool(others)
 
 
 def stop(store: RunStore) -> int:
     """Cancel the unfinished tasks, and return their number."""
-    with store.editing_run() as run:
+    with changing_tasks(store) as run:
         run.is_abandoned = run.state in ("starting", "refused")
+        run.is_stopped = True
         numbers = store.numbers(*UNFINISHED)
         for n in numbers:
             with store.editing(n) as task:
@@ -67,7 +115,7 @@ def stop(store: RunStore) -> int:
 
 def erase(store: RunStore, n: int) -> None:
     """Remove a task's texts, without which it cannot continue."""
-    with store.editing_run() as run, store.editing(n) as task:
+    with changing_tasks(store) as run, store.editing(n) as task:
         run.combined_output = run.combined_output and ERASED_TEXT
         store.forget_verdicts()  # their output may quote it
         task.is_erased = True
@@ -80,8 +128,9 @@ def is_being_cancelled(task: Task) -> bool:
 
 def _cancel(task: Task) -> None:
     task.is_cancelled = task.state in UNFINISHED
-    if task.state == "queued":
+    if task.state in UNSTARTED:
         task.state = "cancelled"
+        task.blocked_by = []
 
 
 def leave_out(store: RunStore, run: Run, task: Task) -> None:
@@ -94,12 +143,18 @@ def leave_out(store: RunStore, run: Run, task: Task) -> None:
 
 @contextlib.contextmanager
 def _changing(store: RunStore) -> Iterator[Run]:
-    with store.editing_run() as run:
+    with changing_tasks(store) as run:
         yield run
-        reopen(run)
+        reopen(store, run)
 
 
-def reopen(run: Run) -> None:
+def reopen(store: RunStore, run: Run) -> None:
+    """Have the runner combine the tasks again. A task whose settlement succeeded may need another after the edit."""
+    for node in store.graph():
+        if node.settled_for and node.combined == "yes":
+            with store.editing(node.n) as task:
+                task.settled_for = []
+    run.is_stopped = False
     run.revision += 1
     run.fetched_at = 0
     if run.state == "finished":

@@ -18,17 +18,19 @@ from typing import Any
 import msgspec
 
 from fleettrio._util.files import SQLITE_DURABILITY, list_names
+from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import Run, RunError, Task
 
 __all__ = ("DATABASE", "MIN_FREE_BYTES", "RunStore", "free_bytes", "is_disk_full", "run_folders", "stored_runs")
 
 DATABASE = "run.db"
-_VERSION = 1
+_VERSION = 2
+"""A run has version 1 until a task has predecessors or a settlement, which an earlier runner would ignore."""
 _SCHEMA = (
     "CREATE TABLE run (id INTEGER PRIMARY KEY, record BLOB NOT NULL)",
     "CREATE TABLE tasks (n INTEGER PRIMARY KEY, state TEXT NOT NULL, combined TEXT, record BLOB NOT NULL)",
     "CREATE INDEX tasks_by_state ON tasks (state, combined)",
-    f"PRAGMA user_version = {_VERSION}",
+    "PRAGMA user_version = 1",
 )
 _VERDICTS = "CREATE TABLE IF NOT EXISTS verdicts (tree TEXT PRIMARY KEY, outcome TEXT NOT NULL, output TEXT NOT NULL)"
 """A cache, which is not part of the format."""
@@ -119,6 +121,11 @@ class RunStore:
         """Read the tasks one at a time, since together they may be large."""
         return map(self.task, self.numbers(*states))
 
+    def graph(self) -> Graph:
+        with self.transaction(writes=False) as database:
+            rows = database.execute("SELECT record FROM tasks")
+            return Graph([msgspec.json.decode(record, type=Node) for (record,) in rows])
+
     def tally(self) -> list[tuple[str, str | None, int]]:
         """Count the tasks for each pair of `state` and `combined`."""
         return self._query("SELECT state, combined, count(*) FROM tasks GROUP BY state, combined")
@@ -131,6 +138,8 @@ class RunStore:
         if task.is_erased:
             task.redact()
         with self.transaction():
+            if task.after or task.earlier:
+                self._query(f"PRAGMA user_version = {_VERSION}")
             self._query(
                 "REPLACE INTO tasks VALUES (?, ?, ?, ?)", task.n, task.state, task.combined, msgspec.json.encode(task)
             )

@@ -6,20 +6,19 @@ import msgspec
 
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.edits import is_being_cancelled, leave_out, reopen
+from fleettrio.runs.host.consequences import changing_tasks
+from fleettrio.runs.host.edits import NEW_RUN, is_being_cancelled, leave_out, next_number, reopen
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import states
-from fleettrio.runs.model.records import RunError, Task
+from fleettrio.runs.model.graph import Graph, Node
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, RunError, Task
 from fleettrio.schema.runs import (
-    MAX_TASKS,
     ExtraOptions,
     RunRequest,
     StartedRun,
 )
 
 __all__ = ("NEW_RUN", "add_tasks", "extra_options", "nothing_to_do", "update")
-
-NEW_RUN = "add --new to start another run"
 
 
 def extra_options(stored: ExtraOptions, request: RunRequest) -> ExtraOptions:
@@ -35,13 +34,37 @@ def extra_options(stored: ExtraOptions, request: RunRequest) -> ExtraOptions:
 
 
 def add_tasks(store: RunStore, request: RunRequest) -> list[int]:
-    known = {task.key for task in store.tasks()}
-    items = dict(enumerate((item for item in request.tasks if item.key not in known), len(store.numbers()) + 1))
-    if max(items, default=0) > MAX_TASKS:
-        raise RunError("too-many", f"a run can have {MAX_TASKS} tasks, including the dropped ones", NEW_RUN, USAGE)
-    for n, item in items.items():
-        store.put(Task(n=n, key=item.key, title=item.title, text=item.text))
-    return [*items]
+    """Add the new items, and give the file's order to the tasks that have not used an earlier one."""
+    with changing_tasks(store):
+        graph = store.graph()
+        numbers = {node.key: node.n for node in graph}
+        ticked = set(request.ticked)
+        # What a successor of each item waits for. A ticked item that failed has been done by hand.
+        awaited = {node.key: {node.n} for node in graph if node.key in ticked and not _has_failed(node)}
+        first = next_number(store, sum(item.key not in numbers for item in request.tasks))
+        added: list[int] = []
+        for item in request.tasks:
+            after = sorted({n for key in item.after for n in awaited.get(key, ())})
+            n = numbers.get(item.key, first + len(added))
+            awaited[item.key] = {n}
+            if n >= first:
+                added.append(n)
+                store.put(Task(n=n, key=item.key, title=item.title, text=item.text, after=after))
+            elif _has_used_order(graph, graph[n]):  # so its successors take on its new predecessors
+                awaited[item.key].update(each for each in after if not graph.builds_on(n, each))
+            elif after != graph[n].after:
+                with store.editing(n) as task:
+                    task.after = after
+    return added
+
+
+def _has_failed(node: Node) -> bool:
+    return node.state in ("failed", "check-failed", "cancelled", "blocked") and not node.is_left_failing
+
+
+def _has_used_order(graph: Graph, node: Node) -> bool:
+    has_work = bool(node.commit) and not any(graph[n].dropped_by for n in node.contains)
+    return has_work or node.state in (*SUCCEEDED, "no-change", "working", "checking")
 
 
 def update(store: RunStore, request: RunRequest) -> StartedRun:
@@ -54,29 +77,58 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
     if differing := [option for option, (given, stored) in fixed.items() if given and given != stored]:
         raise RunError("other-options", f"the run {run.name} has another {differing[0]}", f"omit that, or {NEW_RUN}")
     result = StartedRun(id=run.id, name=run.name, is_new=False)
-    texts = {item.key: item.text for item in request.tasks}
     with store.editing_run() as run:
+        settled = run.extra.settle
         unchanged = {"setup", "check", "base_check", *request.omitted}
         kept = {name: value for name, value in msgspec.structs.asdict(run.options).items() if name in unchanged}
         run.options = msgspec.structs.replace(request.options, **kept)
         run.extra = extra_options(run.extra, request)
         run.source = request.source or run.source
         store.forget_verdicts()
-        for task in store.tasks():
-            if task.key in texts:
-                _update_task(task, texts[task.key], result, rerun_failed=request.rerun_failed)
-                store.put(task)
-            elif task.key not in request.ticked and not task.dropped_by:
-                task.dropped_by = "file"
-                leave_out(store, run, task)
-                result.dropped.append(task.n)
+        blocked = store.numbers("blocked")
+        _update_tasks(store, run, request, result)
         result.added += add_tasks(store, request)
-        if result.added or result.dropped or result.repeated:
-            reopen(run)
+        if not (result.added or result.dropped or result.repeated):  # a new order alone may have freed them
+            result.added = sorted(set(blocked).intersection(store.numbers(*UNFINISHED)))
+        if result.added or result.dropped or result.repeated or run.extra.settle > settled:
+            reopen(store, run)
         elif any(not store.task(n).dropped_by for n in result.cancelled):
             raise nothing_to_do(run.name)
         Repository(store.folder).include(request.files)
     return result
+
+
+def _update_tasks(store: RunStore, run: Run, request: RunRequest, result: StartedRun) -> None:
+    texts = {item.key: item.text for item in request.tasks}
+    listed = {*texts, *request.ticked}
+    graph = store.graph()
+    for task in store.tasks():
+        if task.continues and store.task(task.continues).key in listed:
+            listed.add(task.key)
+            texts[task.key] = task.text
+    for task in store.tasks():
+        if task.key in texts:
+            is_carried = task.is_left_failing and any(map(_carries, graph.descendants(task.n)))
+            _update_task(task, texts[task.key], result, rerun_failed=request.rerun_failed and not is_carried)
+            store.put(task)
+        elif task.key not in listed and not task.dropped_by:
+            _check_removal(graph, task, listed)
+            task.dropped_by = "file"
+            leave_out(store, run, task)
+            result.dropped.append(task.n)
+
+
+def _carries(node: Node) -> bool:
+    """Return whether a task has made the check pass that a predecessor left failing, or is trying to."""
+    return node.state in (*SUCCEEDED, "working", "checking") or node.is_settling
+
+
+def _check_removal(graph: Graph, task: Task, listed: set[str]) -> None:
+    for node in graph.descendants(task.n):
+        if node.key in listed and _has_used_order(graph, node):
+            problem = f"the file changes or removes task {task.n}, {task.title!r}, on which task {node.n} has built"
+            hint = f"restore its words, and use `fleettrio review {task.n}` with --again TEXT or --drop; or {NEW_RUN}"
+            raise RunError("built-on", problem, hint)
 
 
 def nothing_to_do(name: str) -> RunError:
@@ -101,5 +153,5 @@ def _update_task(task: Task, text: str, result: StartedRun, *, rerun_failed: boo
         result.repeated.append(task.n)
     if task.state == "cancelled" or is_being_cancelled(task):
         result.cancelled.append(task.n)
-    if task.state == "queued":  # its context may have changed
+    if task.state in UNSTARTED and not task.is_erased:  # its context may have changed
         task.text = text

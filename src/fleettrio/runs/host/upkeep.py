@@ -11,6 +11,7 @@ from fleettrio._util.shell_commands import end_commands
 from fleettrio.runs.git.objects import write_durably
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import edits, views
+from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.runs.model import states
 from fleettrio.runs.model.records import Run, RunError, now_ms
@@ -106,7 +107,7 @@ def force_stop(store: RunStore, problem: str) -> None:
 
     First the cancelled tasks end, which lets the runner try to combine the others. Then the run ends.
     """
-    with store.editing_run() as run:
+    with changing_tasks(store) as run:
         if tasks := [*store.tasks("working", "checking")]:
             for task in (task for task in tasks if task.is_cancelled):
                 Repository(store.folder).checkout(task.attempt.agent).set_aside()

@@ -9,14 +9,17 @@ import msgspec
 
 from fleettrio._util.answers import shorten
 from fleettrio.errors import FAILED, WAITING
+from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import DATABASE, RunStore, is_disk_full
-from fleettrio.runs.model.records import SUCCEEDED, Run, Task
+from fleettrio.runs.model import states
+from fleettrio.runs.model.records import SUCCEEDED, UNSTARTED, Run, Task
 from fleettrio.schema.runs import AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail
 
 __all__ = ("UNREADABLE", "bounded", "combined_branch", "detail", "page", "refs", "summary", "unreadable")
 
 UNREADABLE = "unreadable"
 _LISTED_ANSWER = 8_000
+_MERGE_BYTES = 16_384
 _MAX_ITEMS = 100
 _MORE = "… and more"
 _MAX_SLUG_BYTES = 40
@@ -47,6 +50,8 @@ def refs(store: RunStore) -> dict[str, str]:
         found = {f"refs/heads/{run.combined.branch}": run.combined.commit} if run.combined.commit else {}
         for task in store.tasks():
             found |= _kept(run, task)
+            if task.commit and task.origin == task.unresolved:  # no branch leads to it
+                found[f"refs/fleettrio/runs/{run.name}/{task.n}/origin-{task.origin[:8]}"] = task.origin
             if task.commit:
                 found[f"refs/heads/{_branch(run, task)}"] = task.commit
     return found
@@ -59,7 +64,7 @@ def summary(store: RunStore, host: str) -> RunSummary:
         is_fruitless = run.state == "finished" and not run.combined.commit and _was_denied(store)
     counts = Counter[str]()
     for state, _, count in tally:
-        counts[state] += count
+        counts[_shown(state)] += count
     is_settled = all(state == "no-change" or combined in ("yes", "dropped") for state, combined, _ in tally)
     is_success = run.state == "finished" and is_settled and run.combined.check != "failed" and not is_fruitless
     if run.state == "running" and is_disk_full(store.folder):  # which the runner may be unable to record
@@ -81,6 +86,10 @@ def summary(store: RunStore, host: str) -> RunSummary:
         combined=run.combined,
         exit_code=0 if is_success else FAILED if run.is_over else WAITING,
     )
+
+
+def _shown(state: str) -> str:
+    return "queued" if state == "waiting" else state
 
 
 def _was_denied(store: RunStore) -> bool:
@@ -125,6 +134,7 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
             shell=run.shell,
             check_can_fail=run.check_can_fail,
             warnings=run.warnings,
+            look_first=_worst_blocker(store),
         )
         room -= len(msgspec.msgpack.encode(view)) + 16
         for n in (n for n in store.numbers() if 0 < first <= n):
@@ -138,8 +148,14 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
     return view
 
 
+def _worst_blocker(store: RunStore) -> int:
+    counts = Counter(n for node in store.graph() for n in node.blocked_by) if store.numbers("blocked") else {}
+    return max(sorted(counts), key=counts.__getitem__, default=0)
+
+
 def detail(store: RunStore, n: int) -> TaskDetail:
     task = store.task(n)
+    has_merge = task.is_settled and task.commit and task.unresolved
     return TaskDetail(
         task=_row(store.run(), task),
         text=task.text,
@@ -148,12 +164,20 @@ def detail(store: RunStore, n: int) -> TaskDetail:
         output=task.output,
         files=task.files,
         changed_lines=task.findings.lines,
+        settlement=shorten(task.settlement, _LISTED_ANSWER),
+        merge_changes=Repository(store.folder).diff(task.unresolved, task.commit, _MERGE_BYTES) if has_merge else "",
     )
 
 
 def _reason(run: Run, task: Task) -> str:
+    if task.state == "waiting":
+        return "earlier-task"
+    if task.state == "queued" and run.state == "stalled":
+        return run.reason
+    if task.is_settling and (task.state == "queued" or task.reason == states.reason_of(task.attempt.step)):
+        return "settling"
     if task.state == "queued":
-        return run.reason if run.state == "stalled" else "agent"
+        return "agent"
     if task.combined == "dropped" and not task.dropped_by:
         return "contains-dropped"
     return "follow-up-unchanged" if task.state in SUCCEEDED and task.commit == task.start else task.reason
@@ -163,13 +187,13 @@ def _row(run: Run, task: Task) -> RunTask:
     return RunTask(
         n=task.n,
         title=task.title,
-        state=task.state,
+        state=_shown(task.state),
         reason=_reason(run, task),
-        agent=task.attempt.agent if task.history and task.state != "queued" else None,
+        agent=task.attempt.agent if task.history and task.state not in UNSTARTED else None,
         branch=_branch(run, task) if task.commit else None,
         commit=task.commit or None,
         answer=task.answer,
-        attempts=sum(each.is_counted for each in task.history),
+        attempts=sum(each.is_counted and not each.is_settlement for each in task.history),
         tests_changed=task.tests_changed,
         denied=task.denied,
         combined=task.combined,
@@ -180,6 +204,12 @@ def _row(run: Run, task: Task) -> RunTask:
         notes=_notes(task),
         stale_files=task.findings.stale,
         large_files=task.large_files,
+        after=task.after,
+        blocked_by=task.blocked_by,
+        origin=task.origin if task.commit else None,
+        settled=task.is_settled,
+        conflicts=task.conflicts if task.combined == "conflict" else [],
+        conflicts_with=task.conflicts_with if task.combined == "conflict" else [],
     )
 
 
@@ -191,5 +221,6 @@ def _notes(task: Task) -> list[str]:
         "check-changed": findings.check,
         "tests-changed": set(task.tests_changed).difference(findings.check) and not needs_own_tests,
         "flaky": findings.is_flaky,
+        "left-failing": task.is_left_failing,
     }
     return [note for note, applies in notes.items() if applies]

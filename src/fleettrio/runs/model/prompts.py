@@ -2,12 +2,27 @@
 
 from __future__ import annotations
 
-from fleettrio._util.answers import fit_answer
-from fleettrio.runs.model.records import Task
-from fleettrio.schema.runs import RunOptions
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
 
-__all__ = ("CONTINUE", "NO_CHANGE", "first_prompt", "repair_prompt", "stale_prompt")
+from fleettrio._util.answers import fit_answer, shorten
+from fleettrio.runs.model.records import Run, Task
 
+__all__ = (
+    "CONTINUE",
+    "NO_CHANGE",
+    "Briefing",
+    "Predecessor",
+    "first_prompt",
+    "problem_of",
+    "repair_prompt",
+    "stale_prompt",
+)
+
+_MAX_NAMES = 60
+_MAX_TITLE = 100
+_MAX_ANSWERS = 8_000
+_MAX_OUTPUT = 4_000
 CONTINUE = (
     "Nobody can approve a request or answer a question. Continue the task without that: decide for yourself, and "
     "state your assumptions and anything that you could not do."
@@ -25,7 +40,23 @@ _RULES = (
     "Stop your background commands before you answer. "
     f"If you cannot do the task, {_FAILURE}."
 )
-_MERGE = "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work."
+_MERGE = (
+    "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work. "
+    "Editing the files is enough: you need not stage them, or conclude the merge."
+)
+_STEP = (
+    "This task is one step of a plan. Leave the plan's file alone, and do not tick its boxes. "
+    "If a part can only be done by a person, do the rest, and name that part in your answer."
+)
+_SETTLE = (
+    "This task is finished, but it could not be combined with the other tasks. Its work is in your files, so do not "
+    "do it again. Only make it work together with theirs, keep all that either side does, and weaken no test."
+)
+_REPAIR = "Fix the cause without weakening the tests, or say why you cannot."
+_MAY_STAY = (
+    " If this step is meant to leave the check failing, as when it adds tests that a later step makes pass, "
+    "say so and change nothing."
+)
 _PROBLEMS = {
     "check-failed": "The check failed in a separate checkout of your work, which lacks the ignored files that you made",
     "check-error": "The check did not finish in a separate checkout of your work",
@@ -34,21 +65,90 @@ _PROBLEMS = {
 }
 
 
-def first_prompt(task: Task, options: RunOptions) -> str:
-    parts = [task.text]
-    if task.follow_ups:
-        done = "Its work is in your files" if task.start else "None of its work is in your files"
-        answer = fit_answer(task.earlier_answer.encode(), 8_000).decode()
-        parts.append(f"This task was attempted before. {done}. Its answer was:\n{answer or '(none)'}")
-        *earlier, last = task.follow_ups.values()
-        parts += [f"An earlier follow-up:\n{text}" for text in earlier]
-        parts.append(f"Now do this:\n{last}")
-    if task.merge not in ("", task.origin):
-        parts.append(_MERGE)
+class Predecessor(NamedTuple):
+    """A task that another builds on."""
+
+    n: int
+    answer: str
+    failing_output: str | None
+    """That of the check, if the task has left it failing."""
+
+
+class Briefing(NamedTuple):
+    """What a model is told about the other tasks."""
+
+    titles: Mapping[int, str] = {}
+    predecessors: Sequence[Predecessor] = ()
+    merged: Sequence[int] = ()
+    """The other tasks that a follow-up or a settlement gets."""
+    conflicts: Sequence[str] | None = None
+    """The files that conflict, or None if no merge is in progress."""
+    is_step: bool = False
+
+
+def first_prompt(task: Task, run: Run, briefing: Briefing) -> str:
+    parts = [task.text, *_neighbours(task, briefing), *_history(task)]
+    if briefing.conflicts is not None:
+        parts.append(_MERGE + _listed(" These files conflict:", briefing.conflicts))
+    if briefing.merged:
+        parts.append(f"Your files have the work of these other tasks: {', '.join(map(str, briefing.merged))}.")
+    parts += [_STEP] * briefing.is_step
     parts.append(_RULES)
-    if options.check:
-        parts.append(f"Your work counts only if this check passes:\n{options.check}")
+    if run.base_lacks_setup:
+        parts.append(f"Before the check, this set-up must succeed in a fresh checkout:\n{run.options.setup}")
+    if run.options.check:
+        parts.append(f"Your work counts only if this check passes:\n{run.options.check}")
     return "\n\n".join(parts)
+
+
+def _neighbours(task: Task, briefing: Briefing) -> Iterator[str]:
+    nearest = sorted(briefing.titles.keys() - {task.n}, key=lambda n: abs(n - task.n))
+    numbers = sorted(nearest[:_MAX_NAMES]) + nearest[_MAX_NAMES:]
+    titles = [f"{n}. {shorten(briefing.titles[n], _MAX_TITLE)}" for n in numbers]
+    if titles:
+        yield _listed(f"Do only your own task, which is number {task.n}. The other tasks are not yours:", titles)
+    predecessors = briefing.predecessors[:_MAX_NAMES]
+    for each in predecessors:
+        answer = _end(each.answer, _MAX_ANSWERS // max(len(predecessors), 4))
+        yield f"Your files have the work of task {each.n}, on which yours builds. Its answer was:\n{answer or '(none)'}"
+        if each.failing_output is not None:
+            output = _end(each.failing_output, _MAX_OUTPUT)
+            yield f"Task {each.n} has left the check failing, with this output:\n{output}"
+
+
+def _history(task: Task) -> Iterator[str]:
+    follow_ups = [*task.follow_ups.values()]
+    if follow_ups or task.is_settling:
+        done = "Its work is in your files" if task.start or task.continues else "None of its work is in your files"
+        opening = _SETTLE if task.is_settling else f"This task was attempted before. {done}."
+        answer = fit_answer(task.earlier_answer.encode(), _MAX_ANSWERS).decode()
+        yield f"{opening} Its answer was:\n{answer or '(none)'}"
+        yield from filter(None, [task.earlier_problem])
+        last = [] if task.is_settling else [follow_ups.pop()]
+        yield from (f"An earlier follow-up:\n{text}" for text in follow_ups)
+        yield from (f"Now do this:\n{text}" for text in last)
+
+
+def problem_of(task: Task) -> str:
+    """Tell the model of a follow-up or a settlement what was wrong with a finished task."""
+    output = _end(task.output, _MAX_OUTPUT)
+    if task.combined == "breaks-check":
+        return f"The check fails once its work is merged with that of the other tasks:\n{output}"
+    if task.state == "check-failed":
+        return f"The check failed on its work:\n{output}"
+    if task.state != "failed":
+        return ""
+    details = dict.fromkeys(filter(None, (*(each.detail for each in task.history[-3:]), output)))
+    return "\n".join((f"It failed, for the reason `{task.reason}`.", *details))
+
+
+def _listed(heading: str, names: Sequence[str]) -> str:
+    more = [f"… and {len(names) - _MAX_NAMES} more"] * (len(names) > _MAX_NAMES)
+    return "\n".join((heading, *names[:_MAX_NAMES], *more)) if names else ""
+
+
+def _end(text: str, limit: int) -> str:
+    return text if len(text) <= limit else f"[the start was cut] …{text[-limit:]}"
 
 
 def stale_prompt(files: list[str]) -> str:
@@ -60,5 +160,6 @@ def stale_prompt(files: list[str]) -> str:
     )
 
 
-def repair_prompt(outcome: str, output: str) -> str:
-    return f"{_PROBLEMS[outcome]}. Fix the cause without weakening the tests, or say why you cannot.\n\n{output}"
+def repair_prompt(outcome: str, output: str, *, may_stay: bool = False) -> str:
+    exception = _MAY_STAY * (may_stay and outcome == "check-failed")
+    return f"{_PROBLEMS[outcome]}. {_REPAIR}{exception}\n\n{output}"

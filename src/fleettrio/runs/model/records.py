@@ -11,9 +11,25 @@ from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.schema.runs import AttemptView, Changes, Combined, ExtraOptions, RunAgent, RunOptions
 from fleettrio.states import ERASED_TEXT
 
-__all__ = ("SUCCEEDED", "UNFINISHED", "Attempt", "Findings", "Run", "RunError", "Step", "Task", "now_ms")
+__all__ = (
+    "SUCCEEDED",
+    "UNFINISHED",
+    "UNSTARTED",
+    "Attempt",
+    "Earlier",
+    "Findings",
+    "Result",
+    "Run",
+    "RunError",
+    "Step",
+    "Task",
+    "now_ms",
+)
 
-UNFINISHED = ("queued", "working", "checking")
+UNFINISHED = ("waiting", "queued", "working", "checking")
+"""A task that is `waiting` for its predecessors is shown as `queued`."""
+UNSTARTED = ("waiting", "queued", "blocked")
+"""The states that follow from those of a task's predecessors."""
 SUCCEEDED = ("passed", "unchecked")
 Step = Literal["prepare", "work", "snapshot", "check", "end"]
 
@@ -74,17 +90,63 @@ class Attempt(AttemptView, kw_only=True):
     """False once the agent has been ended, so that nobody can repair a failure."""
     free_bytes: int = 0
     """The disk space that its agent started with."""
+    opening: str = ""
+    """The first message, if its agent needs that with every turn."""
+    has_changes: bool = True
+    is_unproven: bool = False
+    """Whether its start is not known to pass, so that even an answer without changes is checked."""
+    may_leave_failing: bool = False
+    """Whether later steps could make a failing check pass."""
 
 
-class Task(msgspec.Struct, kw_only=True):
+class Result(msgspec.Struct, kw_only=True):
+    """The part of a task that a settlement replaces. `schema.runs.RunTask` describes the fields that it shares."""
+
+    state: str = "queued"
+    reason: str = ""
+    start: str = ""
+    """The commit that a follow-up continues from."""
+    merge: str = ""
+    """The merge of other tasks that it builds on."""
+    contains: dict[int, str] = {}
+    """The commits of all other tasks whose work it has."""
+    unresolved: str = ""
+    """The last merge as its agent found it, with any conflict markers."""
+    is_join: bool = False
+    """Whether that merge was one of its predecessors, and so is not its own work."""
+    commit: str = ""
+    origin: str = ""
+    """What `commit` is compared with."""
+    changes: Changes = msgspec.field(default_factory=Changes)
+    files: list[str] = []
+    tests_changed: list[str] = []
+    findings: Findings = msgspec.field(default_factory=Findings)
+    large_files: dict[str, int] = {}
+    answer: str | None = None
+    output: str = ""
+    combined: str | None = None
+    is_settled: bool = False
+
+
+class Earlier(Result, kw_only=True):
+    """A task's result before other tasks were merged into it."""
+
+    follow_up_count: int = 0
+
+
+class Task(Result, kw_only=True):
     """A task. `schema.runs.RunTask` describes the fields that it shares."""
 
     n: int
     key: str
     title: str
     text: str
-    state: str = "queued"
-    reason: str = ""
+    after: list[int] = []
+    blocked_by: list[int] = []
+    continues: int = 0
+    """The step whose follow-up it is. The file does not have such a task."""
+    is_left_failing: bool = False
+    """Whether it is `check-failed` by its agent's decision, so that a successor can start."""
     is_cancelled: bool = False
     """Asks the runner to end the current attempt."""
     is_erased: bool = False
@@ -104,50 +166,66 @@ class Task(msgspec.Struct, kw_only=True):
     earlier_answer: str = ""
     earlier_failure: str = ""
     """The reason for which it had failed before a follow-up, and still fails unless that changes something."""
-    start: str = ""
-    """The commit that a follow-up continues from."""
+    earlier_problem: str = ""
+    """Tells the model what was wrong before a follow-up or a settlement."""
     needs_merge: str = ""
     """Why it was left out, until the merge for its follow-up has been made."""
-    merge: str = ""
-    """The merge of other tasks that a follow-up builds on. Its changes are measured from there."""
-    contains: dict[int, str] = {}
-    """The commits of those tasks."""
-    commit: str = ""
-    origin: str = ""
-    """What `commit` is compared with."""
-    changes: Changes = msgspec.field(default_factory=Changes)
-    files: list[str] = []
-    tests_changed: list[str] = []
-    findings: Findings = msgspec.field(default_factory=Findings)
-    large_files: dict[str, int] = {}
+    is_settling: bool = False
+    settled_for: list[str] = []
+    """The values of `combined` for which it has had a settlement."""
+    settlement: str = ""
+    """The answer of the last one."""
+    earlier: list[Earlier] = []
+    """Oldest first."""
+    conflicts: list[str] = []
+    conflicts_with: list[int] = []
     kept: dict[str, str] = {}
     """The commits of other work, by label."""
-    answer: str | None = None
-    output: str = ""
     denied: list[str] = []
     questions: list[str] = []
-    combined: str | None = None
-    after: list[int] = []
 
     @property
     def attempt(self) -> Attempt:
         return self.history[-1]
+
+    def measured_from(self, base: str) -> str:
+        """Return the `origin` of the current attempt's work."""
+        return self.unresolved if self.is_join else self.merge or base
+
+    def keep(self, label: str, commit: str) -> None:
+        if commit and commit not in self.kept.values():
+            self.kept[f"{label}-{commit[:8]}"] = commit
+
+    def result(self) -> Earlier:
+        return msgspec.convert(msgspec.to_builtins(self) | {"follow_up_count": len(self.follow_ups)}, Earlier)
+
+    def restore(self, label: str) -> None:
+        """Return to the last earlier result, and keep the present commit under `label`."""
+        earlier = self.earlier.pop()
+        self.keep(label, self.commit)
+        self.kept = {name: commit for name, commit in self.kept.items() if commit != earlier.commit}
+        for name in Result.__struct_fields__:
+            setattr(self, name, getattr(earlier, name))
 
     def redact(self) -> None:
         """Remove all that the operator, the agents and the checks have written."""
         self.title = ERASED_TEXT
         self.text = ERASED_TEXT
         self.follow_ups = dict.fromkeys(self.follow_ups, ERASED_TEXT)
-        self.answer = self.answer and ERASED_TEXT
         self.earlier_answer = ""
-        self.output = ""
+        self.earlier_problem = ""
+        self.settlement = ""
         self.denied = [ERASED_TEXT] * len(self.denied)
         self.questions = [ERASED_TEXT] * len(self.questions)
-        self.findings.lines = ""
+        for result in (self, *self.earlier):
+            result.answer = result.answer and ERASED_TEXT
+            result.output = ""
+            result.findings.lines = ""
         for attempt in self.history:
             attempt.findings.lines = ""
             attempt.first_answer = None
             attempt.prompt = ""
+            attempt.opening = ""
             attempt.detail = ""
 
 

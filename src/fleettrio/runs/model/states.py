@@ -3,8 +3,9 @@
     queued ─► prepare ─► work ─► snapshot ─► check ─► end ─► queued, or a final state
                           ▲─────────┴──────────┘ repair or reminder
 
-Any step can lead to `end`, which alone frees the agent and gives the task its next state. Work that appears after the
-answer leads from `end` back to `snapshot`, once.
+Before `queued`, a task may be `waiting` or `blocked`, which `model.graph` decides. Any step can lead to `end`, which
+alone frees the agent and gives the task its next state. Work that appears after the answer leads from `end` back to
+`snapshot`, once.
 """
 
 from __future__ import annotations
@@ -82,6 +83,7 @@ _OUTCOMES = {
     "unchecked": _Rule("unchecked", has_result=True),
     "no-change": _Rule("no-change", is_empty=True),
     "check-failed": _Rule("check-failed", has_result=True, is_repairable=True),
+    "left-failing": _Rule("check-failed", has_result=True),
     "check-error": _Rule("failed", has_result=True, is_repairable=True),
     "setup-error": _Rule("failed", is_repairable=True, is_retried=True),
     "unclean": _Rule("failed", is_repairable=True),
@@ -121,6 +123,7 @@ def enter(task: Task, step: Step) -> None:
 
 
 def begin(task: Task, attempt: Attempt) -> None:
+    attempt.is_settlement = task.is_settling
     task.history.append(attempt)
     task.answer = None
     task.output = ""
@@ -146,24 +149,38 @@ def answered(task: Task, commit: str, unclean: str, *, has_changes: bool, has_ch
     if attempt.first_answer is not None and commit == attempt.commit:
         task.answer = attempt.first_answer
     attempt.first_answer = None
-    if attempt.problems and not (has_changes or unclean):
+    must_check = has_check and attempt.is_unproven
+    if attempt.problems and not (has_changes or unclean or (must_check and commit == attempt.commit)):
         end(task, attempt.problems[-1], "it undid its work when it was asked to repair it")
         return
     attempt.commit = commit
+    attempt.has_changes = has_changes
     if unclean:
         _continue_or_end(task, "unclean", unclean)
     elif has_changes and has_check:
         enter(task, "check")
     elif has_changes:
         end(task, "unchecked", "")
-    elif not (remembers and _remind(task, "no-change", NO_CHANGE)):
+    elif remembers and _remind(task, "no-change", NO_CHANGE):
+        pass
+    elif must_check:
+        enter(task, "check")
+    else:
         end(task, "no-change", "")
 
 
 def checked(task: Task, findings: Findings) -> None:
     """Take the step that follows a check."""
-    task.attempt.findings = findings
-    if task.is_cancelled or not (findings.stale and _remind(task, "stale-files", stale_prompt(findings.stale))):
+    attempt = task.attempt
+    is_unrepaired = attempt.problems[-1:] == ["check-failed"] and attempt.findings.commit == findings.commit
+    attempt.findings = findings
+    if task.is_cancelled:
+        conclude(task, "cancelled")
+    elif is_unrepaired and attempt.may_leave_failing and findings.outcome == "check-failed":
+        end(task, "left-failing", "")
+    elif findings.outcome == "passed" and not attempt.has_changes:
+        end(task, "no-change", "")
+    elif not (findings.stale and _remind(task, "stale-files", stale_prompt(findings.stale))):
         conclude(task, findings.outcome)
 
 
@@ -202,7 +219,7 @@ def _continue_or_end(task: Task, outcome: str, detail: str) -> None:
     has_model = attempt.step != "prepare" and attempt.has_agent
     if rule.is_repairable and has_model and len(attempt.problems) < MAX_REPAIRS:
         attempt.problems.append(outcome)
-        tell(task, repair_prompt(outcome, detail or task.output))
+        tell(task, repair_prompt(outcome, detail or task.output, may_stay=attempt.may_leave_failing))
     elif rule.is_continued and attempt.was_refused and attempt.continuations < MAX_CONTINUATIONS:
         attempt.continuations += 1
         tell(task, CONTINUE)
@@ -237,11 +254,13 @@ def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool) -
     if rule.is_empty and task.earlier_failure:
         rule = _Rule("failed", reason=task.earlier_failure)
     attempt.ended_at = now
+    attempt.opening = ""
+    task.is_left_failing = attempt.outcome == "left-failing"
     attempt.is_counted = rule.state != "queued"
     task.state = rule.state
     if rule.is_retried:
         task.failures.append(attempt.profile)
-        if len(task.failures) < max_attempts:
+        if len(task.failures) < max_attempts and not task.is_settling:
             task.state = "queued"
     if rule.state == "cancelled" or task.state == "queued":  # the operator may have changed their mind meanwhile
         task.state = "cancelled" if task.is_cancelled else "queued"
@@ -260,5 +279,6 @@ def requeue(task: Task) -> None:
     task.excused = 0
     task.is_cancelled = False
     task.is_erased = False
+    task.is_left_failing = False
     task.dropped_by = ""
     task.combined = None

@@ -16,15 +16,16 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.checkout import Snapshot
 from fleettrio.runs.git.comparison import changed_files, compare
 from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_disk_full
 from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model import states
-from fleettrio.runs.model.prompts import first_prompt
+from fleettrio.runs.model.prompts import Briefing, first_prompt
 from fleettrio.runs.model.records import Attempt, Findings, RunError, Step, Task, now_ms
 from fleettrio.runs.runner.agents import Agent, AgentError, Progress
 from fleettrio.runs.runner.availability import Availability, Obstacle
-from fleettrio.runs.runner.combining import merge_in_order, parts_of
 from fleettrio.runs.runner.judging import audit, judge
+from fleettrio.runs.runner.starts import Start, find_start
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 from fleettrio.schema.runs import MAX_TEXT, RunAgent
 
@@ -98,10 +99,10 @@ class Slot:
             self.worktree.discard()
         folder = self.worktree.checkout.set_aside() if task.attempt.boot else None
         detail = f"its checkout is set aside on the host, in {folder}; " * bool(folder) + obstacle.detail
-        with self._store.editing_run() as run, self._store.editing(task.n) as stored:
+        with changing_tasks(self._store) as run, self._store.editing(task.n) as stored:
             states.end(stored, "cancelled" if stored.is_cancelled else "runner-error", shorten(detail, _MAX_DETAIL))
-            if stored.attempt.commit not in (run.base, stored.commit):
-                _keep(stored, "answered", stored.attempt.commit)
+            if stored.attempt.commit not in (run.base, stored.merge, stored.commit):
+                stored.keep("answered", stored.attempt.commit)
             states.close(stored, run.options.attempts, now_ms(), has_other_profile=False)
             run.revision += 1
 
@@ -164,31 +165,35 @@ class Slot:
 
     def _prepare(self, task: Task) -> None:
         self.agent.end()
-        if task.needs_merge:
-            return self._merge_others(task)
-        verdict = self._set_up(task, warm=self._store.run().extra.warm)
+        run = self._store.run()
+        start = find_start(self._store, self._repository, task)
+        is_base = start.commit == run.base
+        has_setup = bool(run.options.setup) and not (run.base_lacks_setup and is_base)
+        verdict = self._set_up(task, start, has_setup=has_setup, warm=run.extra.warm)
         if not (verdict.is_pass or verdict.was_stopped):
-            verdict = self._set_up(task, warm=False)
+            verdict = self._set_up(task, start, has_setup=has_setup, warm=False)
         if task.is_cancelled:
             return None
-        can_repair = task.start and verdict.outcome == "setup-error"  # a follow-up may be meant to
-        if not (verdict.is_pass or can_repair):
+        may_be_broken = task.start or start.merges or (start.is_unproven and not is_base)  # the agent can repair those
+        if not (verdict.is_pass or (may_be_broken and verdict.outcome == "setup-error")):
             return self._conclude(task.n, verdict.outcome, output=verdict.output)
-        self.worktree.checkout.prepared(has_setup=bool(self._run.options.setup))
+        self.worktree.checkout.prepared(has_setup=has_setup)
+        unresolved, briefing = start.merge_in(self.worktree.checkout)
         if obstacle := self._start_agent():
             return self._conclude(task.n, obstacle.reason, obstacle.detail)
         processes = self.agent.processes()
         with self._store.editing(task.n) as stored:
+            start.apply(stored, run.base, unresolved)
+            prompt = first_prompt(stored, run, briefing)
             stored.attempt.boot = boot_id()
             stored.attempt.processes = processes
             stored.attempt.free_bytes = free_bytes(self._store.folder)
-            return states.tell(stored, first_prompt(stored, self._run.options))
+            stored.attempt.opening = prompt if self.profile in run.stateless else ""
+            return states.tell(stored, prompt)
 
-    def _set_up(self, task: Task, *, warm: bool) -> Verdict:
-        self.worktree.reset(
-            task.start or self._run.base, task.merge, warm=warm, has_commands=bool(self._run.options.setup)
-        )
-        return self.worktree.set_up(self._watch(task))
+    def _set_up(self, task: Task, start: Start, *, has_setup: bool, warm: bool) -> Verdict:
+        self.worktree.reset(start.commit, " ".join(start.merges), warm=warm, has_commands=has_setup)
+        return self.worktree.set_up(self._watch(task)) if has_setup else Verdict("passed")
 
     def _start_agent(self) -> Obstacle | None:
         try:
@@ -201,23 +206,11 @@ class Slot:
                 raise
             return Obstacle(self.agent.outage() or "agent-start", str(error))
 
-    def _merge_others(self, task: Task) -> None:
-        """For a conflict, take only the tasks that change the same files, so that the others can still be dropped."""
-        parts = [part for part in parts_of(self._store) if part.combined == "yes"]
-        if task.needs_merge == "conflict":
-            own = self._changed(self._run.base, task.commit)
-            parts = [part for part in parts if own & self._changed(self._run.base, part.commit)] or parts
-        chain = merge_in_order(self._repository, self._run.base, parts)
-        with self._store.editing(task.n) as stored:
-            stored.needs_merge = ""
-            for part, commit in chain:
-                stored.contains |= {**part.contains, part.n: part.commit}
-                stored.merge = commit
-
     def _work(self, task: Task, availability: Availability) -> None:
         prompt = task.attempt.prompt
         if self.profile in self._run.stateless and (task.attempt.commit or task.attempt.continuations):
-            prompt = f"{first_prompt(task, self._run.options)}\n\nYour work so far is in your files. {prompt}"
+            opening = task.attempt.opening or first_prompt(task, self._run, Briefing())  # 0.5.0 stored none
+            prompt = f"{opening}\n\nYour work so far is in your files. {prompt}"
         try:
             msg_id = self.agent.send(prompt, f"{self._run.id}-{task.n}-{task.turns}")
         except AgentError as error:
@@ -291,10 +284,11 @@ class Slot:
     def _snapshot(self, task: Task) -> None:
         self._store.spare_reserve()
         snapshot = self.worktree.checkout.snapshot(task.title)
-        has_changes = bool(self._changed(task.merge or self._run.base, snapshot.commit))
+        origin = task.measured_from(self._run.base)
+        has_changes = task.is_join or bool(changed_files(self._repository.objects.git, origin, snapshot.commit))
         with self._store.editing(task.n) as stored:
             for label, commit in snapshot.side.items():  # a repair may delete it
-                _keep(stored, label, commit)
+                stored.keep(label, commit)
             states.answered(
                 stored,
                 snapshot.commit,
@@ -304,9 +298,6 @@ class Slot:
                 remembers=self.profile not in self._run.stateless,
             )
 
-    def _changed(self, origin: str, commit: str) -> set[str]:
-        return set(changed_files(self._repository.objects.git, origin, commit))
-
     def _check(self, task: Task) -> None:
         attempt = task.attempt
         findings = attempt.findings
@@ -314,7 +305,7 @@ class Slot:
         if findings.commit != attempt.commit:  # or else the last turn has changed nothing
             if attempt.processes is not None and attempt.has_agent:
                 self.agent.end_leftovers(attempt.processes)
-            origin = task.merge or self._run.base
+            origin = task.measured_from(self._run.base)
             objects = self._repository.objects
             findings, output = judge(
                 objects, self._store.run(), self.checker, origin, attempt.commit, self._watch(task)
@@ -343,7 +334,7 @@ class Slot:
             work = {"answered": attempt.commit, "unfinished": last.commit, **last.side}
             work |= checkout.save_ignored(task.n, last.commit)
         states.revise(attempt, last_commit, lacked_space=self._lacked_space)
-        origin = task.merge or self._run.base
+        origin = task.measured_from(self._run.base)
         has_result = states.has_result(attempt)
         commit = attempt.commit if has_result else origin
         comparison = compare(self._repository.objects.git, origin, commit)
@@ -352,22 +343,22 @@ class Slot:
             findings = audit(self._repository.objects, self._run, origin, commit) if has_result else Findings()
         attempt.findings = Findings()
         attempt.processes = None
-        with self._store.editing_run() as run, self._store.editing(task.n) as stored:
+        with changing_tasks(self._store) as run, self._store.editing(task.n) as stored:
             stored.history[-1] = attempt
             if states.replaces_result(attempt):
                 if not has_result or task.commit != task.start:
-                    _keep(stored, "replaced", task.commit)
+                    stored.keep("replaced", task.commit)
                 stored.commit = commit if has_result else ""
                 stored.origin = origin
-                stored.contains = task.contains if task.merge else {}
+                stored.contains = task.contains if has_result else {}
                 stored.changes = comparison.changes
                 stored.files = bounded(comparison.files)
                 stored.large_files = comparison.large
                 stored.findings = findings
                 stored.tests_changed = bounded(sorted({*findings.tests, *findings.check}))
             for label, other in work.items():
-                if other not in (run.base, stored.start, stored.commit):
-                    _keep(stored, label, other)
+                if other not in (run.base, stored.merge, stored.start, stored.commit):
+                    stored.keep(label, other)
             states.close(stored, run.options.attempts, now_ms(), has_other_profile=availability.has_other(self.profile))
             run.revision += stored.state != "queued"
             outcome = Obstacle(attempt.outcome, attempt.detail, self._reset_at)
@@ -385,11 +376,6 @@ class Slot:
         with self._store.editing(task.n) as stored:
             states.take_late_work(stored, has_agent=has_agent)
         return True
-
-
-def _keep(task: Task, label: str, commit: str) -> None:
-    if commit and commit not in task.kept.values():
-        task.kept[f"{label}-{commit[:8]}"] = commit
 
 
 def _is_lasting(progress: Progress, outage_s: float) -> bool:

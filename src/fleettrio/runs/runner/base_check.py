@@ -23,6 +23,9 @@ _NO_PIPEFAIL = (
     "the check passes only without `pipefail`, so it runs without: a failure before the last command of a pipeline "
     "goes unnoticed"
 )
+_NO_SETUP = (
+    "set-up fails on your HEAD, so the first tasks start without it, and must make it work. Its output ends with"
+)
 
 
 class BaseCheck:
@@ -55,6 +58,9 @@ class BaseCheck:
             if not self._store.run().has_pipefail:
                 warnings.append(_NO_PIPEFAIL)
                 can_fail = self._try_broken(broken) if broken else None
+        lacks_setup = verdict.outcome == "setup-error" and not (options.base_check or verdict.was_stopped)
+        if lacks_setup:
+            warnings.append(f"{_NO_SETUP}: {verdict.output[-500:].strip()}")
         if can_fail is False:
             warnings.append(_CANNOT_FAIL)
         if failure := self._second.teardown_failure:
@@ -66,7 +72,10 @@ class BaseCheck:
             run.warnings = warnings
             run.base_modified = [*verdict.modified]
             run.base_bytes = verdict.used_bytes
-        return None if verdict.is_pass else Obstacle(verdict.reason, "\n".join((verdict.output, *self._hints(verdict))))
+            run.base_lacks_setup = lacks_setup
+        if verdict.is_pass or lacks_setup:
+            return None
+        return Obstacle(verdict.reason, "\n".join((verdict.output, *self._hints(verdict))))
 
     def _choose_shell(self) -> None:
         self._first.reset(self._run.base)

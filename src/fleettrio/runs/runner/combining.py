@@ -4,33 +4,23 @@ from __future__ import annotations
 
 import bisect
 from collections.abc import Iterable
-from typing import NamedTuple
 
 from fleettrio.runs.git.command import GitError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import combined_branch
+from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import SUCCEEDED, Run
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 from fleettrio.schema.runs import Combined
 
-__all__ = ("Part", "combine", "merge_in_order", "parts_of")
+__all__ = ("combine", "merge_in_order", "parts_of")
 
 _TASKS_PER_CULPRIT = 8
 """With more culprits than this, checking each merge in turn costs less than bisecting."""
 
 
-class Part(NamedTuple):
-    """What combining needs of a task."""
-
-    n: int
-    title: str
-    commit: str
-    contains: dict[int, str]
-    combined: str | None
-
-
-_Chain = list[tuple[Part, str]]
+_Chain = list[tuple[Node, str]]
 """The merged tasks, each with the commit after its merge."""
 
 
@@ -38,15 +28,12 @@ class _Outdated(Exception):
     """The run's results have changed."""
 
 
-def parts_of(store: RunStore) -> list[Part]:
-    """Return the tasks that succeeded, are not dropped, and contain only such tasks."""
-    with store.transaction(writes=False):
-        wanted = {task.n for task in store.tasks(*SUCCEEDED) if not task.dropped_by}
-        tasks = (task for task in store.tasks(*SUCCEEDED) if wanted.issuperset((task.n, *task.contains)))
-        return [Part(task.n, task.title, task.commit, task.contains, task.combined) for task in tasks]
+def parts_of(graph: Graph) -> list[Node]:
+    """Return the tasks that can be combined, each after its predecessors."""
+    return [*filter(graph.can_combine, graph)]
 
 
-def merge_in_order(repository: Repository, tip: str, parts: Iterable[Part]) -> _Chain:
+def merge_in_order(repository: Repository, tip: str, parts: Iterable[Node]) -> _Chain:
     chain = []
     for part in parts:
         if merged := repository.merge(tip, part.commit, f"Merge task {part.n}: {part.title}"):
@@ -62,23 +49,27 @@ def combine(store: RunStore, repository: Repository, workspace: Workspace, *, is
     """
     with store.transaction(writes=False):
         run = store.run()
-        parts = parts_of(store)
+        parts = parts_of(store.graph())
     checks = _Checks(store, repository, workspace, run, is_last=is_last)
     try:
         chain, breaking = _search(repository, run, parts, checks)
         verdict = checks.fresh(chain[-1][1]) if chain and run.options.check else None
     except _Outdated:
         return
-    merged = {commit for part, _ in chain for commit in (part.commit, *part.contains.values())}
+    contained = {each for part, _ in chain for each in ((part.n, part.commit), *part.contains.items())}
     left_out = {part.n: "breaks-check" if part.n in breaking else "conflict" for part in parts}
     flaky = {part.n for part, commit in chain if commit in checks.flaky}
     with store.editing_run() as stored:
         if stored.revision != run.revision:
             return
         for task in store.tasks(*SUCCEEDED):
-            task.combined = "yes" if task.n in left_out and task.commit in merged else left_out.get(task.n, "dropped")
+            is_merged = task.n in left_out and (task.n, task.commit) in contained
+            task.combined = "yes" if is_merged else left_out.get(task.n, "dropped")
             task.output = breaking.get(task.n, task.output)
             task.findings.is_flaky |= task.n in flaky
+            store.put(task)
+        for task in (task for task in store.tasks("check-failed") if task.is_left_failing and not task.dropped_by):
+            task.combined = "yes" if (task.n, task.commit) in contained else None
             store.put(task)
         check = None if verdict is None else "passed" if verdict.is_pass else "failed"
         stored.combined = Combined(combined_branch(run), chain[-1][1], check) if chain else Combined()
@@ -157,10 +148,10 @@ class _Checks:
         return self._store.run().revision != self._run.revision
 
 
-def _search(repository: Repository, run: Run, parts: list[Part], checks: _Checks) -> tuple[_Chain, dict[int, str]]:
+def _search(repository: Repository, run: Run, parts: list[Node], checks: _Checks) -> tuple[_Chain, dict[int, str]]:
     """Return the merges, and the output for each task that breaks the check."""
 
-    def fails(link: tuple[Part, str]) -> bool:
+    def fails(link: tuple[Node, str]) -> bool:
         return not checks.passes(link[1])
 
     chain = merge_in_order(repository, run.base, parts)
@@ -181,7 +172,7 @@ def _search(repository: Repository, run: Run, parts: list[Part], checks: _Checks
             return chain, breaking
         breaking[suspect.n] = verdict.output
         tip = chain[good - 1][1] if good else run.base
-        chain[good:] = merge_in_order(repository, tip, (part for part in parts if part.n > suspect.n))
+        chain[good:] = merge_in_order(repository, tip, parts[parts.index(suspect) + 1 :])
     if chain and run.options.check and not checks.fresh(chain[-1][1]).is_pass:  # a stored pass no longer holds
         checks.forget()
         return _search(repository, run, parts, checks)
@@ -189,4 +180,4 @@ def _search(repository: Repository, run: Run, parts: list[Part], checks: _Checks
 
 
 def _is_broken(run: Run, base: Verdict) -> bool:
-    return not base.is_pass if run.options.base_check else base.outcome == "setup-error"
+    return not base.is_pass if run.options.base_check else base.outcome == "setup-error" and not run.base_lacks_setup

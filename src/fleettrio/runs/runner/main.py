@@ -1,4 +1,4 @@
-"""The runner: check the base, try the agents, work through the tasks, combine them and clean up.
+"""The runner: check the base, try the agents, work through the tasks, combine and settle them, and clean up.
 
 It may be killed at any point. A step that fails because of the machine is repeated, while the run is `stalled`. Any
 other step has a few tries, and then fails its task.
@@ -27,6 +27,7 @@ from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.base_check import BaseCheck
 from fleettrio.runs.runner.combining import combine
+from fleettrio.runs.runner.settling import describe_conflicts, queue_settlement
 from fleettrio.runs.runner.workspace import HALTING, Workspace
 
 __all__ = ("Runner",)
@@ -63,15 +64,9 @@ class Runner:
             return
         profiles = {agent.name: agent.profile for agent in run.agents if agent.state == "ready"}
         availability = Availability(profiles)
-        slots = (slot for slot in self._slots if slot.name in profiles)
-        threads = [threading.Thread(target=self._serve, args=(slot, availability), daemon=True) for slot in slots]
-        for thread in threads:
-            thread.start()
-        if self._await_tasks(availability):
-            self._is_done.set()
-            for thread in threads:
-                thread.join()
-            self._finish()
+        slots = [slot for slot in self._slots if slot.name in profiles]
+        while self._work(slots, availability) and not self._finish():
+            pass
 
     def halt(self, code: int) -> None:
         """End the running commands, and then this process. Any thread may call it."""
@@ -139,6 +134,19 @@ class Runner:
 
     # --- working
 
+    def _work(self, slots: list[Slot], availability: Availability) -> bool:
+        """Return True once every task has finished, or False if the options have changed."""
+        self._is_done.clear()
+        threads = [threading.Thread(target=self._serve, args=(slot, availability), daemon=True) for slot in slots]
+        for thread in threads:
+            thread.start()
+        if not self._await_tasks(availability):
+            return False
+        self._is_done.set()
+        for thread in threads:
+            thread.join()
+        return True
+
     def _serve(self, slot: Slot, availability: Availability) -> None:
         tries = 0
         while not self._is_done.is_set():
@@ -201,9 +209,10 @@ class Runner:
 
     # --- finishing
 
-    def _finish(self) -> None:
+    def _finish(self) -> bool:
+        """Combine the tasks. Return False if one of them then has a settlement to work on."""
         if self._store.numbers(*UNFINISHED):  # the operator has just added one
-            return
+            return True
         if self._store.run().reason not in ("runner-error", "disk-full"):  # a fault that recurs is one stall
             self._store.enter("running", "combining")
         self._clean_up()
@@ -214,9 +223,13 @@ class Runner:
                 self._store.enter("stalled", obstacle.reason, obstacle.detail)
             raise
         self._workspace.discard()
+        if queue_settlement(self._store):
+            return False
+        describe_conflicts(self._store, self._repository)
         with self._store.editing_run() as run:
             if run.combined_revision == run.revision and not self._store.numbers(*UNFINISHED):
                 run.enter("finished")
+        return True
 
     def _clean_up(self) -> None:
         for slot in self._slots:

@@ -172,11 +172,9 @@ class RunMethods:
     async def _change(self, params: runs.ChangeTask, _: Origin) -> Done:
         store = self._runners.store(params.run)
         if params.action == "drop":
-            await self._edit(edits.drop, store, params.n)
-        else:
-            self._launches.profiles.for_run(_profiles_of(await self._on_disk(store.run)))
-            await self._edit(edits.follow_up, store, params.n, params.text, params.key)
-        return Done()
+            return Done(await self._edit(edits.drop, store, params.n))
+        self._launches.profiles.for_run(_profiles_of(await self._on_disk(store.run)))
+        return Done(await self._edit(edits.follow_up, store, params.n, params.text, params.key))
 
     async def _stop(self, params: runs.OneRun, _: Origin) -> Done:
         if await self._runners.halt_if_damaged(params.run):

@@ -1,0 +1,36 @@
+"""Derive what a change to some tasks means for the others. Every end of an attempt and every edit passes here."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.model import follow_ups
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Run
+
+__all__ = ("changing_tasks",)
+
+
+@contextlib.contextmanager
+def changing_tasks(store: RunStore) -> Iterator[Run]:
+    """Edit a run and its tasks. The same transaction then ends and undoes settlements, and blocks or frees tasks."""
+    with store.editing_run() as run:
+        yield run
+        graph = store.graph()
+        for n in [node.n for node in graph if node.is_settling and node.state not in UNFINISHED]:
+            with store.editing(n) as task:
+                follow_ups.end_settlement(task)
+            graph = store.graph()
+        succeeded = (node for node in graph if node.state in SUCCEEDED and not node.dropped_by)
+        spoiled = [node.n for node in succeeded if graph.has_unwanted_work(node.contains)]
+        for n in spoiled:
+            with store.editing(n) as task:
+                if follow_ups.shed_unwanted_work(task, graph):
+                    follow_ups.resume(task, graph)
+                    task.state = "cancelled" if run.is_stopped or task.is_erased else task.state
+        for node, state, blocked_by in (store.graph() if spoiled else graph).unstarted():
+            if (node.state, node.blocked_by) != (state, blocked_by):
+                with store.editing(node.n) as task:
+                    task.state = state
+                    task.blocked_by = blocked_by

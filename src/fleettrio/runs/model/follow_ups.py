@@ -1,0 +1,64 @@
+"""Continue a finished task, without I/O: for the operator's follow-up, or for a settlement.
+
+A *settlement* merges a task that was left out with the combined work. The task's earlier result stays in
+`Task.earlier`, and returns if the settlement fails, or has merged a task that is then dropped.
+"""
+
+from __future__ import annotations
+
+from fleettrio.runs.model import states
+from fleettrio.runs.model.graph import Graph
+from fleettrio.runs.model.prompts import problem_of
+from fleettrio.runs.model.records import SUCCEEDED, Task
+
+__all__ = ("LEFT_OUT", "begin_settlement", "end_settlement", "resume", "shed_unwanted_work")
+
+LEFT_OUT = ("conflict", "breaks-check")
+
+
+def resume(task: Task, graph: Graph) -> None:
+    """Queue a task again, to continue from its commit."""
+    task.earlier_answer = task.answer or task.earlier_answer
+    task.earlier_problem = problem_of(task)
+    task.start = task.commit
+    if task.combined in LEFT_OUT:
+        task.needs_merge = task.combined
+    if any(graph[n].dropped_by or not graph[n].commit for n in task.contains):
+        task.start = ""  # its commit has work that is no longer wanted
+    failure = task.reason if task.state == "failed" else ""
+    states.requeue(task)
+    task.earlier_failure = failure
+
+
+def begin_settlement(task: Task, graph: Graph) -> None:
+    task.earlier.append(task.result())
+    task.settled_for.append(task.combined or "")
+    resume(task, graph)
+    task.is_settling = True
+
+
+def end_settlement(task: Task) -> None:
+    """Accept the result of a settlement whose task has finished, or restore the earlier one."""
+    earlier = task.earlier[-1]
+    task.is_settling = False
+    task.needs_merge = ""
+    task.settlement = task.answer if task.history[-1].is_settlement and task.answer else ""
+    if task.state in SUCCEEDED and task.commit != earlier.commit:
+        task.is_settled = True
+        task.answer = earlier.answer
+        return
+    if task.state == "cancelled":  # it has not had its chance
+        task.settled_for.pop()
+    task.restore("settlement")
+    task.combined = "dropped" if task.dropped_by else earlier.combined
+
+
+def shed_unwanted_work(task: Task, graph: Graph) -> bool:
+    """Undo the merges that have brought in unwanted work. Return whether that has also undone a follow-up."""
+    follow_ups = len(task.follow_ups)
+    while task.earlier and graph.has_unwanted_work(task.contains):
+        follow_ups = task.earlier[-1].follow_up_count
+        task.restore("undone")
+        task.settled_for = []
+        task.combined = None
+    return follow_ups != len(task.follow_ups)

@@ -1,0 +1,48 @@
+"""Choose the next task that an agent should merge with the combined work, and describe the conflicts that remain."""
+
+from __future__ import annotations
+
+from fleettrio.runs.git.comparison import changed_files
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.consequences import changing_tasks
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.host.views import bounded
+from fleettrio.runs.model import follow_ups
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED
+
+__all__ = ("describe_conflicts", "queue_settlement")
+
+
+def queue_settlement(store: RunStore) -> bool:
+    """Queue one task that the last combining has left out, and return False if none is due."""
+    with changing_tasks(store) as run:
+        if not run.extra.settle or run.is_stopped or run.combined_revision != run.revision:
+            return False
+        graph = store.graph()
+        left_out = (node for node in graph if node.combined in follow_ups.LEFT_OUT and graph.can_combine(node))
+        due = [node for node in left_out if node.combined not in node.settled_for and not node.is_erased]
+        if not due or store.numbers(*UNFINISHED):
+            return False
+        contained = {n for node in due for n in node.contains}  # settling a task also brings in those
+        with store.editing(min(due, key=lambda node: node.n in contained).n) as task:
+            follow_ups.begin_settlement(task, graph)
+    return True
+
+
+def describe_conflicts(store: RunStore, repository: Repository) -> None:
+    """Store the files and the combined tasks with which each task still conflicts."""
+    with store.transaction(writes=False):
+        tip = store.run().combined.commit
+        graph = store.graph()
+    conflicting = [node for node in graph if node.combined == "conflict"]
+    if not (tip and conflicting):
+        return
+    git = repository.objects.git
+    combined = (task for task in store.tasks(*SUCCEEDED) if task.combined == "yes")
+    changed = {task.n: set(changed_files(git, task.origin, task.commit)) for task in combined}
+    for node in conflicting:
+        files = repository.conflicts(tip, node.commit)
+        others = [n for n in changed if n not in node.contains and not changed[n].isdisjoint(files)]
+        with store.editing(node.n) as task:
+            task.conflicts = bounded(files)
+            task.conflicts_with = others

@@ -1,0 +1,130 @@
+"""Decide with which commits an attempt starts, and what its model must know about the other tasks."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from fleettrio.runs.git.checkout import Checkout
+from fleettrio.runs.git.comparison import changed_files
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.model.graph import Graph, Node
+from fleettrio.runs.model.prompts import Briefing, Predecessor
+from fleettrio.runs.model.records import SUCCEEDED, Earlier, Result, Task
+from fleettrio.runs.runner.combining import merge_in_order, parts_of
+
+__all__ = ("Start", "find_start")
+
+
+class Start(NamedTuple):
+    """What an attempt gets."""
+
+    commit: str
+    merges: list[str]
+    """The commits whose merge into `commit` is left in progress."""
+    floor: str
+    """The merge of other tasks' work on which it builds, or the base."""
+    contains: dict[int, str]
+    is_unproven: bool
+    """Whether a step of a plan cannot rely on `floor` to pass."""
+    has_successors: bool
+    has_others: bool
+    """Whether it has work beyond that of its predecessors."""
+    briefing: Briefing
+
+    def merge_in(self, checkout: Checkout) -> tuple[str, Briefing]:
+        """Return the commit of the merge as the agent finds it, if there is one, and the complete briefing."""
+        commit, conflicts = checkout.merge_in_progress() if self.merges else ("", None)
+        return commit, self.briefing._replace(conflicts=conflicts)
+
+    def apply(self, task: Task, base: str, unresolved: str) -> None:
+        """Record it, once the agent's files are ready. `unresolved` is the result of `merge_in`."""
+        if not task.start:
+            if task.contains:  # the record of what that commit contains is about to be replaced
+                task.keep("replaced", task.commit)
+                task.commit = ""
+            task.is_settled = False
+            task.earlier = [Earlier()] * self.has_others  # so that it starts again if one of them is dropped
+        if self.merges or not task.start:
+            task.merge = self.floor if self.floor != base else ""
+            task.unresolved = unresolved
+            task.is_join = bool(self.merges and not task.start)
+        task.contains = self.contains
+        task.needs_merge = ""
+        task.attempt.is_unproven = self.is_unproven
+        task.attempt.may_leave_failing = self.has_successors and not task.is_settling
+
+
+def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
+    with store.transaction(writes=False):
+        run = store.run()
+        graph = store.graph()
+        sources = {n: _handed_on(store.task(n), graph, task.n) for n in graph.sources(task.n)}
+        predecessors = [] if task.is_settling else [*map(_predecessor, map(store.task, graph.furthest(task.after)))]
+    has_successors = bool(graph.descendants(task.n))
+    is_step = bool(task.after) or has_successors
+    chain = merge_in_order(repository, run.base, _others(repository, run.base, graph, task, is_step=is_step))
+    contains = dict(task.contains) if task.start else {}
+    for n, result in sources.items():
+        contains |= {**result.contains, n: result.commit}
+    for part, _ in chain:
+        contains |= {**part.contains, part.n: part.commit}
+    contains.pop(task.n, None)
+    tips = [commit for _, commit in chain[-1:]] + [task.merge] * bool(task.start and task.merge)
+    tips += (result.commit for result in sources.values())
+    git = repository.objects.git
+    if task.start and all(git.contains(task.start, tip) for tip in tips):
+        floor = task.merge or run.base
+        merges = []
+    else:
+        floor, *merges = _joined(repository, tips or [run.base], f"Merge the work on which task {task.n} builds")
+        merges = [each for each in (floor, *merges) if not git.contains(task.start, each)] if task.start else merges
+    proven = {result.commit for result in sources.values() if result.state in SUCCEEDED}
+    proven |= {run.base} if run.options.base_check else set()
+    briefing = Briefing(
+        titles={node.n: node.title for node in graph if not node.dropped_by},
+        predecessors=predecessors,
+        merged=[part.n for part, _ in chain],
+        is_step=is_step,
+    )
+    is_unproven = is_step and floor not in proven
+    return Start(task.start or floor, merges, floor, contains, is_unproven, has_successors, bool(chain), briefing)
+
+
+def _handed_on(task: Task, graph: Graph, successor: int) -> Result:
+    """Return the newest result without the work of unrelated tasks, so that those can still be dropped."""
+    results: list[Result] = [each for each in task.earlier if each.follow_up_count == len(task.follow_ups)]
+    results.append(task)
+    related = (each for each in reversed(results) if all(graph.builds_on(successor, n) for n in each.contains))
+    return next(related, results[0])
+
+
+def _predecessor(task: Task) -> Predecessor:
+    return Predecessor(task.n, task.answer or "", task.output if task.is_left_failing else None)
+
+
+def _others(repository: Repository, base: str, graph: Graph, task: Task, *, is_step: bool) -> list[Node]:
+    """Return the combined work that a follow-up or a settlement needs."""
+    if not task.start:
+        parts = parts_of(graph) if task.follow_ups and not is_step else []
+        return [part for part in parts if part.combined in ("yes", None)]
+    parts = [part for part in parts_of(graph) if part.combined == "yes"] if task.needs_merge else []
+    if task.needs_merge != "conflict":
+        return parts
+    # Only those that change the same files, so that dropping another does not affect it.
+    own = set(changed_files(repository.objects.git, base, task.commit))
+    return [
+        part for part in parts if own.intersection(changed_files(repository.objects.git, base, part.commit))
+    ] or parts
+
+
+def _joined(repository: Repository, tips: list[str], message: str) -> list[str]:
+    """Return the merge of as many commits as merge cleanly, and then the others."""
+    independent = repository.objects.git("merge-base", "--independent", *tips).split() if tips[1:] else tips
+    joined, *others = dict.fromkeys(tip for tip in tips if tip in independent)
+    conflicting = []
+    for tip in others:
+        merged = repository.merge(joined, tip, message)
+        joined = merged or joined
+        conflicting += [] if merged else [tip]
+    return [joined, *conflicting]

@@ -1,0 +1,163 @@
+"""Tasks that build on each other, with real git and checks."""
+
+import sqlite3
+
+import msgspec
+import pytest
+
+from fleettrio.errors import FAILED
+from fleettrio.runs.host import edits, views
+from fleettrio.runs.model.records import RunError
+from fleettrio.runs.runner.agents import Progress
+from fleettrio.schema.runs import NewTask
+from tests.support.nights import DONE, Night
+from tests.support.run_repository import sh
+
+FAILS = (":", Progress(failure="worker-failed"))
+CHAIN = {2: [1], 3: [2]}
+TESTS_FIRST = "! test -e test || test -e code"
+
+
+@pytest.fixture
+def night(tmp_path, monkeypatch):
+    def start(*script, **options):
+        steps = [each if isinstance(each, tuple) else (each, DONE) for each in script]
+        return Night(tmp_path, monkeypatch, steps, **{"attempts": 1, "tasks": 3} | options)
+
+    return start
+
+
+def states(run):
+    return [(task.state, task.blocked_by) for task in views.page(run.store, "box", 1, 2**20).tasks]
+
+
+def test_a_step_starts_from_its_predecessors_and_shows_only_its_own_part(night):
+    run = night(("touch a", Progress(answer="Use a.")), ":", ":", "test -e a && touch c", after=CHAIN, check="true")
+    assert [(task.state, task.reason) for task in map(run.task, (1, 2))] == [
+        ("queued", "agent"),
+        ("queued", "earlier-task"),
+    ]
+    run.work()
+    view = run.finish()
+    assert [(task.state, task.combined) for task in view.tasks] == [
+        ("passed", "yes"),
+        ("no-change", None),
+        ("passed", "yes"),
+    ]
+    assert (run.task(3).origin, run.store.task(3).files, view.summary.exit_code) == (run.task(1).commit, ["c"], 0)
+    assert run.prompts[1].startswith("Do it.")
+    assert all(text in run.prompts[1] for text in ("Task 0", "Task 2", "Use a."))
+    with sqlite3.connect(run.store.folder / "run.db") as database:
+        assert database.execute("PRAGMA user_version").fetchone() == (2,)
+    database.close()
+
+
+def test_a_failure_blocks_only_what_builds_on_it_until_a_follow_up_succeeds(night):
+    failure = (":", Progress(failure="worker-failed", detail="no database"))
+    run = night(failure, "touch d", "test ! -e d && touch a", "touch b", "touch c", tasks=4, after=CHAIN)
+    view = run.finish()
+    assert states(run) == [("failed", []), ("blocked", [1]), ("blocked", [1]), ("unchecked", [])]
+    assert (view.look_first, view.summary.exit_code) == (1, FAILED)
+    with pytest.raises(RunError) as refusal:
+        edits.follow_up(run.store, 2, "Go on.", "")
+    assert refusal.value.reason == "blocked"
+    edits.follow_up(run.store, 1, "Try again.", "")
+    assert [task.combined for task in run.finish().tasks] == ["yes"] * 4
+    assert "no database" in run.prompts[2]
+
+
+def test_a_join_gets_the_conflicts_of_all_its_predecessors(night):
+    merge = "test $(wc -l < .git/MERGE_HEAD) = 2 && grep -x '[abc]' log | sort > new && mv new log && touch d"
+    run = night(*(f"echo {name} > log; touch {name}" for name in "abc"), merge, tasks=4, after={4: [1, 2, 3]})
+    view = run.finish()
+    assert [task.combined for task in view.tasks] == ["yes"] * 4
+    assert sh(run.store.folder / "repo.git", f"git show {view.summary.combined.commit}:log").split() == [*"abc"]
+    assert (run.store.task(4).files, run.task(4).kept) == (["d", "log"], [])
+    assert run.task(4).origin in views.refs(run.store).values()
+
+
+def test_a_step_may_leave_the_check_failing_for_a_later_one(night):
+    script = ("touch test", ":", ":", ":", ":", "touch code", "touch x")
+    run = night(*script, tasks=5, after=CHAIN | {5: [1, 4]}, check=f"echo red; {TESTS_FIRST}")
+    view = run.finish()
+    assert [(task.state, task.combined, task.blocked_by) for task in view.tasks] == [
+        ("check-failed", "yes", []),
+        ("check-failed", "yes", []),
+        ("passed", "yes", []),
+        ("passed", "yes", []),
+        ("blocked", None, [1]),
+    ]
+    assert (view.summary.combined.check, "\nred" in run.prompts[2]) == ("passed", True)
+    assert run.update(rerun_failed=True).repeated == []
+
+
+def test_a_last_step_that_changes_nothing_does_not_hide_a_failing_check(night):
+    run = night("touch test", *[":"] * 5, tasks=2, after={2: [1]}, check=TESTS_FIRST)
+    view = run.finish()
+    assert [(task.state, task.combined) for task in view.tasks] == [("check-failed", None)] * 2
+    assert (view.summary.combined.commit, view.summary.exit_code) == (None, FAILED)
+
+
+def test_a_plan_can_create_the_project(night):
+    run = night("echo : > setup", "touch b", tasks=2, after={2: [1]}, setup="sh setup", check="true", base_check=False)
+    view = run.finish()
+    assert ([task.state for task in view.tasks], view.summary.exit_code, len(view.warnings)) == (["passed"] * 2, 0, 1)
+
+
+@pytest.mark.parametrize(
+    ("edit", "expected"),
+    [
+        (lambda store: edits.erase(store, 1), [("cancelled", []), ("blocked", [1]), ("blocked", [1])]),
+        (lambda store: edits.drop(store, 2), [("queued", []), ("cancelled", []), ("cancelled", [])]),
+        (edits.stop, [("cancelled", [])] * 3),
+    ],
+)
+def test_no_step_waits_for_one_that_will_never_start(night, edit, expected):
+    run = night(after=CHAIN)
+    edit(run.store)
+    assert states(run) == expected
+
+
+def test_a_follow_up_of_an_early_step_comes_after_the_finished_ones_and_a_drop_takes_all(night):
+    run = night("touch a", "touch b", "test -e b && touch c", tasks=2, after={2: [1]})
+    run.finish()
+    assert len({edits.follow_up(run.store, 1, "More.", "key") for _ in range(2)}) == 1
+    assert run.update().dropped == []
+    assert [(task.after, task.combined) for task in run.finish().tasks] == [([], "yes"), ([1], "yes"), ([2], "yes")]
+    assert edits.drop(run.store, 2).endswith("3")
+    assert [task.combined for task in run.finish().tasks] == ["yes", "dropped", "dropped"]
+
+
+def test_an_edit_relinks_what_has_not_begun_and_cannot_remove_what_is_built_on(night):
+    run = night(
+        "touch a",
+        "touch b",
+        FAILS,
+        "touch new",
+        "touch c",
+        "test -e new -a -e c && touch d",
+        tasks=4,
+        after=CHAIN | {4: [3]},
+    )
+    run.finish()
+    first, second, _, last = run.request.tasks
+    replace = msgspec.structs.replace
+    with pytest.raises(RunError) as refusal:
+        run.update(tasks=[replace(first, key="typo"), replace(second, after=["typo"]), *run.request.tasks[2:]])
+    assert (refusal.value.reason, len(run.store.numbers())) == ("built-on", 4)
+    inserted = NewTask("New", "Do it.", "new", [first.key])
+    reworded = NewTask("Other", "Do it.", "other", [second.key])
+    tasks = [inserted, replace(second, after=["new"]), reworded, replace(last, after=["other"])]
+    result = run.update(tasks=tasks, ticked=[first.key])
+    assert (result.added, result.dropped) == ([5, 6], [3])
+    view = run.finish()
+    assert ([task.after for task in view.tasks], view.summary.exit_code) == ([[], [1], [2], [6], [1], [2, 5]], 0)
+
+
+def test_a_follow_up_without_a_branch_builds_on_the_combined_work_and_outlives_a_drop(night):
+    run = night("touch a", FAILS, "test -e a && touch b", "test ! -e a && touch b", tasks=2)
+    run.finish()
+    edits.follow_up(run.store, 2, "Build on it.", "")
+    assert [task.combined for task in run.finish().tasks] == ["yes", "yes"]
+    edits.drop(run.store, 1)
+    assert [task.combined for task in run.finish().tasks] == ["dropped", "yes"]
