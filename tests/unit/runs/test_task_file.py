@@ -44,7 +44,8 @@ def keys(text):
 
 
 def test_an_item_has_its_own_lines_and_the_context_above_it():
-    (parser, printer), ticked, unused = read(SPRINT)
+    (parser, printer), ticked, unused, found_format, warnings = read(SPRINT)
+    assert (found_format, warnings) == ("list", ())
     assert (parser.title, printer.title, len(ticked), unused) == ("Fix the café.", "Fix the printer.", 1, [])
     phrases = ("Sprint", "Keep the API", "in src", "not a task", "Add a test", "Printer", "index", "tonight", "second")
     assert [each for each in phrases if each in parser.text] == list(phrases[:5])

@@ -20,10 +20,28 @@ from fleettrio._util.usertext import UnreadableText, decode_text, strip_invisibl
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
 
-__all__ = ("Item", "Layout", "TaskFile", "TaskFileError", "is_record", "read_layout", "read_line", "read_tasks")
+__all__ = (
+    "JSON_FORM",
+    "Item",
+    "Keys",
+    "Layout",
+    "TaskFile",
+    "TaskFileError",
+    "as_title",
+    "check_limits",
+    "decode_file",
+    "is_json",
+    "is_record",
+    "json_text",
+    "read_items",
+    "read_layout",
+    "read_line",
+    "read_list",
+    "read_tasks",
+)
 
 _LIST_FORM = 'start each task with "- ", as in "- Fix the parser.", and indent its other lines'
-_JSON_FORM = 'give each task as {"text": "..."}, or as {"title": "...", "body": "..."}'
+JSON_FORM = 'give each task as {"text": "..."}, or as {"title": "...", "body": "..."}'
 _MAX_TITLE = 200
 _MAX_LINES = 250_000
 _BOX = r"(?:\[\s?[xX✓✔-]?\s?\](?![(\[])|[☐☑☒✅]\ufe0f?)"
@@ -71,6 +89,7 @@ class TaskFile(NamedTuple):
     unused: list[int]
     format: str = "list"
     warnings: Sequence[str] = ()
+    """Complete phrases, without the file's name."""
 
 
 class _Line(NamedTuple):
@@ -100,6 +119,10 @@ class Item(NamedTuple):
         return self.text + f"\n\nContext from the list of tasks:\n{self.context}" * bool(self.context)
 
     @property
+    def title(self) -> str:
+        return as_title(self.text)
+
+    @property
     def words(self) -> str:
         """The text without its layout, which identifies the item."""
         words = " ".join(_without_marker(line.strip()) for line in self.text.split("\n")).split()
@@ -115,6 +138,18 @@ class Layout(NamedTuple):
     """The lines of prose that no item follows."""
 
 
+class Keys:
+    """The keys of a file's items, which must be taken in the order of the file."""
+
+    def __init__(self) -> None:
+        self._seen = Counter[str]()
+
+    def take(self, words: str) -> str:
+        digest = hashlib.sha256(words.encode()).hexdigest()[:24]
+        self._seen[digest] += 1
+        return f"{digest}-{self._seen[digest]}"
+
+
 @dataclass
 class _Section:
     level: int
@@ -127,32 +162,47 @@ def read_tasks(data: bytes, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_T
 
     A key depends only on the words of its item, and on how many equal items precede it.
     """
-    if max(data.count(b"\n"), data.count(b"\r")) > _MAX_LINES:
-        raise TaskFileError(0, f"it has more than {_MAX_LINES:,} lines", "split it into several files")
-    source = _decode(data)
-    is_json = re.match(r'\s*(?:\{\s*["\'“}]|\[\s*(?:[{"]|\]\s*\Z))', source)
+    return read_list(decode_file(data), max_tasks=max_tasks, max_text=max_text)
+
+
+def read_list(source: str, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_TEXT) -> TaskFile:
+    """Do the same as `read_tasks` for a decoded file."""
     found = TaskFile([], [], [])
-    items = _json_items(source) if is_json else _items(source, found.unused, has_ticked_context=False)[0]
+    keys = Keys()
+    for item in read_items(source, found.unused):
+        if not item.is_ticked:
+            check_limits(item, len(found.tasks), max_tasks=max_tasks, max_text=max_text)
+            found.tasks.append(NewTask(item.title, item.body, keys.take(item.words)))
+        elif len(item.text) <= 2 * max_text:  # a longer one was never a task in any layout
+            found.ticked.append(keys.take(item.words))
+    return found
+
+
+def read_items(source: str, unused: list[int]) -> Iterator[Item]:
+    """Return the items of a decoded file on demand, and add the lines that no task gets to `unused`."""
+    items = _json_items(source) if is_json(source) else _items(source, unused, has_ticked_context=False)[0]
     if _COLUMN_NAME.fullmatch(source.strip()):  # for `send`, one word may be a script's input
         raise TaskFileError(next(items).line, "looks like part of a table")
-    seen = Counter[str]()
-    for item in items:
-        if not item.is_ticked and len(item.body) > max_text:
-            problem = f"starts a task of more than {max_text:,} characters, with its context"
-            raise TaskFileError(item.line, problem, "commit the details as a file, and name that in the task")
-        if len(item.text) > 2 * max_text:  # it is ticked, and was never a task in any layout
-            continue
-        digest = hashlib.sha256(item.words.encode()).hexdigest()[:24]
-        seen[digest] += 1
-        key = f"{digest}-{seen[digest]}"
-        if item.is_ticked:
-            found.ticked.append(key)
-            continue
-        if len(found.tasks) == max_tasks:
-            raise TaskFileError(0, f"it has more than {max_tasks:,} tasks", "split it into several files")
-        title = shorten(" ".join(item.text.partition("\n")[0].split()), _MAX_TITLE)
-        found.tasks.append(NewTask(title, item.body, key))
-    return found
+    return items
+
+
+def check_limits(item: Item, earlier: int, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_TEXT) -> None:
+    """Refuse an open item that is too long, or that is one too many after `earlier` others."""
+    if len(item.body) > max_text:
+        problem = f"starts a task of more than {max_text:,} characters, with its context"
+        raise TaskFileError(item.line, problem, "commit the details as a file, and name that in the task")
+    if earlier == max_tasks:
+        raise TaskFileError(0, f"it has more than {max_tasks:,} tasks", "split it into several files")
+
+
+def as_title(text: str) -> str:
+    """Return the first line of `text`, at a length that suits a table."""
+    return shorten(" ".join(text.partition("\n")[0].split()), _MAX_TITLE)
+
+
+def is_json(source: str) -> bool:
+    """Return whether a decoded file is meant as JSON or JSON Lines."""
+    return bool(re.match(r'\s*(?:\{\s*["\'“}]|\[\s*(?:[{"]|\]\s*\Z))', source))
 
 
 def read_layout(text: str) -> Layout:
@@ -194,7 +244,10 @@ def is_record(text: str) -> bool:
     return any(cell.isdecimal() or (" " not in cell and re.search(r"\w[./]\w", cell)) for cell in cells)
 
 
-def _decode(data: bytes) -> str:
+def decode_file(data: bytes) -> str:
+    """Return the text of a file, with newlines as its only line endings. Raises `TaskFileError`."""
+    if max(data.count(b"\n"), data.count(b"\r")) > _MAX_LINES:
+        raise TaskFileError(0, f"it has more than {_MAX_LINES:,} lines", "split it into several files")
     try:
         return _normalise(decode_text(data))
     except UnreadableText as error:
@@ -397,13 +450,13 @@ def _json_items(text: str) -> Iterator[Item]:
         position = start.end()
         try:
             for number, (entry, end) in enumerate(_json_entries(text, start.start()), 1):
-                if not (task := _json_text(entry)):
+                if not (task := json_text(entry)):
                     subject = f"starts an array whose item {number} " * (start[0] == "[")
-                    raise TaskFileError(line, f"{subject}has no valid text or title", _JSON_FORM)
+                    raise TaskFileError(line, f"{subject}has no valid text or title", JSON_FORM)
                 position = end
                 yield Item(line, task)
         except (ValueError, RecursionError) as error:
-            raise TaskFileError(getattr(error, "lineno", line), "is not valid JSON", _JSON_FORM) from None
+            raise TaskFileError(getattr(error, "lineno", line), "is not valid JSON", JSON_FORM) from None
         if start[0] == "[":
             position = text.index("]", position) + 1
         line += text.count("\n", start.start(), position)
@@ -425,7 +478,8 @@ def _json_entries(text: str, position: int) -> Iterator[tuple[object, int]]:
         separator = re.compile(r"\s*,\s*")
 
 
-def _json_text(entry: object) -> str:
+def json_text(entry: object) -> str:
+    """Return the task that a JSON value describes, or an empty string if it is none."""
     parts = [entry.get(key) or "" for key in ("title", "body", "text")] if isinstance(entry, dict) else [entry]
     texts = [part.replace("\r\n", "\n").strip() for part in parts if isinstance(part, str)]
     if len(texts) < len(parts) or re.search(r"[\0\ud800-\udfff]", "".join(texts)):

@@ -1,0 +1,211 @@
+"""Read a plan in Markdown, whose tasks are numbered checkboxes (`steps`) or headings (`sections`)."""
+
+from __future__ import annotations
+
+import bisect
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from fleettrio.runs.reading.graph import Entry, Reading, in_sequence, named, plan_error, plan_item
+from fleettrio.runs.reading.outline import BOX, MARKER, Box, Outline, read_outline
+from fleettrio.runs.reading.task_file import Item, as_title
+
+__all__ = ("read_document",)
+
+_DECORATION = re.compile(r"(?::\w+:|\[[xX]\]|[\W_])*")
+_NUMBER = r"#?[a-z]?-?\d+[a-z]?(?:\.\d+[a-z]?)*"
+_KIND = re.compile(rf"(?i)(task|step|phase)\s+{_NUMBER}|\d+[a-z]?\\?\.(?!\d)")
+_STEP = re.compile(r"[*_]*(\d+)[a-z]?\\?\.(?!\d)")
+_SUBSTEP = re.compile(r"[*_]*(\d+)[a-z]?\.\d")
+_REQUIREMENTS = re.compile(rf"\s*(?:{MARKER}\s+)?(?:\\?_|\*)Requirements:")
+_LAYOUT = re.compile(rf"[\s>#]*(?:{MARKER}(?:\s+|(?=\[)))?(?:{BOX})?\s*")
+_LABEL = re.compile(rf"(?i)[*_]*(?:(?:task|step|phase)\s+{_NUMBER}|\d+[a-z]?(?:\\?\.\d*[a-z]?)+)")
+_TICKS = str.maketrans("", "", "✅✓✔\ufe0f")
+_MAY_BE_PLAN = re.compile(
+    r"(?im)^ *#+\s[^\n]{0,40}?(?:(?:task|step|phase)\s|\d[a-z]?\\?\.)|^(?:=|--)|[\]☐☑☒][^\w\n]{0,9}\d|Requirements:"
+)
+"""Spares most lists the search for structure."""
+
+
+class _Section(NamedTuple):
+    """A heading, with everything up to the next one of its level or above."""
+
+    start: int
+    end: int
+    level: int
+    title: str
+    kind: str
+    boxes: range
+
+    @property
+    def is_task(self) -> bool:
+        return self.kind in ("task", "step") or bool(self.kind and self.boxes)
+
+
+class _Part(NamedTuple):
+    """The start of a task, and the end that it has if no other task follows."""
+
+    start: int
+    end: int
+    title: str
+
+
+def read_document(source: str, path: str) -> Reading | None:
+    """Return the plan that a text is, or None if it is a list. Raises `TaskFileError`."""
+    if not _MAY_BE_PLAN.search(source):
+        return None
+    outline = read_outline(source)
+    reading = Reading("steps")
+    if not (parts := _steps(outline)):
+        reading.format = "sections"
+        parts = _task_sections(outline, reading.warnings)
+    if not parts:
+        return None
+    first = parts[0].start
+    end = parts[-1].end
+    if outside := [str(box.at + 1) for box in outline.boxes if box.is_open and not first <= box.at < end]:
+        reading.warnings.append(f"no task has the open checkbox at line {named(outside)}")
+    if outline.unclosed is not None:
+        reading.warnings.append(
+            f"line {outline.unclosed + 1} opens a block that never ends, so no task starts below it"
+        )
+    if not path:  # otherwise the model can read the rest there
+        reading.unused += [at + 1 for at in range(end, len(outline.lines)) if outline.lines[at]]
+    reading.entries = in_sequence(_entries(outline, parts, path))
+    return reading
+
+
+def _steps(outline: Outline) -> list[_Part]:
+    steps: list[Box] = []
+    last = 0  # the last line that is known to belong to a step
+    number = ""
+    has_substeps = False
+    for box in outline.boxes:
+        if box.indent < 2 and (step := _STEP.match(box.text)):
+            steps.append(box)
+            number = step[1]
+            last = box.at
+        elif steps and (substep := _SUBSTEP.match(box.text)) and substep[1] == number:
+            has_substeps = True
+            last = box.at
+    if not steps:
+        return []
+    prose = (outline.lines[at] or "" for at in range(steps[0].at, len(outline.lines)) if at not in outline.code)
+    if not has_substeps and not any(map(_REQUIREMENTS.match, prose)):
+        return []
+    starts = [*(heading.at for heading in outline.headings), len(outline.lines)]
+    ends = [starts[bisect.bisect(starts, at)] for at in (*(step.at for step in steps[:-1]), last)]
+    return [_Part(step.at, end, _plain(step.text)) for step, end in zip(steps, ends, strict=True)]
+
+
+def _task_sections(outline: Outline, warnings: list[str]) -> list[_Part]:
+    sections = _sections(outline)
+    if not (first := _first_task(outline, sections)):
+        phases = [section for section in sections if section.kind == "phase"]
+        if len(phases) > len({section.level for section in phases}):
+            empty = next((section for section in phases if not section.boxes), phases[0])
+            problem = "starts a phase without a checkbox, so the file seems to be a design and not its tasks"
+            raise plan_error(empty.start + 1, problem, 'name the file of tasks, give each phase a "- [ ]" item')
+        return []
+    parts = []
+    skipped = []
+    for section in sections:
+        if section.level != first.level:
+            continue
+        if section.start >= first.start and (section.boxes or (section.is_task and section.kind == first.kind)):
+            parts.append(_Part(section.start, section.end, section.title))
+        elif section.kind == first.kind == "phase":
+            skipped.append(str(section.start + 1))
+    if skipped:
+        warnings.append(f"the phase at line {named(skipped)} has no checkbox, so it is not a task")
+    return parts
+
+
+def _first_task(outline: Outline, sections: list[_Section]) -> _Section | None:
+    candidates = [section for section in sections if section.is_task]
+    counts = Counter((section.level, section.kind) for section in candidates)
+    paired = (section for section in candidates if counts[section.level, section.kind] > 1)
+    numbered = (
+        section
+        for section in candidates
+        if section.kind == "number" and any(_SUBSTEP.match(outline.boxes[at].text) for at in section.boxes)
+    )
+    return next(paired, None) or next(numbered, None)
+
+
+def _sections(outline: Outline) -> list[_Section]:
+    sections = []
+    ends = [len(outline.lines)] * 7  # for each level
+    for start, level, text in reversed(outline.headings):
+        title = _plain(text)
+        kind = (found[1] or "number").lower() if (found := _KIND.match(title)) else ""
+        sections.append(_Section(start, ends[level], level, title, kind, _boxes(outline, start, ends[level])))
+        ends[level:] = [start] * (7 - level)
+    return sections[::-1]
+
+
+def _boxes(outline: Outline, start: int, end: int) -> range:
+    """Return the indexes of the boxes between two lines."""
+    return range(bisect.bisect(outline.boxes, (start,)), bisect.bisect(outline.boxes, (end,)))
+
+
+def _plain(text: str) -> str:
+    """Return a heading or an item without emphasis, and without the symbols before its number."""
+    text = re.sub(r"\*\*|\\(?=\.)", "", text)
+    start = found.end() if (found := _DECORATION.match(text)) else 0
+    if not _KIND.match(text, start):
+        return text
+    closer = text[start - 1 : start] if text[start - 1 : start] in ("*", "_") else ""
+    return text[start:].rstrip(closer)
+
+
+def _entries(outline: Outline, parts: list[_Part], path: str) -> Iterator[Entry]:
+    context = outline.text(0, parts[0].start)
+    for part, end in zip(parts, [*(part.start for part in parts[1:]), parts[-1].end], strict=True):
+        boxes = [outline.boxes[at] for at in _boxes(outline, part.start, end)]
+        own_end = min(part.end, end)
+        # What stands between two sections would change a key as soon as a task is added below the last one.
+        own = [*range(part.start + 1, own_end), *(box.at for box in boxes if box.at >= own_end)]
+        words = _words(outline, part.title, own)
+        if boxes and not any(box.is_open for box in boxes):
+            yield Entry(Item(part.start + 1, ""), part.title, words, "finished")
+        else:
+            item = plan_item(part.start + 1, outline.text(part.start, end), context, path)
+            yield Entry(item, _title(outline, part.title, own), words)
+
+
+def _title(outline: Outline, title: str, own: list[int]) -> str:
+    """Return the title, with the first line of the text if it is only a number."""
+    if re.search(r"\w", _without_label(title)):
+        return as_title(title)
+    lines = (_without_layout(outline.lines[at] or "") for at in own if at not in outline.code)
+    first = next((line for line in lines if any(map(str.isalnum, line))), "")
+    return as_title(f"{title} {_plain(first)}")
+
+
+def _words(outline: Outline, title: str, own: list[int]) -> str:
+    """Return a task without its ticks, numbers and layout."""
+    words = [_without_label(title).translate(_TICKS)]
+    for at in own:
+        line = outline.lines[at] or ""
+        if at in outline.code:
+            words.append(line)
+        elif line.strip("-=*_ "):
+            content = _without_layout(line)
+            is_item = content != line.lstrip("> \t")  # otherwise only wrapping has put a number first
+            words.append(
+                (_without_label(content) if is_item or content.startswith("**") else content).translate(_TICKS)
+            )
+    text = re.sub(r"\bT\d{3}[a-z]?\b|\*\*", "", "\n".join(words))  # spec-kit's numbers also occur in sentences
+    return unicodedata.normalize("NFC", "".join(text.split()))
+
+
+def _without_layout(line: str) -> str:
+    return _LAYOUT.sub("", line, count=1)
+
+
+def _without_label(text: str) -> str:
+    return text[label.end() :] if (label := _LABEL.match(text)) else text
