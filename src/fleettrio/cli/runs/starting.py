@@ -98,7 +98,7 @@ def report(
         started.cancelled = [task.n for task in tasks if task.title in titles]
         if started.cancelled and not (started.added or started.dropped or started.repeated):
             raise nothing_to_do(started.name)
-    for line in _describe(started, view, prepared, is_local=is_local):
+    for line in _describe(plan, started, view, prepared, is_local=is_local):
         advise(line, indent="  ", file=sys.stderr if as_json else None)
     sys.stdout.flush()
     for warning in _warnings(started, view, prepared):
@@ -121,19 +121,32 @@ def _warnings(started: StartedRun, view: RunView, prepared: PreparedRun) -> Iter
     yield from view.warnings
 
 
-def _describe(started: StartedRun, view: RunView, prepared: PreparedRun, *, is_local: bool) -> Iterator[str]:
+def _unsuccessful(view: RunView) -> str:
+    tasks = (task for task in view.tasks if task.combined not in ("yes", "dropped"))
+    return ", ".join(str(task.n) for task in tasks if task.state in ("failed", "check-failed", "blocked"))
+
+
+def _describe(
+    plan: RunPlan, started: StartedRun, view: RunView, prepared: PreparedRun, *, is_local: bool
+) -> Iterator[str]:
     """Say what has started, what it may do, and which machine it needs."""
     host = prepared.host
     agents = Counter(agent.profile for agent in view.agents if agent.state != "left-out")
     if started.is_new:
         team = ", ".join(name + f":{count}" * (count > 1) for name, count in agents.items())
         yield f"run {started.name} has started on {host}: {counted(len(view.tasks), 'task')} for {team}"
+        if started.continues:
+            omitted = len(plan.tasks.tasks) - len(view.tasks)
+            reason = f", and leaves out {counted(omitted, 'task')} already merged, dropped or needing no change"
+            yield f"it continues the run {started.continues}" + reason * bool(omitted)
     else:
         changes = {"added": started.added, "dropped": started.dropped, "repeated": started.repeated}
         parts = [f"{counted(len(numbers), 'task')} {verb}" for verb, numbers in changes.items() if numbers]
         unchanged = "no task was added" if started.cancelled else "it has these tasks already"
         yield f"run {started.name} on {host}: {', '.join(parts) or unchanged}"
         if view.summary.state == "finished":
+            if not plan.rerun_failed and (numbers := _unsuccessful(view)):
+                yield f"these tasks have failed or are blocked: {numbers}; add --rerun-failed to run them again"
             return
     builtin = {profile.name for profile in prepared.profiles if profile.is_builtin} & agents.keys()
     if builtin and view.options.skip_permissions:

@@ -7,14 +7,18 @@ import itertools
 import secrets
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from fleettrio._util.files import make_folder, remove_tree, sync_folder
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.continuing import done_before, without
 from fleettrio.runs.host.edits import stop
 from fleettrio.runs.host.ownership import Listing, other_origin, refusal
+from fleettrio.runs.host.readings import check_not_repeated, format_of, other_reading
 from fleettrio.runs.host.store import RunStore, stored_runs
-from fleettrio.runs.host.updates import NEW_RUN, add_tasks, extra_options, update
+from fleettrio.runs.host.updates import add_tasks, extra_options, update
+from fleettrio.runs.host.upkeep import damage_of
 from fleettrio.runs.model.records import Run, RunError
 from fleettrio.schema.runs import (
     ExtraOptions,
@@ -27,6 +31,13 @@ from fleettrio.schema.runs import (
 __all__ = ("run_to_update", "start")
 
 
+class _Namesake(NamedTuple):
+    run: Run
+    store: RunStore
+    origin: str
+    """Where the request comes from, if it has another list."""
+
+
 def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[RunProfile], host: str) -> StartedRun:
     """Create a run for the operator of `host`, or update the one with its list. Calls must not overlap."""
     runs = _runs_of(runs_dir, request.project)
@@ -34,9 +45,15 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         stop(RunStore(runs_dir / run.id))
         runs.remove(run)
     if earlier := run_to_update(runs_dir, request, host):
-        return update(RunStore(runs_dir / earlier.id), request)
+        return update(RunStore(runs_dir / earlier.id), without(request, earlier.done_before))
     if not request.tasks:
         raise RunError("no-tasks", "the file has no open task", "write each task as an item of a list", USAGE)
+    found = _namesakes(runs_dir, request, host)
+    done = done_before(found[0].store, request, is_same_list=not found[0].origin) if found else []
+    was_accepted = any(format_of(each.run) == format_of(request) != "list" for each in found)
+    if request.list_name and not (request.new or was_accepted):
+        _check_other_readings(runs_dir, runs, request)
+    rest = without(request, done)
     taken = {name.casefold() for name in (*request.taken, *(run.name for run in runs))}
     names = (request.name + f"-{number}" * (number > 1) for number in itertools.count(1))
     run_id = secrets.token_hex(8)
@@ -57,26 +74,35 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         source=request.source,
         format=request.format,
         in_order=request.in_order,
+        done_before=done,
     )
-    return _create(runs_dir, source, request, run)
+    started = _create(runs_dir, source, rest, run)
+    started.continues = found[0].run.name if done else ""
+    return started
 
 
 def run_to_update(runs_dir: Path, request: RunRequest, host: str) -> Run | None:
-    """Return the newest run with the request's name and list, or None if the request starts a new run."""
-    found: list[tuple[Run, str]] = []
+    """Return the newest run with the request's name, list and reading, or None if the request starts a new run."""
+    found = _namesakes(runs_dir, request, host)
+    if not found or found[0].run.base != request.base:
+        return None
+    refusals = []
+    for run, store, origin in (each for each in found if each.run.base == request.base):
+        if not (error := refusal(run.name, origin) if origin else other_reading(store, request)):
+            return run
+        refusals.append(error)
+    raise refusals[0]
+
+
+def _namesakes(runs_dir: Path, request: RunRequest, host: str) -> list[_Namesake]:
+    """Return the runs with the request's name: first those of its list, and among them the newest."""
+    found = []
     for run in () if request.new else _runs_of(runs_dir, request.project):
         if request.name in (run.stem, run.name) and run.state != "refused":
+            store = RunStore(runs_dir / run.id)
             with contextlib.suppress(RunError):  # it is damaged
-                found.append((run, _other_origin(RunStore(runs_dir / run.id), request, host)))
-    if not found:
-        return None
-    run, origin = min(found, key=lambda each: bool(each[1]))
-    if run.base != request.base:
-        _check_successor(RunStore(runs_dir / run.id), request)
-        return None
-    if origin:
-        raise refusal(run.name, origin)
-    return run
+                found.append(_Namesake(run, store, _other_origin(store, request, host)))
+    return sorted(found, key=lambda each: bool(each.origin))
 
 
 def _runs_of(runs_dir: Path, project: str) -> list[Run]:
@@ -90,18 +116,11 @@ def _other_origin(store: RunStore, request: RunRequest, host: str) -> str:
     return other_origin(stored, given, is_known=host == run.operator_host and run.name in request.taken)
 
 
-def _check_successor(store: RunStore, request: RunRequest) -> None:
-    run = store.run()
-    moved = f"HEAD has moved since the run {run.name} started from {run.base[:12]}"
-    if not run.is_over:
-        hint = f"wait with `fleettrio review --wait`, cancel it with `fleettrio stop run:{run.name}`, or {NEW_RUN}"
-        raise RunError("head-moved", f"{moved}, and that run has not finished", hint)
-    keys = {task.key for task in store.tasks()}
-    if repeated := [task.title for task in request.tasks if task.key in keys]:
-        hint = f"tick or remove them, check out that commit to continue the run, or {NEW_RUN} with them"
-        raise RunError(
-            "head-moved", f"{moved}, and the file still has {len(repeated)} of its tasks, such as {repeated[0]!r}", hint
-        )
+def _check_other_readings(runs_dir: Path, runs: list[Run], request: RunRequest) -> None:
+    for run in runs:
+        store = RunStore(runs_dir / run.id)
+        if run.state != "refused" and not damage_of(store):
+            check_not_repeated(store, request)
 
 
 def _create(runs_dir: Path, source: Path, request: RunRequest, run: Run) -> StartedRun:

@@ -20,7 +20,7 @@ from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
 from fleettrio.runs.laptop.git_rules import branches_to_send
 from fleettrio.runs.laptop.project import check_size, notes, with_local_state
 from fleettrio.runs.laptop.source import source_of
-from fleettrio.runs.laptop.updating import check_ownership, earlier_profiles, namesakes
+from fleettrio.runs.laptop.updating import check_ownership, earlier_profiles, merged_before, namesakes
 from fleettrio.runs.reading.task_file import TaskFile
 from fleettrio.schema.projects import ImportProject
 from fleettrio.schema.runs import (
@@ -102,6 +102,8 @@ def send_run(
         request.in_order = plan.in_order
         request.list_name = plan.list_name
         request.list_keys = plan.list_keys
+        names = () if plan.new else {plan.name, plan.list_name or plan.name}
+        request.merged = [commit for name in names for commit in merged_before(call, repo, host, name, source)]
     if "source" in prepared.features:
         request.source = source
     else:

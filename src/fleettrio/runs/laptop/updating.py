@@ -1,4 +1,4 @@
-"""Client-side preparation and validation of an update to a run."""
+"""Client-side preparation and validation of a request that updates or continues a run."""
 
 from __future__ import annotations
 
@@ -11,9 +11,12 @@ from fleettrio.client.errors import CallFailed
 from fleettrio.runs.host.ownership import Listing, other_origin, refusal
 from fleettrio.runs.laptop.fetching import read_run
 from fleettrio.runs.laptop.finding import KnownRun, known_runs
+from fleettrio.runs.laptop.merged import merged_commits
 from fleettrio.schema.runs import ListRuns, RunRequest, RunSummary, ShowRun
 
-__all__ = ("check_ownership", "earlier_profiles", "namesakes")
+__all__ = ("check_ownership", "earlier_profiles", "merged_before", "namesakes")
+
+_GONE = ("no-such-run", "store", "damaged")
 
 
 def _is_named(run: KnownRun | RunSummary, name: str) -> bool:
@@ -31,7 +34,21 @@ def earlier_profiles(call: Call, repo: ScratchRepository, host: str, name: str, 
         try:
             return [agent.profile for agent in persist(call, "run.show", ShowRun(host, run.id, 0)).agents]
         except CallFailed as error:
-            if error.reason not in ("no-such-run", "store", "damaged"):
+            if error.reason not in _GONE:
+                raise
+    return []
+
+
+def merged_before(call: Call, repo: ScratchRepository, host: str, name: str, source: str) -> list[str]:
+    """Return the commits that HEAD has of the last run with this name, if that started from another commit."""
+    runs = (run for run in known_runs(repo) if run.host == host and _is_named(run, name))
+    for run in sorted(runs, key=lambda run: run.source != source):
+        if run.base == repo.head:
+            break
+        try:
+            return [*merged_commits(repo, read_run(call, host, run.id))]
+        except CallFailed as error:
+            if error.reason not in _GONE:
                 raise
     return []
 

@@ -1,0 +1,203 @@
+"""What a file does to an earlier run of it: after a merge of a part, and if it is read differently."""
+
+import msgspec
+import pytest
+
+from fleettrio.attachments.projects.packs import opened
+from fleettrio.runs.host import starting, views
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.laptop.merged import merged_commits
+from fleettrio.runs.laptop.plan_file import Place, place_of
+from fleettrio.runs.model.records import RunError
+from fleettrio.schema.runs import Combined, NewTask, RunOptions, RunProfile, RunRequest
+from tests.support.e2e.teams import new_project
+from tests.support.run_repository import sh
+
+LINES = "".join(f"{n}\n" for n in range(20))
+
+
+class Project:
+    """A clone and its host. A plan is written as `a b:a c:a,b`, with each task's predecessors after its colon."""
+
+    def __init__(self, tmp_path):
+        self.repo = new_project(tmp_path)
+        self.folder = tmp_path / "runs"
+        self.root = self.repo.commit(0, "lead", log=LINES)
+        self.store = None
+        self.sh("git config user.name A; git config user.email a@b.test")
+
+    def run(self, plan, **fields):
+        """Return the result of `fleettrio run`, or the reason for its refusal."""
+        items = (item.partition(":") for item in plan.split())
+        with opened(self.repo.folder) as repo:
+            merged = [*merged_commits(repo, views.page(self.store, "", 1, 2**20))] if self.store else []
+        request = RunRequest(
+            name="tasks",
+            project=self.root,
+            project_name="project",
+            base=self.repo.head,
+            tasks=[NewTask(key, key, key, [*filter(None, after.split(","))]) for key, _, after in items],
+            options=RunOptions(),
+            source="clone/file",
+            format="sections",
+            list_name="tasks",
+            merged=merged,
+        )
+        request = msgspec.structs.replace(request, **fields)
+        try:
+            started = starting.start(self.folder, self.repo.folder, request, [RunProfile("agent", False, False)], "")
+        except RunError as error:
+            return error.reason
+        self.store = RunStore(self.folder / started.id)
+        return started
+
+    def finish(self, combined="", **outcomes):
+        """End the run. An outcome is a state, or a shell line whose work passes and is put on the task's branch."""
+        tips = {}
+        with self.store.editing_run() as run:
+            for task in self.store.tasks():
+                outcome = outcomes.get(task.key, "blocked")
+                tips[task.n] = next((tips[n] for n in task.after), run.base)
+                task.state = "passed" if " " in outcome else outcome
+                if task.state == "passed":
+                    self.sh(f"git switch -qC {task.key} {tips[task.n]}; {outcome}; save")
+                    task.commit = tips[task.n] = self.repo.head
+                    task.combined = "yes" if task.key in combined else "conflict"
+                self.store.put(task)
+            if combined:
+                self.sh(f"git switch -qC all {run.base}; for x in {' '.join(combined)}; do git merge -q $x; done")
+                run.combined = Combined("run/tasks/all", self.repo.head, "passed")
+            run.enter("finished")
+        self.sh("git switch -q main")
+
+    def sh(self, line):
+        sh(self.repo.folder, f"save() {{ git add -A; git commit -qm own; }}; {line}")
+
+    def plan(self):
+        keys = {task.n: task.key for task in self.store.tasks()}
+        items = (f"{task.key}:{','.join(keys[n] for n in task.after)}" for task in self.store.tasks())
+        return " ".join(item.rstrip(":") for item in items)
+
+
+@pytest.fixture
+def project(tmp_path):
+    return Project(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("merge", "rest"),
+    [
+        ("git merge -q all; touch fix; save", "d e:d"),
+        ("git merge -q --squash all; save; echo own > log; save", "d e:d"),
+        ("{ echo own; cat log; } > new; mv new log; save; git merge -q --squash all; save", "d e:d"),
+        ("touch own; save; git cherry-pick a b; echo own >> log; save", "c d e:d"),
+        ("touch own; save; git switch -qc copy all; git rebase -q main", "d e:d"),
+        ("git merge -q --squash a; save", "b c d:b e:d"),
+        ("echo own >> log; save", None),
+    ],
+)
+def test_a_new_run_has_only_what_head_lacks(project, merge, rest):
+    plan = "a b:a c d:b e:d"
+    project.run(plan)
+    project.finish("abc", a="echo a >> log", b="echo b >> log", c="touch c", d="failed")
+    project.sh(merge)
+    started = project.run(plan)
+    if rest is None:
+        assert started == "head-moved"
+    else:
+        assert (started.name, started.continues, project.plan()) == ("tasks-2", "tasks", rest)
+
+
+def test_a_step_that_only_undoes_another_is_not_taken_for_merged(project):
+    project.run("a b:a")
+    project.finish("ab", a="touch kept shim", b="rm shim")
+    project.sh("git merge -q --squash a; save")
+    project.run("a b:a")
+    assert project.plan() == "b"
+
+
+def test_later_rounds_repeat_nothing(project):
+    plan = "a idle:a dropped b:idle late:b c:late d:c"
+    project.run(plan)
+    project.finish("a", a="touch a", idle="no-change", dropped="touch x", b="failed", late="no-change")
+    with project.store.editing(3) as task:
+        task.dropped_by = "review"
+    project.sh("git merge -q all")
+    assert project.run(plan, source="other/file") == "head-moved"
+    second = project.run(plan)
+    assert project.plan() == "b late:b c:late d:c"
+    again = project.run(plan)
+    assert (again.id, again.added, again.dropped) == (second.id, [], [])
+    project.run(plan.replace("a idle:a", "new a:new idle:a"))
+    assert project.plan() == "b:new late:b c:late d:c new"
+    project.run(plan)
+
+    project.finish(b="failed")
+    project.sh("touch fix; save")
+    assert (project.run(plan).name, project.plan()) == ("tasks-3", "b late:b c:late d:c")
+    project.finish("bc", b="touch b", late="no-change", c="touch c", d="failed")
+    project.sh("touch other; save")
+    assert project.run(plan) == "head-moved"
+    project.sh("git merge -q --squash all; save")
+    assert (project.run(plan.replace("b:idle", ""), ticked=["b"]).name, project.plan()) == ("tasks-4", "d")
+    project.finish("d", d="touch d")
+    project.sh("git merge -q all")
+    assert project.run(plan) == "head-moved"
+    assert project.run(plan, new=True).added == [*range(1, 8)]
+
+
+def test_only_the_same_reading_updates_a_run(project):
+    readings = {
+        "flat": ("a b", {"format": "list"}),
+        "old": ("a b", {"format": ""}),
+        "after": ("a b:a", {"format": "list"}),
+        "chained": ("a b:a", {"format": "list", "in_order": True}),
+        "plan": ("a b:a", {}),
+    }
+
+    def run(reading, name):
+        plan, fields = readings[reading]
+        project.store = None
+        return project.run(plan, name=name, list_name="", **fields)
+
+    accepted = set()
+    for stored in readings:
+        first = run(stored, stored)
+        for given in readings.keys() - {stored}:
+            if (result := run(given, stored)) != "other-reading":
+                assert result.id == run(stored, stored).id == first.id
+                accepted.add(f"{stored}>{given}")
+    assert accepted == {"flat>old", "old>flat", "flat>after", "after>flat"}
+
+
+def test_a_plan_does_not_repeat_the_work_of_its_list_or_the_converse(project):
+    as_plan = {"name": "shop", "list_keys": ["x", "y"]}
+    as_list = project.run("x y", format="", source="")
+    assert project.run("a b:a", **as_plan) == "other-reading"
+    project.finish("x", x="touch x", y="failed")
+    project.sh("touch own; save")
+    assert project.run("a b:a", **as_plan) == "other-reading"
+    assert project.run("a b:a", list_keys=["x"], taken=["tasks"]) == "other-reading"
+    project.sh("git merge -q all")
+    plan = project.run("a b:a", **as_plan)
+    assert plan.id != as_list.id
+    assert project.run("z", format="") == "other-reading"
+    assert project.run("z", format="", new=True).is_new
+    assert project.run("a b:a", **as_plan).id == plan.id
+
+
+def test_a_plans_place_gives_its_name_and_path(project, tmp_path):
+    top = project.repo.folder
+    names = {
+        "specs/003-init/tasks.md": "003-init",
+        "docs/plans/2027-login.md": "2027-login",
+        ".taskmaster/tasks/tasks.json": "taskmaster",
+        ".beads/issues.jsonl": "beads",
+        "scripts/ralph/prd.json": "ralph",
+        "docs/plan.md": "plan",
+        "../tasks.md": "tasks",
+    }
+    assert {file: place_of(top / file, top).plan_name for file in names} == names
+    project.sh("mkdir auth; touch auth/tasks.md; save; touch plan.md")
+    assert place_of(top / "auth/tasks.md", top / "src") == Place("tasks", "auth", "../auth/tasks.md")
+    assert place_of(top / "plan.md", top) == place_of(top / "plan.md", tmp_path) == Place("plan", "plan", "")
