@@ -61,8 +61,10 @@ ifeq ($(ONLY),)
 endif
 endif
 
+# The deselected test sets FLEETTRIO_NO_EXTENSIONS itself, so it would only repeat its run in `test-slow`.
 test-fallback: dev ## test the hot path and the wire format with the extension disabled
-	FLEETTRIO_NO_EXTENSIONS=1 FLEETTRIO_EXPECT=pure $(PYTEST) --journal $@ -q tests/unit/accel tests/unit/wire
+	FLEETTRIO_NO_EXTENSIONS=1 FLEETTRIO_EXPECT=pure $(PYTEST) --journal $@ -q \
+		--deselect tests/unit/accel/test_private_pynacl.py::test_the_frozen_vectors_and_refusals_hold tests/unit/accel tests/unit/wire
 
 test-reversed: test-tools ## run the modules whose tests share a fleet, in reverse order; ARGS=path selects some
 	$(BIN)/python -m pytest -p tests.support.plugins.reverse -n $(WORKERS) --maxprocesses 4 --dist loadfile -m 'not timing' $(ARGS)

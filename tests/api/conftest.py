@@ -13,6 +13,12 @@ def _reset_logging():
         yield
 
 
+@pytest.fixture
+def prompt_presence(monkeypatch):
+    """Announce agents at once. Otherwise each `attach` waits a second until the other hosts list its agent."""
+    monkeypatch.setattr("fleettrio.core.fleet.presence.DEBOUNCE_S", 0.05)
+
+
 @pytest.fixture(scope="module")
 def fleet():
     """Start alpha (the fleet owner) and beta. A test that stops either host must start it again."""

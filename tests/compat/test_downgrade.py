@@ -18,6 +18,7 @@ def run(host, installation, hours):
     host.up()
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("release", "way"),
     [("0.1", "rename"), ("0.1", "rename a copy that 0.2.0 wrote"), ("0.1", "restore after a crash"), ("0.3", "rename")],

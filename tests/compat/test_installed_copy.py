@@ -5,6 +5,8 @@ import subprocess
 import sys
 import sysconfig
 
+import pytest
+
 from fleettrio import __version__
 from fleettrio.cli.ssh.sides import There
 from fleettrio.ssh.probe import probe
@@ -29,6 +31,7 @@ install.install(login, probe.probe(login), Reporter())
 """
 
 
+@pytest.mark.release
 @since("0.4")
 def test_released_copy_is_whole_and_becomes_the_previous_build(released, current, tmp_path):
     box = LocalLogin(tmp_path)

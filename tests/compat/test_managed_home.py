@@ -71,6 +71,7 @@ def test_a_released_broker_folder_is_rebuilt_with_its_logins(release_0_2):
         assert take_texts(desk, reader) == {"hello": sent}
 
 
+@pytest.mark.release
 @since("0.2")
 def test_released_homes_work_after_a_move(released, tmp_path):
     with machine("desk") as desk, machine("box") as box:

@@ -22,7 +22,7 @@ echo first > base.txt; git add .; git commit -qm base"""
 WORK = "echo committed > a.txt; git add a.txt; git commit -qm work; echo draft > b.txt"
 SECRET = "hunter2"
 
-pytestmark = since("0.4", all_in_ci=True)
+pytestmark = since("0.4")  # each release takes a minute to set up; test_release.py opens the home of each in CI
 
 
 def install(machine, installation):

@@ -132,7 +132,7 @@ def test_worker_is_warned_that_a_release_ignores_a_failure_after_the_acknowledge
     assert not old.status().refused
 
 
-@since("0.4", all_in_ci=True)
+@since("0.4")
 def test_a_task_that_a_release_stored_between_turns_gets_its_final_answer(broker, released, current, tmp_path):
     with TmuxRoom() as room, mixed_fleet(broker, released, upgraded="beta", env=room.env) as fleet:
         alpha, beta = fleet

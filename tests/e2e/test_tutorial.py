@@ -26,6 +26,7 @@ def install_clients(machine, model="reviewer.py"):
         install_fake_harness(machine, harness, SOURCE, Path(__file__).with_name(model))
 
 
+@pytest.mark.release
 def test_tutorial_commands_print_the_documented_output():
     with laptop_and_box("laptop") as machines:
         assert {block.machine for block in parse_blocks(TUTORIAL)} == set(machines)

@@ -18,6 +18,7 @@ def request(method, **params):
     return json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).encode() + b"\n"
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("fault", ["connection", "claimant's daemon", "connection and arbiter"])
 def test_abandoned_claim_is_revoked(broker, fault):
     with Proxy(broker.port) as proxy, Fleet(broker, "alpha", "beta") as fleet:

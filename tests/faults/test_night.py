@@ -49,6 +49,7 @@ def scripted(broker, clients):
         yield hosts, cast
 
 
+@pytest.mark.release
 def test_with_attempts_every_task_gets_its_answer(broker):
     with scripted(broker, Cast(limited="claude", logged_out="codex", killed="acp", delegator="claude")) as fleet:
         night.run_night(*fleet, attempts=3, reset_s=RESET_S)

@@ -307,6 +307,7 @@ def test_without_a_broker_at_the_start_a_send_fails_and_is_not_queued(
     report(f"broker {fault} at the start: exit 8 after at most {worst:.2f} s, {ROUNDS} rounds")
 
 
+@pytest.mark.release
 def test_hosts_reconnect_promptly_after_a_broker_restart(net: ProxiedFleet, report: Report) -> None:
     net.restart(port=net.broker.port)
     names = [f"agent-{number}" for number in range(INBOXES)]

@@ -81,6 +81,7 @@ POINTS = {
 }
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("point", POINTS)
 def test_each_task_runs_once_and_is_answered_although_a_daemon_crashes(crew, point):
     name, query, count = POINTS[point]

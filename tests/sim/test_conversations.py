@@ -19,8 +19,9 @@ MUTANTS = {
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
-def test_only_loops_are_held(scenario):
-    for seed in range(15):
+@pytest.mark.parametrize("seeds", [5, pytest.param(15, marks=pytest.mark.release)])
+def test_only_loops_are_held(scenario, seeds):
+    for seed in range(seeds):
         assert scenario(Conversation(seed)) == [], f"seed {seed}"
 
 

@@ -16,6 +16,7 @@ SENT = (
 )
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("run", [run_seed, run_pool_seed])
 def test_every_sent_message_has_its_text(run, monkeypatch):
     disks = []

@@ -41,6 +41,7 @@ class TasksAfterARotation(Feature):
             self.world.after(seconds, send)
 
 
+@pytest.mark.release
 def test_one_task_with_files_crosses_a_relay_under_a_new_key_and_is_steered():
     for seed in range(20):
         world = World(seed, has_files=True)

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.pools import run_pool_seed
 from tests.sim.seeds import check_seeds
 from tests.sim.workers import run_worker_seed
 
 
-def test_no_task_runs_twice_and_no_queued_message_is_lost() -> None:
-    check_seeds(run_pool_seed, 9)
+@pytest.mark.release_variants
+@pytest.mark.parametrize("seeds", [3, 9])
+def test_no_task_runs_twice_and_no_queued_message_is_lost(seeds) -> None:
+    check_seeds(run_pool_seed, seeds)
 
 
-def test_workers_that_hold_several_tasks_give_each_one_result() -> None:
-    check_seeds(run_worker_seed, 6)
+@pytest.mark.release_variants
+@pytest.mark.parametrize("seeds", [3, 6])
+def test_workers_that_hold_several_tasks_give_each_one_result(seeds) -> None:
+    check_seeds(run_worker_seed, seeds)

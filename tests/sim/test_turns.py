@@ -23,9 +23,11 @@ MUTANTS = {
 }
 
 
-def test_replies_match_their_turns():
+@pytest.mark.release_variants
+@pytest.mark.parametrize("seeds", [50, 150])
+def test_replies_match_their_turns(seeds):
     fault_counts = Counter()
-    for seed in range(150):
+    for seed in range(seeds):
         simulation = Simulation(seed)
         assert simulation.run() == [], f"seed {seed}"
         fault_counts += simulation.fault_counts

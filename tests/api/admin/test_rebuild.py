@@ -24,6 +24,7 @@ def lose_and_restore(host, file):
     host.up()
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("retire", [False, True])
 @pytest.mark.parametrize("name", ["alpha", "beta"])
 def test_doctor_names_a_key_from_before_a_rotation_and_its_advice_works(tmp_path, name, retire):

@@ -19,6 +19,8 @@ from tests.support.e2e.delegator import Delegator
 from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.e2e.responders import new_agent
 
+pytestmark = pytest.mark.usefixtures("prompt_presence")
+
 WORDS = "under way\n\x1b[2Jmore soon"
 SHOWN = clean(WORDS)
 

@@ -6,6 +6,7 @@ from fleettrio._util.observe import FAILPOINT_EXIT
 from fleettrio.errors import FAILED, USAGE
 
 
+@pytest.mark.release
 def test_the_setting_outlasts_a_crash_after_clearing_and_a_new_start(make, host):
     agent = make("resume").started("--fresh")
     assert agent.task("say one")() == (0, "one")

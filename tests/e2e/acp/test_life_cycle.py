@@ -48,6 +48,7 @@ def test_without_a_login_the_reason_is_listed_and_the_agent_starts_once_there_is
     assert (agent.view().problem, agent.view().unavailable) == ("", None)
 
 
+@pytest.mark.release
 def test_a_program_that_disappears_is_reported_until_it_is_back(make, tmp_path):
     script = tmp_path / "agent"
     script.write_text('#!/bin/sh\nexec "$@"\n')

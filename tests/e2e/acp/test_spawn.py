@@ -68,6 +68,7 @@ def test_its_request_reaches_the_chosen_approver_and_stop_leaves_no_process(flee
     assert agent.processes() == []
 
 
+@pytest.mark.release
 def test_it_has_its_tools_in_the_example_sandbox_and_outlives_idle_threads(fleet, agent):
     agent.host.ok("spawn", "caged", "--name", agent.name)
     assert agent.ask("tool inside") == (0, "inside")

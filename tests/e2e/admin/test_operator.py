@@ -195,6 +195,7 @@ def max_nudges(started: float, offset_s: float) -> int:
     return 1 + sum(time.monotonic() - started + offset_s >= repeat_s for repeat_s in (30.0, 90.0, 210.0))
 
 
+@pytest.mark.release
 def test_nudges_keep_their_schedule_across_daemon_restarts(room: TmuxRoom, host: Host) -> None:
     agent, started = pull_agent(room, host, "lead"), time.monotonic()
     host.ok("send", "lead", "do it")

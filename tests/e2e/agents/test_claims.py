@@ -90,6 +90,7 @@ def test_agents_on_two_hosts_share_one_arbiter(fleet: Fleet) -> None:
     assert (unknown.code, "'gamma'" in unknown.err) == (2, True)
 
 
+@pytest.mark.release
 def test_claim_fails_if_arbiter_is_unresponsive(fleet: Fleet) -> None:
     alpha, beta = fleet
     lead = attach(alpha, "lead")

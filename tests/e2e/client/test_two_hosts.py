@@ -56,6 +56,7 @@ def test_running_task_is_not_reported_as_cancelled(fleet, pair, background):
     assert caller.wait(task.id).text == "True"
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("form", ["blocking"])
 @pytest.mark.parametrize(
     ("call", "failpoint"),

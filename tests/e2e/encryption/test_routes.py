@@ -139,6 +139,7 @@ def test_neither_parcels_nor_the_rendezvous_reveal_a_file(fleet, rendezvous, tmp
     assert (parcels.count(b'"CHUNK"'), spooled.is_revealed_by(decoded(parcels))) == (3, False)
 
 
+@pytest.mark.release
 def test_a_body_of_exactly_the_limit_takes_every_route(fleet, far_courier):
     alpha, recipients = fleet["alpha"], [fleet[name] for name in ("beta", "gamma", "far")]
     tokens = {host: attach(host, "reader", seen_from=alpha) for host in recipients}

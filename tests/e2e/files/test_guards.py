@@ -204,6 +204,7 @@ def fill(file):
         opened.writelines([bytes(MIB)] * 1000)
 
 
+@pytest.mark.release
 def test_full_disk_fails_a_new_message_and_holds_one_in_transfer_until_there_is_space(fleet, reader, monkeypatch):
     alpha, beta = fleet["alpha"], fleet["beta"]
     with small_disk(beta, monkeypatch) as filler:

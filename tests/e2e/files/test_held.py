@@ -129,6 +129,7 @@ def test_cancel_removes_the_partial_file_and_releases_the_next_message(fleet, re
     assert received_size(beta) == before
 
 
+@pytest.mark.release_variants
 @SIZES
 def test_expiry_removes_the_partial_file(fleet, reader, size):
     alpha, beta = fleet["alpha"], fleet["beta"]

@@ -171,6 +171,7 @@ def test_killing_ask_withdraws_question(
     wait_until("the question is gone", lambda: not open_questions(alpha, lead))
 
 
+@pytest.mark.release
 def test_unanswered_question_expires_on_both_hosts(
     fleet: Fleet, room: TmuxRoom, asker: Asker, lead: str, waiting_send: BackgroundCommand
 ) -> None:
@@ -198,6 +199,7 @@ def test_send_wait_fails_when_worker_ends_turn_without_replying() -> None:
         wait_state(solo, task, "answered")
 
 
+@pytest.mark.release
 def test_question_lost_in_broker_restart_is_reported(
     fleet: Fleet, room: TmuxRoom, broker: BrokerNode, asker: Asker, waiting_send: BackgroundCommand
 ) -> None:

@@ -25,6 +25,7 @@ def lead(alpha):
     return new_agent(alpha, "lead")[1]
 
 
+@pytest.mark.release
 def test_batch_larger_than_an_inbox(alpha, lead):
     (name, worker), count = new_agent(alpha), 1_050
     lines = ndjson(*({"to": name, "text": f"job {n}"} for n in range(1, count + 1)))
@@ -36,6 +37,7 @@ def test_batch_larger_than_an_inbox(alpha, lead):
     assert texts(by_line(alpha.ok("wait", *ids, token=lead).out)) == texts(results)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("stop", "count"), [("kill", 300), ("stop", 100), ("R2-committed:3", 30), ("S1-recorded", 30), ("S2-written", 30)]
 )

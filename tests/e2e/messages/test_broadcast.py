@@ -49,6 +49,7 @@ def _member_states(shown: Any) -> dict[str, str]:
     return {m["recipient"]: m["state"] for m in members}
 
 
+@pytest.mark.release
 def test_broadcast_counts_outcomes_of_all_recipients(fleet: Fleet, room: TmuxRoom, lead: str) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     busy = attach_fake_agent(room, beta, "busy", "--mode", "working")

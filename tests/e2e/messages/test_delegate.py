@@ -117,6 +117,7 @@ def test_command_worker_keeps_identity_across_daemon_restart(tmp_path: Path) -> 
         assert " read " in solo.ok("inbox", "--take", "--wait", "50", token=lead).text
 
 
+@pytest.mark.release
 def test_late_reply_survives_restart_of_daemons_and_broker(
     fleet: Fleet, broker: BrokerNode, worker: Worker, lead: str
 ) -> None:

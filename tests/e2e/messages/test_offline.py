@@ -9,6 +9,7 @@ from fleettrio.testing.proxy import Proxy
 from tests.support.e2e.calls import attach, send, take, wait_state
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("outage", ["refused", "silent"])
 def test_reply_and_queued_sends_arrive_once_after_a_crash(broker, outage):
     with Proxy(broker.port) as proxy, Fleet(broker, "alpha", "beta") as fleet:

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import functools
 
+import pytest
+
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 
 
+@pytest.mark.release
 def test_wait_counts_the_other_recipients_and_retry_completes_the_broadcast(broker):
     with Fleet(broker, "alpha", "beta", "gamma") as fleet:
         alpha, gamma = fleet["alpha"], fleet["gamma"]

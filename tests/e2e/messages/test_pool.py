@@ -57,6 +57,7 @@ def test_one_task_has_one_id_one_outcome_and_names_its_worker(fleet, tmp_path):
     assert ran(tmp_path) == [1, 2]
 
 
+@pytest.mark.release
 def test_batch_outlasts_a_late_worker_a_killed_one_and_a_restart_of_the_sender(fleet, tmp_path):
     alpha, beta, count = fleet["alpha"], fleet["beta"], 60
     lead = attach(alpha, "lead")

@@ -88,6 +88,7 @@ def test_password_is_asked_once_for_each_login(net, laptop, typing):
     assert (prompts(laptop), "Failed password" in sshd_log(box)) == (2, False)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(("name", "setting"), [("changed", ""), ("lax", "StrictHostKeyChecking no\nLogLevel QUIET")])
 def test_changed_host_key_stops_the_link(net, laptop, name, setting):
     box = add_machine(net, name, forks=True)

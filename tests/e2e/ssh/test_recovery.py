@@ -64,6 +64,7 @@ def test_messages_sent_both_ways_during_a_silent_cut_arrive_once(pair):
         assert [word for word in handled(machine) if word.startswith(("task-cut", "task-live"))] == early + late
 
 
+@pytest.mark.release
 def test_box_works_while_the_laptop_sleeps_and_replies_when_it_wakes_at_another_address(pair):
     net, laptop, box = pair
     words = [f"task-night-{number}" for number in range(4)]

@@ -13,6 +13,7 @@ from fleettrio.wire.enrolment import JoinRequest
 from fleettrio.wire.invitation import Invitation, JoinRefused
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("step", "command", "reason"),
     [

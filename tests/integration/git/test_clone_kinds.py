@@ -25,6 +25,8 @@ KINDS = {  # the options of the clone, and the commands that must work at once w
     "another branch": ("--single-branch --branch=old", "apply", "apply"),
     "blobless from another remote": ("--filter=blob:none --origin=hub", "fetch apply", "apply"),
 }
+IN_CI = ("full", "treeless", "sparse", "shallow without the base")
+"""A whole clone, and one for each thing that a clone can lack: objects, files and history."""
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +54,9 @@ def texts(folder):
 
 @pytest.mark.parametrize("is_online", [True, False], ids=["online", "offline"])
 @pytest.mark.parametrize("command", ALL.split())
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(
+    "kind", [pytest.param(kind, marks=() if kind in IN_CI else pytest.mark.release) for kind in KINDS]
+)
 def test_command_works_or_fails_until_the_advice_is_followed(work, tmp_path, kind, command, is_online):
     (origin, sender, paths), (options, online, offline) = work, KINDS[kind]
     origin.git("clone", "-q", *options.split(), origin.folder.as_uri(), str(tmp_path / "clone"))

@@ -92,6 +92,7 @@ async def test_listening_agent_is_ready_and_a_port_in_use_is_rejected(host: Laun
         await host.launcher.end(spec.spawn_id)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("gate", ["hook", "quiet", "pattern", "port"])
 async def test_readiness_timeout_reports_the_limit_and_the_last_screen_lines(host: LaunchHost, gate: str) -> None:
     gates: dict[str, dict[str, object]] = {

@@ -5,6 +5,8 @@ import json
 import re
 import time
 
+import pytest
+
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.testing.hosts import COMMAND
 from tests.support.e2e.calls import attach
@@ -45,6 +47,7 @@ def collect(call):
     return set(re.findall(r" answers (?:your request )?(\w{8})", "\n".join(texts)))
 
 
+@pytest.mark.release
 def test_lead_runs_40_tasks_with_failures_and_a_lost_context(repo, tmp_path):
     command = json.dumps(["sh", "-c", WORKER, str(tmp_path), *COMMAND])
     profile = f'[[profile]]\nname = "coder"\nruntime = "process"\nroots = ["/"]\nmax = 2\ncommand = {command}\n'

@@ -55,6 +55,7 @@ def operate(operation, tree, project, number):
     project.objects.add(tree.head)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("seed", range(int(os.environ.get("FLEETTRIO_WORK_SEEDS", "4"))))
 def test_everything_at_a_stop_can_be_fetched_unless_it_was_discarded(laptop, box, name, tmp_path, seed):
     rng = random.Random(seed)

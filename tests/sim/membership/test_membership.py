@@ -1,12 +1,16 @@
 """A successful revocation is never undone (`tests.sim.membership.run`). `make sim` runs more seeds."""
 
+import pytest
+
 from tests.sim.membership.run import run_membership
 from tests.sim.seeds import check_seeds
 from tests.sim.tiers import Tier
 
 
-def test_revocations_hold_under_random_faults():
-    runs = check_seeds(run_membership, 6)
+@pytest.mark.release_variants
+@pytest.mark.parametrize("seeds", [3, 6])
+def test_revocations_hold_under_random_faults(seeds):
+    runs = check_seeds(run_membership, seeds)
     assert run_membership(2) == runs[2]
 
 

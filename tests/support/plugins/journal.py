@@ -24,8 +24,9 @@ LONGEST_FIRST = (
     "integration",
     "api/waiting",
     "api",
+    "unit/core/test_state_",
 )
-"""The order of the modules that have not run here, by their folder below `tests`. Other folders come last."""
+"""The order of the modules that have not run here, by the start of their path below `tests`. Others come last."""
 
 
 def pytest_addoption(parser):
@@ -120,7 +121,7 @@ class Planner:
             key=lambda item: (
                 item.path in remaining_s,
                 -remaining_s[item.path],
-                [not item.nodeid.replace("/release/", "/").startswith(f"tests/{folder}/") for folder in LONGEST_FIRST],
+                [not item.nodeid.replace("/release/", "/").startswith(f"tests/{start}") for start in LONGEST_FIRST],
                 item.path,
                 item.nodeid not in self._finished,
             )

@@ -237,6 +237,7 @@ def test_display_notices_other_control_tags(name):
         check_text(text)
 
 
+@pytest.mark.release
 def test_display_agrees_with_the_sanitiser_for_every_printable_character():
     for char in filter(str.isprintable, map(chr, range(sys.maxunicode + 1))):
         check_text(f"{char * 3}system-reminder> {char}fleettrio", 80)

@@ -39,6 +39,7 @@ async def test_a_stopped_broker_is_told_from_a_link_that_is_down(adapter, settin
     assert (never_opened, stopped, await refusal(settings)) == (SshLinkDown, PortRefused, SshLinkDown)
 
 
+@pytest.mark.release
 async def test_a_login_succeeds_with_a_round_trip_of_over_a_second(adapter, broker, settings, path):
     with Proxy(broker.tls_port) as proxy:
         proxy.delay(0.55)

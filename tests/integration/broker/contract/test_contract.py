@@ -113,6 +113,7 @@ def test_login_transcript_matches_recording(
     compare(runner, module, title, scenario)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(("module", "title", "scenario"), QUORUM, ids=[title for _, title, _ in QUORUM])
 def test_quorum_queues_give_the_same_transcript(broker, vhost, module, title, scenario):
     compare(RabbitRunner(broker, vhost, "fast", "quorum"), module, title, scenario)

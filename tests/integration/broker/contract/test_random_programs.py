@@ -189,6 +189,7 @@ def program(seed: int) -> Scenario:
     return scenario
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("io_path", IO_PATHS)
 def test_random_program_matches_on_rabbitmq_and_model(broker: BrokerNode, vhost: str, io_path: str, seed: int) -> None:
