@@ -27,7 +27,8 @@ TASKS = {
 """What the agent does for each task. `edit FILE N M` adds N lines and removes M."""
 FILES = ("refunds.py", "checkout.py", "export.py", "test_export.py", "payments.py")
 AGENT = f"""edit() {{ touch $1; {{ seq -f "$2 %g" $2; tail -n +$(($3 + 1)) $1; }} > new; mv new $1; }}
-case $(cat) in {" ".join(f"*'{task}'*) {work} ;;" for task, work in TASKS.items())} esac
+case $(grep -m 1 -F {" ".join(f"-e '{task}'" for task in TASKS)}) in
+{" ".join(f"*'{task}'*) {work} ;;" for task, work in TASKS.items())} esac
 exec "$@" reply "$FLEETTRIO_MSG_ID" Done.
 """
 PROFILE = f"""
@@ -48,7 +49,7 @@ def finish_run(fleet: Fleet, folder: Path) -> None:
     for name in FILES:
         project.commit("lead", name, "".join(f"{number}\n" for number in range(100)))
     project.commit("lead", "tasks.md", "".join(f"- {task}\n" for task in TASKS))
-    options = ("--on", "box", "--with", "coder:2", "--check", "make test", "--wait")
+    options = ("--on", "box", "--with", "coder:2", "--check", "make test", "--no-settle", "--wait")
     result = laptop.cli("run", "tasks.md", *options, cwd=folder)
     assert result.code == FAILED, result.err  # as two tasks are left out
 

@@ -54,20 +54,39 @@ def test_the_same_name_adds_and_drops_tasks_and_repeats_none(fleet, repo, tmp_pa
     assert (tmp_path / "log").read_text().split() == ["a", "b", "c"]
 
 
-def test_another_night_follows_a_merge_and_a_squash(fleet, repo):
-    night(fleet, repo, ["DO: touch a"])
-    repo.git("merge", "run/tasks/all")
-    assert run(fleet["laptop"], repo, ["DO: touch a", "DO: cp a b"], "--on", "box").code == FAILED
-    night(fleet, repo, ["[x] DO: touch a", "DO: cp a b"])
-    assert "git merge run/" in fleet["laptop"].ok("review", cwd=repo.folder).text
-    repo.git("merge", "--squash", "run/tasks-2/all")
+def test_a_plan_continues_after_a_merge_and_another_night_follows_a_squash(fleet, repo):
+    laptop = fleet["laptop"]
+    (plan := repo.folder / "specs/shop/tasks.md").parent.mkdir(parents=True)
+    lines = ["touch a", "cp fix b || { reply --failed; exit; }", "cat a b > c"]
+    steps = "".join(f"## Task {n}: Part {n}\n\n- [ ] DO: {line}\n\n" for n, line in enumerate(lines, 1))
+    plan.write_text(steps)
     repo.commit(0, "lead")
-    assert "git merge run/" not in fleet["laptop"].ok("review", cwd=repo.folder).text
-    night(fleet, repo, ["DO: cp b c"])
-    assert changed(repo, "HEAD", "run/tasks-3/all") == ["c"]
-    assert review(fleet["laptop"], repo, "--name", "tasks")[1]["run"] == "tasks"
+
+    def run_plan():
+        options = ("--on", "box", "--with", "scripted", "--attempts", "1", "--wait", "--json")
+        return laptop.cli("run", str(plan), *options, cwd=repo.folder, limit_s=300)
+
+    done = run_plan()
+    tasks = [(task["state"], task["after"], task["blocked_by"]) for task in done.json()["tasks"]]
+    assert (done.code, tasks) == (FAILED, [("unchecked", [], []), ("failed", [1], []), ("blocked", [2], [2])])
+    repo.git("merge", "run/shop/all")
+    repo.commit(0, "lead", fix="x")
+    done = run_plan()
+    assert (done.code, [task["title"][-6:] for task in done.json()["tasks"]]) == (0, ["Part 2", "Part 3"])
+    assert changed(repo, "HEAD", "run/shop-2/all") == ["b", "c"]
+
+    assert "git merge run/" in laptop.ok("review", cwd=repo.folder).text
+    repo.git("merge", "--squash", "run/shop-2/all")
+    repo.commit(0, "lead")
+    assert "git merge run/" not in laptop.ok("review", cwd=repo.folder).text
+    refused = run_plan()
+    assert (refused.code, len(runs_of(fleet["box"], repo))) == (FAILED, 2)
+    plan.write_text(steps.replace("[ ]", "[x]") + "## Task 4: Part 4\n\n- [ ] DO: cp c d\n")
+    assert run_plan().code == 0
+    assert changed(repo, "HEAD", "run/shop-3/all") == ["d"]
+    assert review(laptop, repo, "--name", "shop")[1]["run"] == "shop"
     (repo.folder / ".git/fleettrio-runs.json").unlink()
-    assert review(fleet["laptop"], repo)[1]["run"] == "tasks-3"
+    assert review(laptop, repo)[1]["run"] == "shop-3"
 
 
 def test_the_host_gets_head_its_tags_the_default_branch_and_only_the_named_ignored_files(fleet, repo):

@@ -81,7 +81,8 @@ def test_a_night_without_the_laptop_ends_with_checked_code(fleet, tmp_path):
 def test_a_follow_up_settles_a_conflict_and_is_left_out_with_what_it_contains(fleet, tmp_path):
     box = fleet["box"]
     repo = new_project(tmp_path)
-    run(box, repo, ["DO: echo x > shared", "DO: echo y > shared", "DO: touch broken c"], "--check", CHECK, "--wait")
+    tasks = ["DO: echo x > shared", "DO: echo y > shared", "DO: touch broken c"]
+    run(box, repo, tasks, "--check", CHECK, "--no-settle", "--wait")
     box.cli("review", "2", "--again", "DO: grep -x '[xy]' shared | sort -o shared", cwd=repo.folder)
     box.cli("review", "3", "--again", "DO: rm broken", cwd=repo.folder)
     code, report = review(box, repo, "--wait")
