@@ -20,7 +20,7 @@ def fleet(broker):
 
 
 def test_run_of_a_managed_host_is_reviewed_as_text_on_a_phone(fleet, open_page, url, tmp_path):
-    store = stored_run(fleet["beta"].paths, new_project(tmp_path), text=MARKUP, detail=MARKUP)
+    store = stored_run(fleet["beta"].paths, new_project(tmp_path), text=MARKUP, detail=MARKUP, warnings=[MARKUP])
     with store.transaction():
         for n in range(2, 151):  # more than fit in one response
             store.put(Task(n=n, key="", title="more", text="", state="no-change", answer="a" * 8_000))
@@ -32,6 +32,7 @@ def test_run_of_a_managed_host_is_reviewed_as_text_on_a_phone(fleet, open_page, 
         task.state = "failed"
     expect(page.locator(".tasks [data-key='150'] .badge")).to_have_text("failed")
     expect(page.locator("[data-key=summary] pre")).to_have_text(MARKUP)
+    expect(page.locator("[data-key=summary] .problem")).to_contain_text(MARKUP)
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
     page.get_by_role("link", name=MARKUP).click()
     for part in ("text", "answer", "output", "diff"):

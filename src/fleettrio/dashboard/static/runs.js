@@ -119,7 +119,7 @@ function overview({ summary: run, options, agents, detail, tasks, warnings, look
         Settled: settled.length && `${taskList(settled)}: worth a look, because an agent has resolved the conflicts`,
         Next: run.state !== "refused" && [h("div", {}, code(`fleettrio review --name ${shellWord(run.name)}`)), canMerge && code(`git merge ${shellWord(branch)}`)],
       }),
-      warnings.map((warning) => problemText(`Warning: ${warning}`)),
+      warnings.map((warning) => problemText({ message: `Warning: ${warning}` })),
       verbatim(detail)),
     h("div", { class: "card", "data-key": "tasks" }, h("table", { class: "tasks" },
       h("thead", {}, h("tr", {}, h("th", { class: "number" }, "#"), h("th", {}, "State"), isPlan && h("th", {}, "After"), h("th", {}, "Task"), h("th", { class: "number" }, "Changes"))),
