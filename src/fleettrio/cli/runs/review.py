@@ -77,10 +77,7 @@ def review(task: int | None, name: str, again: str, drop: bool, wait: bool, as_j
         if task and (again or drop):
             change = ChangeTask(run.host, run.id, task, "drop" if drop else "again", again, secrets.token_hex(16))
             done: Done = persist(session.call, "run.change", change)
-            if drop:
-                note(f"task {task} is dropped")
-            if outcome := done.detail or f"task {task} continues" * (not drop):  # a new task may continue in its place
-                note(outcome)
+            note(done.detail or f"task {task} {'is dropped' if drop else 'continues'}")
             task = None
         return show_review(session, run, task, name, wait=wait, as_json=as_json)
 

@@ -67,7 +67,7 @@ def _print_relations(task: RunTask, view: RunView) -> None:
     if conflict := conflict_of(task):
         echo(f"it {conflict}", indent="  ")
     if "left-failing" in task.notes:
-        until = "a later step passes it" if task.combined == "yes" else "only a later step that passes can combine it"
+        until = "a later step fixed that" if task.combined == "yes" else "it is combined once a later step passes"
         echo(f"its agent left the check failing; {until}", indent="  ")
     print_quoted("builds on", _describe(view, task.after))
     print_quoted("blocked by", _describe(view, task.blocked_by))
