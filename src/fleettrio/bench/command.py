@@ -79,7 +79,7 @@ def bench(
     pool       CPU per task at the sender, for a pool of 20 and a pool of 2
     files      throughput and memory of a 200 MiB attachment between two hosts
     spawn      traffic of a second spawn --from-here of a 50 MiB repository
-    runs       time per task of a run, and the memory of its runner
+    runs       time per task of a list and of a chain, with one agent; memory
     scale      a thousand agents, many hosts and broker recovery
     memory     growth of the daemons' memory under steady traffic with link cuts
     monitoring scrapes, the dashboard, the cost of metrics, peek and overview

@@ -51,6 +51,7 @@ done
 """
 """The least that gives each task a clean worktree, a commit, and a check in another clean worktree."""
 _POLL_S = 1.0
+_CHAIN_COST = 1.2
 
 
 class _Cost(NamedTuple):
@@ -62,7 +63,10 @@ class _Cost(NamedTuple):
 
 
 def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 400)) -> Iterator[Row]:
-    """Time one short and one long run, each with one agent on a new host, and a shell loop that does the same."""
+    """Time a short list, the same tasks as a chain, a long list, and a shell loop that does the same.
+
+    Each run has a new host and one agent, so a list gains nothing from parallelism, which a chain cannot have.
+    """
     context.progress.step(f"creating a repository of {files:,} files")
     project = Repository.create(context.folder / "run-project", "README", "0\n")
     project.git("config", "gc.auto", "0")
@@ -73,16 +77,26 @@ def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 
         path.write_text(f"{number:>15}\n" * 64)
     project.commit("lead", "README", "1\n")
     loop = Samples((_loop_s(context, project, sizes[0]),))
-    short, long = (_run(context, project.folder, size) for size in sizes)
+    short = _run(context, project.folder, sizes[0])
+    chain = _run(context, project.folder, sizes[0], in_order=True)
+    long = _run(context, project.folder, sizes[1])
 
     ours = Samples((long.task_s,))
     peer = Samples((short.task_s,))
     title = f"time per task in a run of {sizes[0]}, {files:,} files"
     yield row("runs.task", title, "s", peer, loop, peer_name="shell loop", goal=ratio_at_least(0.25))
+    title = f"time per step in a chain of {sizes[0]}, with one agent like the list"
+    steps = Samples((chain.task_s,))
+    notes = [
+        f"a step costs {chain.task_s / short.task_s:.2f} times a task of the list; the aim is {_CHAIN_COST} or less"
+    ]
+    yield row(
+        "runs.chain", title, "s", steps, peer, peer_name="list", goal=ratio_at_least(1 / _CHAIN_COST), notes=notes
+    )
     title = f"time per task in a run of {sizes[1]}"
     notes = [f"without start-up and combining: {long.interval_s:.2f} s against {short.interval_s:.2f} s"]
     yield row("runs.growth", title, "s", ours, peer, peer_name=str(sizes[0]), goal=ratio_at_least(1), notes=notes)
-    peak = Samples((max(short.peak_mib, long.peak_mib),))
+    peak = Samples((max(short.peak_mib, chain.peak_mib, long.peak_mib),))
     yield row("runs.memory", "peak memory of the runner", "MiB", peak, goal=at_most(50))
 
 
@@ -101,14 +115,14 @@ def _loop_s(context: Context, project: Repository, size: int) -> float:
     return (time.monotonic() - started) / size
 
 
-def _run(context: Context, project: Path, size: int) -> _Cost:
-    context.progress.step(f"a run of {size} tasks")
+def _run(context: Context, project: Path, size: int, *, in_order: bool = False) -> _Cost:
+    context.progress.step(f"a {'chain' if in_order else 'list'} of {size} tasks")
     tasks = context.folder / f"tasks-{size}.md"
     tasks.write_text("".join(f"- Add file {number}\n" for number in range(size)))
     peak_mib = 0.0
     with Fleet(None, "box", more=_PROFILE) as fleet, fleet["box"].client() as client:
         box = fleet["box"]
-        options = ("--with", "instant:1", "--check", "true")
+        options = ("--with", "instant:1", "--check", "true", *["--in-order"] * in_order)
         with box.popen("run", str(tasks), *options, cwd=project) as command:
             while True:
                 peak_mib = max(peak_mib, _runner_mib(box.pid))
@@ -119,7 +133,10 @@ def _run(context: Context, project: Path, size: int) -> _Cost:
                     break
                 time.sleep(_POLL_S if peak_mib else _POLL_S / 20)
         [run] = runs
-        attempts = [each for n in range(size) for each in client.call("run.task", OneTask("", run.id, n + 1)).history]
+        details = [client.call("run.task", OneTask("", run.id, n + 1)) for n in range(size)]
+    if sum(bool(each.task.after) for each in details) != (size - 1) * in_order:
+        raise MeasurementFailed("the tasks were not run in the order that was asked for")
+    attempts = [attempt for each in details for attempt in each.history]
     problems = {f"{each.outcome} {each.detail}" for each in attempts if each.outcome != "passed"}
     if run.exit_code or problems:
         raise MeasurementFailed(f"not every task passed and was combined: {run.reason or '; '.join(problems)}")
