@@ -20,14 +20,14 @@ _NUMBER = r"#?[a-z]?-?\d+[a-z]?(?:\.\d+[a-z]?)*"
 _KIND = re.compile(rf"(?i)(task|step|phase)\s+{_NUMBER}|\d+[a-z]?\\?\.(?!\d)")
 _STEP = re.compile(r"[*_]*(\d+)[a-z]?\\?\.(?!\d)")
 _SUBSTEP = re.compile(r"[*_]*(\d+)[a-z]?\.\d")
-_REQUIREMENTS = re.compile(rf"\s*(?:{MARKER}\s+)?(?:\\?_|\*)Requirements:")
+_REQUIREMENTS = re.compile(rf"\s*(?:{MARKER}\s+)?(?:\\?_|\*)(?:Requirements:|[^\W_]+ ?[:：] ?\d+\.\d)")
+"""Kiro writes this word in the user's language."""
 _LAYOUT = re.compile(rf"[\s>#]*(?:{MARKER}(?:\s+|(?=\[)))?(?:{BOX})?\s*")
 _LABEL = re.compile(rf"(?i)[*_]*(?:(?:task|step|phase)\s+{_NUMBER}|\d+[a-z]?(?:\\?\.\d*[a-z]?)+)")
-_TICKS = str.maketrans("", "", "✅✓✔\ufe0f")
-_MAY_BE_PLAN = re.compile(
-    r"(?im)^ *#+\s[^\n]{0,40}?(?:(?:task|step|phase)\s|\d[a-z]?\\?\.)|^(?:=|--)|[\]☐☑☒][^\w\n]{0,9}\d|Requirements:"
-)
-"""Spares most lists the search for structure."""
+_MAY_BE_PLAN = re.compile(r"(?im)^[ \t]*#.*(?:task|step|phase|\d[a-z]?\\?\.)|^(?:=|--)|[\]☐☑☒][\s\\*_\ufe0f]*\d")
+"""A task's heading, an underline or a numbered box. Most lists have none, and are spared the search for structure."""
+_NOT_WORDS = re.compile(r"\bT\d{3}[a-z]?\b|\*\*|[✅✓✔\ufe0f]")
+"""spec-kit's numbers, which also occur in sentences, emphasis, and the ticks that people add to a line."""
 
 
 class _Section(NamedTuple):
@@ -110,17 +110,21 @@ def _task_sections(outline: Outline, warnings: list[str]) -> list[_Part]:
             problem = "starts a phase without a checkbox, so the file seems to be a design and not its tasks"
             raise plan_error(empty.start + 1, problem, 'name the file of tasks, give each phase a "- [ ]" item')
         return []
-    parts = []
-    skipped = []
+    parts: list[_Part] = []
+    skipped: dict[str, list[str]] = {}
     for section in sections:
-        if section.level != first.level:
-            continue
-        if section.start >= first.start and (section.boxes or (section.is_task and section.kind == first.kind)):
+        is_task = section.boxes or (section.is_task and section.kind == first.kind)
+        if is_task and section.level == first.level and section.start >= first.start:
             parts.append(_Part(section.start, section.end, section.title))
-        elif section.kind == first.kind == "phase":
-            skipped.append(str(section.start + 1))
-    if skipped:
-        warnings.append(f"the phase at line {named(skipped)} has no checkbox, so it is not a task")
+        elif section.kind == first.kind != "number":
+            is_inside = parts and section.start < parts[-1].end
+            is_title = section.start < first.start < section.end
+            if not is_inside and not is_title:
+                reason = "has no checkbox" if section.level == first.level else "has another level than the tasks"
+                skipped.setdefault(reason, []).append(str(section.start + 1))
+    warnings += [
+        f"the heading at line {named(lines)} {reason}, so it is not a task" for reason, lines in skipped.items()
+    ]
     return parts
 
 
@@ -188,19 +192,16 @@ def _title(outline: Outline, title: str, own: list[int]) -> str:
 
 def _words(outline: Outline, title: str, own: list[int]) -> str:
     """Return a task without its ticks, numbers and layout."""
-    words = [_without_label(title).translate(_TICKS)]
+    words = [_without_label(_without_layout(title))]
     for at in own:
         line = outline.lines[at] or ""
         if at in outline.code:
             words.append(line)
         elif line.strip("-=*_ "):
             content = _without_layout(line)
-            is_item = content != line.lstrip("> \t")  # otherwise only wrapping has put a number first
-            words.append(
-                (_without_label(content) if is_item or content.startswith("**") else content).translate(_TICKS)
-            )
-    text = re.sub(r"\bT\d{3}[a-z]?\b|\*\*", "", "\n".join(words))  # spec-kit's numbers also occur in sentences
-    return unicodedata.normalize("NFC", "".join(text.split()))
+            is_numbered = re.search(r"[#\]]|\*\*", line[: len(line) - len(content) + 2])  # a heading, a box or a label
+            words.append(_without_label(content) if is_numbered else content)
+    return unicodedata.normalize("NFC", "".join(_NOT_WORDS.sub("", "\n".join(words)).split()))
 
 
 def _without_layout(line: str) -> str:

@@ -13,7 +13,7 @@ from fleettrio._util.answers import shorten
 from fleettrio.runs.reading.task_file import Item, Keys, TaskFile, TaskFileError, check_limits
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
 
-__all__ = ("Entry", "Reading", "State", "assemble", "in_sequence", "named", "plan_error", "plan_item")
+__all__ = ("Entry", "Reading", "State", "assemble", "in_sequence", "named", "plan_error", "plan_item", "within_limits")
 
 State = Literal["open", "finished", "postponed"]
 _MOST_NAMED = 5
@@ -79,7 +79,7 @@ def in_sequence(entries: Iterable[Entry]) -> Iterator[Entry]:
 
 def assemble(reading: Reading, *, in_order: bool) -> TaskFile:
     """Return the open tasks of a reading. Raises `TaskFileError`."""
-    nodes = _link(_within_limits(reading.entries))
+    nodes = _link(within_limits(reading.entries))
     order = _sort(nodes)
     if waiting := _postpone_successors(nodes, order):
         reading.warnings.append(f"left out, because what they wait for is deferred or not a task: {named(waiting)}")
@@ -89,10 +89,11 @@ def assemble(reading: Reading, *, in_order: bool) -> TaskFile:
             finished = [at for at in nodes[later].after if nodes[at].entry.state == "finished" and at != earlier]
             nodes[later].after[:] = [*finished, earlier]
     ticked = [node.key for node in nodes if node.entry.state != "open"]
-    return TaskFile(_tasks(nodes, order), ticked, reading.unused, reading.format, reading.warnings)
+    return TaskFile(_tasks(nodes, order), ticked, reading.unused, reading.format, tuple(reading.warnings))
 
 
-def _within_limits(entries: Iterable[Entry]) -> list[Entry]:
+def within_limits(entries: Iterable[Entry]) -> list[Entry]:
+    """Collect entries, and refuse the file at the first one that is past a limit."""
     found = []
     count = 0
     for entry in entries:

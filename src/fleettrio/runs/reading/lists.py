@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from fleettrio.runs.reading.graph import Entry, Reading, named
-from fleettrio.runs.reading.json_values import Record
+from fleettrio.runs.reading.graph import Entry, Reading, named, within_limits
+from fleettrio.runs.reading.json_records import Record
 from fleettrio.runs.reading.outline import MARKER, read_outline
 from fleettrio.runs.reading.task_file import JSON_FORM, Item, TaskFileError, json_text, read_items
 from fleettrio.runs.reading.trackers import without_absent
@@ -35,29 +35,27 @@ def read_marked_list(source: str) -> Reading | None:
     return reading
 
 
-def read_json_list(values: list[object]) -> Reading | None:
-    """Return JSON values as tasks, or None if they are a flat list. Raises `TaskFileError`."""
-    root = values[0] if len(values) == 1 else None
-    if isinstance(root, Record) and "tasks" in root and not json_text(root):  # as `--dry-run` prints it
-        records = root.records("tasks")
-    else:
-        records = [value for value in values if isinstance(value, Record)]
-        if not any(record.get("after") or record.get("blockedBy") for record in records):
-            return None
-        if len(records) < len(values):
-            raise TaskFileError(records[0].line, "starts an object, but other tasks are not objects", JSON_FORM)
-    entries = []
-    for record in records:
-        if not (text := json_text(record)):
-            raise TaskFileError(record.line, "has no valid text or title", JSON_FORM)
-        entries.append(_entry(Item(record.line, text)))
+def read_json_list(records: list[Record]) -> Reading | None:
+    """Return JSON objects as tasks, or None if they are a flat list. Raises `TaskFileError`."""
+    if len(records) == 1 and "tasks" in records[0] and not json_text(records[0]):  # as `--dry-run` prints them
+        records = records[0].records("tasks")
+    elif not any(record.get("after") or _blockers(record) for record in records):
+        return None
+    entries = within_limits(map(_json_entry, records))
     reading = Reading("list", entries)
-    if any(record.get("blockedBy") for record in records):
-        _link_issues(records, entries, reading.warnings)
-    for record, entry in zip(records, entries, strict=False):
-        entry.id = entry.id or record.text("id") or record.text("n")
+    if any(map(_blockers, records)):
+        reading.entries = without_absent(_link_issues(records, entries), reading.warnings)
+    for record, entry in zip(records, entries, strict=True):
         entry.after = [*entry.after, *record.ids("after")]
     return reading
+
+
+def _json_entry(record: Record) -> Entry:
+    if not (text := json_text(record)):
+        raise TaskFileError(record.line, "has no valid text or title", JSON_FORM)
+    entry = _entry(Item(record.line, text))
+    entry.id = record.text("id") or record.text("n")
+    return entry
 
 
 def _entry(item: Item) -> Entry:
@@ -89,8 +87,8 @@ def _marked_entries(items: Iterator[Item], warnings: list[str]) -> Iterator[Entr
         warnings.append(f'"After:" in the task at line {named(unclear)} sets no order, which needs {form}')
 
 
-def _link_issues(records: list[Record], entries: list[Entry], warnings: list[str]) -> None:
-    """Link the issues that `gh` has listed, and add a postponed entry for each open blocker that it has not."""
+def _link_issues(records: list[Record], entries: list[Entry]) -> list[Entry]:
+    """Link the issues that `gh` has listed. Return them, and a postponed entry for each other open blocker."""
     for record, entry in zip(records, entries, strict=True):
         entry.id = _name(record, "number", "id", "n", "url")
     known = {
@@ -111,8 +109,7 @@ def _link_issues(records: list[Record], entries: list[Entry], warnings: list[str
             if state != "closed":
                 after.append(name)
         entry.after = after
-    entries += unlisted.values()
-    without_absent(entries, warnings)
+    return [*entries, *unlisted.values()]
 
 
 def _blockers(record: Record) -> list[Record]:
@@ -121,7 +118,7 @@ def _blockers(record: Record) -> list[Record]:
         return value.records("nodes")
     if isinstance(value, list) and all(isinstance(each, Record) for each in value):
         return value
-    return [record.part({"number": name}) for name in record.ids("blockedBy")]
+    return [Record({"number": name, "id": name}, record.line) for name in record.ids("blockedBy")]
 
 
 def _name(record: Record, *keys: str) -> str:

@@ -111,11 +111,17 @@ def _read_line(outline: Outline, at: int) -> None:
         if (bare := content.rstrip("#")).endswith(" "):
             content = bare.rstrip()
         outline.headings.append(Heading(at, len(heading[1]), content))
-    elif _UNDERLINE.fullmatch(line) and _is_prose(outline, at - 1) and not _is_prose(outline, at - 2):
+    elif _UNDERLINE.fullmatch(line) and _is_underlined(outline, at - 1):
         outline.headings.append(Heading(at - 1, 1 if line[0] == "=" else 2, outline.text(at - 1, at)))
     if box := _BOX.match(content):
         is_open = not box["star"] and (box["mark"] or box["sign"]) not in _TICKS
         outline.boxes.append(Box(at, _indent(line), content[box.end() :], is_open))
+
+
+def _is_underlined(outline: Outline, at: int) -> bool:
+    """Return whether a line above `===` or `---` is a heading. Below a numbered item, `---` is only a rule."""
+    is_numbered = at >= 0 and re.match(r"\d+\. ", outline.lines[at] or "") and outline.lines[at + 1] != "---"
+    return bool(is_numbered or _is_prose(outline, at)) and not _is_prose(outline, at - 1)
 
 
 def _is_prose(outline: Outline, at: int) -> bool:

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import re
+
 from fleettrio.runs.reading.documents import read_document
 from fleettrio.runs.reading.graph import Reading, assemble
-from fleettrio.runs.reading.json_values import read_values
+from fleettrio.runs.reading.json_records import read_records
 from fleettrio.runs.reading.lists import read_flat, read_json_list, read_marked_list
 from fleettrio.runs.reading.task_file import TaskFile, decode_file, is_json, read_list
 from fleettrio.runs.reading.trackers import read_tracker
 
 __all__ = ("read_plan",)
+
+_PLAN_KEYS = re.compile(r'"(?:tasks|issue_type|userStories|passes|after|blockedBy)"\s*:')
+"""Without these, JSON is a flat list, which is refused for its size before it is all parsed."""
 
 
 def read_plan(data: bytes, path: str = "", *, as_list: bool = False, in_order: bool = False) -> TaskFile:
@@ -28,5 +33,5 @@ def read_plan(data: bytes, path: str = "", *, as_list: bool = False, in_order: b
 def _recognise(source: str, path: str) -> Reading | None:
     if not is_json(source):
         return read_document(source, path) or read_marked_list(source)
-    values = read_values(source)
-    return read_tracker(values, path) or read_json_list(values)
+    records = read_records(source) if _PLAN_KEYS.search(source) else []
+    return read_tracker(records, path) or read_json_list(records)

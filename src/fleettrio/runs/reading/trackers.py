@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import math
 import re
 import textwrap
 from collections.abc import Iterator
 
-from fleettrio.runs.reading.graph import Entry, Reading, State, in_sequence, named, plan_error, plan_item
-from fleettrio.runs.reading.json_values import Record
+from fleettrio.runs.reading.graph import Entry, Reading, State, in_sequence, named, plan_error, plan_item, within_limits
+from fleettrio.runs.reading.json_records import Record
 from fleettrio.runs.reading.task_file import Item, as_title
 
 __all__ = ("read_tracker", "without_absent")
@@ -26,21 +25,19 @@ _CONTENT = {
     "testStrategy": "Test strategy",
 }
 """The fields that say what a task is, with their labels. Only these, the title and the subtasks make its key."""
-_BOOKKEEPING = frozenset({"id", "title", "priority", "passes", "status", "dependsOn", "subtasks", "notes", *_CONTENT})
+_KNOWN = frozenset({"id", "title", "priority", "passes", "status", "dependsOn", "subtasks", "notes", *_CONTENT})
 _PROGRESS = re.compile(r"<info added on [^<>]*>.*", re.DOTALL)
 """What Task Master appends to the details while someone works on a task."""
 
 
-def read_tracker(values: list[object], path: str) -> Reading | None:
-    """Return the plan that JSON values are, or None if they have no tracker's keys. Raises `TaskFileError`."""
-    records = [value for value in values if isinstance(value, Record)]
-    if not records or len(records) < len(values):
-        return None
-    if any("issue_type" in record and "id" in record for record in records):
+def read_tracker(records: list[Record], path: str) -> Reading | None:
+    """Return the plan that JSON objects are, or None if they have no tracker's keys. Raises `TaskFileError`."""
+    foreign = [record for record in records if "text" not in record and "body" not in record]
+    if any("issue_type" in record and "id" in record for record in foreign):
         return _beads(records, path)
-    if any("passes" in record for record in records):
+    if any("passes" in record for record in foreign):
         return _ralph(records, "", path)
-    if len(records) > 1:
+    if len(records) != 1 or not foreign:
         return None
     root = records[0]
     for key in root:
@@ -61,9 +58,9 @@ def without_absent(entries: list[Entry], warnings: list[str]) -> list[Entry]:
     return entries
 
 
-def _has_records(parent: object, key: str, fields: set[str]) -> bool:
+def _has_records(parent: Record, key: str, fields: set[str]) -> bool:
     """Return whether `key` is a list in which an object has one of the fields."""
-    value = parent.get(key) if isinstance(parent, Record) else None
+    value = parent.get(key)
     return isinstance(value, list) and any(isinstance(each, Record) and fields & each.keys() for each in value)
 
 
@@ -82,12 +79,12 @@ def _task_master(root: Record, path: str) -> Reading | None:
         reading.warnings.append(f"only the tag master is read, and not {named(others)}")
     records = tag.records("tasks")
     ids = {record.text("id") for record in records}
-    entries = [_entry(record, _state(record), "", path) for record in records]
+    entries = within_limits(_entry(record, _state(record), "", path) for record in records)
     for record, entry in _open(records, entries):
         names = record.ids("dependencies")
         parents = [name.partition(".")[0] for name in names if name not in ids]  # 3.2 is a subtask of 3
         entry.after = [name for name in names if name in ids] + [name for name in parents if name != entry.id]
-    _name_postponed(entries, reading.warnings)
+    _name_postponed(records, reading.warnings)
     reading.entries = without_absent(entries, reading.warnings)
     return reading
 
@@ -95,11 +92,8 @@ def _task_master(root: Record, path: str) -> Reading | None:
 def _beads(records: list[Record], path: str) -> Reading:
     reading = Reading("beads")
     records = [record for record in records if record.get("_type", "issue") == "issue"]
-    entries = [_entry(record, _state(record), "", path) for record in records]
-    _name_postponed(entries, reading.warnings)
-    for record, entry in _open(records, entries):
-        if record.text("issue_type") in ("epic", "agent"):
-            entry.state = "postponed"
+    entries = within_limits(_entry(record, _state_of_bead(record), "", path) for record in records)
+    _name_postponed(records, reading.warnings)
     unordered = []
     for record, entry in _open(records, entries):
         links = record.records("dependencies")
@@ -118,16 +112,19 @@ def _ralph(records: list[Record], context: str, path: str) -> Reading:
     is_declared = any(record.get("dependsOn") is not None for record in records)
     if not is_declared:
         records = sorted(records, key=_priority)
-    entries = []
-    for record in records:
-        if not isinstance(record.get("passes"), bool | None):
-            raise record.invalid("passes", "true or false")
-        extras = [key for key in record if key not in _BOOKKEEPING]  # people add fields of their own to this format
-        entries.append(_entry(record, "finished" if record.get("passes") else "open", context, path, *extras))
+    entries = within_limits(_story(record, context, path) for record in records)
     for record, entry in _open(records, entries):
         entry.after = record.ids("dependsOn")
     reading.entries = without_absent(entries, reading.warnings) if is_declared else in_sequence(entries)
     return reading
+
+
+def _story(record: Record, context: str, path: str) -> Entry:
+    passes = record.get("passes", _state(record) == "finished")
+    if not isinstance(passes, bool | None):
+        raise record.invalid("passes", "true or false")
+    extras = [key for key in record if key not in _KNOWN]  # people add fields of their own to this format
+    return _entry(record, "finished" if passes else "open", context, path, *extras)
 
 
 def _priority(record: Record) -> float:
@@ -142,75 +139,59 @@ def _state(record: Record) -> State:
     return "open" if status in _OPEN else "finished" if status in _FINISHED else "postponed"
 
 
+def _state_of_bead(record: Record) -> State:
+    state = _state(record)
+    return "postponed" if state == "open" and record.text("issue_type") in ("epic", "agent") else state
+
+
 def _open(records: list[Record], entries: list[Entry]) -> Iterator[tuple[Record, Entry]]:
     return ((record, entry) for record, entry in zip(records, entries, strict=True) if entry.state == "open")
 
 
-def _name_postponed(entries: list[Entry], warnings: list[str]) -> None:
-    if names := [entry.id or entry.title for entry in entries if entry.state == "postponed"]:
-        warnings.append(f"left out, because their status is neither open nor finished: {named(names)}")
+def _name_postponed(records: list[Record], warnings: list[str]) -> None:
+    if names := [
+        f"{record.text('id')} ({record.text('status')})" for record in records if _state(record) == "postponed"
+    ]:
+        warnings.append(f"left out, because of their status: {named(names)}")
 
 
 def _entry(record: Record, state: State, context: str, path: str, *extras: str) -> Entry:
-    title = " ".join(record.text("title").split())
-    content = _paragraphs(record, *_CONTENT)
-    subtasks = [*_subtasks(record)]
-
-    words = "".join(_identity(record).split())
+    subtasks = _subtasks(record)
+    fields = (each.prose(key) for each in (record, *subtasks) for key in ("title", *_CONTENT) if key in each)
+    words = "".join("".join(_PROGRESS.sub("", text) for text in fields).split())
     if state != "open":
-        return Entry(Item(record.line, ""), title, words, state, record.text("id"))
-    if not title and not content:
+        return Entry(Item(record.line, ""), "", words, state, record.text("id"))
+    if not (own := _description(record)):
         raise plan_error(record.line, "starts a task without a title or a description", "give it one")
-    listed = "\n".join(
-        f"- [{'x' if is_done else ' '}] {textwrap.indent(text, '  ').lstrip()}" for text, is_done in subtasks
-    )
-    texts = (title, content, listed and f"Subtasks:\n{listed}", _paragraphs(record, *extras, "notes"))
-    text = "\n\n".join(filter(None, texts))
-    return Entry(plan_item(record.line, text, context, path), as_title(text), words, state, record.text("id"))
+    listed = "\n".join(map(_as_item, subtasks))
+    parts = (own, listed and f"Subtasks:\n{listed}", _paragraphs(record, *extras, "notes", "id"))
+    item = plan_item(record.line, "\n\n".join(filter(None, parts)), context, path)
+    return Entry(item, as_title(own), words, state, record.text("id"))
 
 
-def _subtasks(record: Record) -> Iterator[tuple[str, bool]]:
-    """Yield the text of each subtask, and whether it is finished. The title is enough for one that is."""
-    for subtask in _children(record):
-        is_done = _state(subtask) == "finished"
-        details = "" if is_done else _paragraphs(subtask, *_CONTENT)
-        yield f"{subtask.text('title')}\n{details}".strip(), is_done
-
-
-def _children(record: Record) -> list[Record]:
+def _subtasks(record: Record) -> list[Record]:
     value = record.get("subtasks")
     if isinstance(value, list) and all(isinstance(each, str) for each in value):
-        return [record.part({"title": each}) for each in value]
+        return [Record({"title": each}, record.line) for each in value]
     return record.records("subtasks")
 
 
-def _identity(record: Record) -> str:
-    fields = [
-        _PROGRESS.sub("", _field(each, key)) for each in (record, *_children(record)) for key in ("title", *_CONTENT)
-    ]
-    return " ".join(fields)
+def _as_item(subtask: Record) -> str:
+    if _state(subtask) != "open":
+        return f"- [x] {subtask.text('title')} ({subtask.text('status')})"
+    return "- [ ] " + textwrap.indent(_description(subtask), "  ").lstrip()
+
+
+def _description(record: Record) -> str:
+    title = " ".join(record.text("title").split())
+    return f"{title}\n\n{_paragraphs(record, *_CONTENT)}".strip()
 
 
 def _paragraphs(record: Record, *keys: str) -> str:
     paragraphs = []
     for key in keys:
-        if text := _field(record, key):
-            label = _CONTENT.get(key, key.capitalize())
-            paragraphs.append(f"{label}:\n{text}" if label else text)
+        if text := record.prose(key):
+            label = _CONTENT.get(key, key[:1].upper() + key[1:])
+            gap = "\n" if "\n" in text or text.startswith("- ") else " "
+            paragraphs.append(f"{label}:{gap}{text}" if label else text)
     return "\n\n".join(paragraphs)
-
-
-def _field(record: Record, key: str) -> str:
-    """Return a field of any type as text."""
-    value = record.get(key)
-    if isinstance(value, list):
-        text = "\n".join(f"- {_as_text(each)}" for each in value)
-    else:
-        text = "" if value is None else _as_text(value)
-    if re.search(r"[\0\ud800-\udfff]", key + text):
-        raise record.invalid(key, "valid text")
-    return text
-
-
-def _as_text(value: object) -> str:
-    return value.replace("\r\n", "\n").strip() if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
