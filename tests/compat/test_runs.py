@@ -46,7 +46,10 @@ def test_run_on_a_released_host_is_updated_and_continues_after_its_upgrade(fleet
     repo = new_project(tmp_path)
     hang = f"touch {tmp_path}/began; until test -e {tmp_path}/upgraded; do sleep 0.2; done"
     tasks = ["DO: touch a", f"DO: {hang}; touch b", "DO: touch c"]
-    started = run(alpha, repo, tasks, "--on", "beta", "--check", CHECK)
+    assert run(alpha, repo, tasks, "--on", "beta", "--in-order").code == FAILED
+    assert run_plan(alpha, repo, "--on", "beta").code == FAILED
+    assert not list(beta.paths.state_dir.glob("projects/*"))
+    started = run(alpha, repo, tasks, "--on", "beta", "--check", CHECK, "--no-settle")
     assert started.code == 0, started.err
     assert run(alpha, repo, tasks, "--on", "beta", "--warm").code == FAILED
     assert another_list(alpha, repo, "beta").code == FAILED
@@ -55,6 +58,8 @@ def test_run_on_a_released_host_is_updated_and_continues_after_its_upgrade(fleet
     code, report = review(alpha, repo)
     assert (code, changed(repo, "main", report["tasks"][0]["branch"])) == (WAITING, ["a"])
     restart_with(beta, alpha.env.get("PYTHONPATH", ""))
+    assert run(alpha, repo, tasks, "--on", "beta", "--in-order").code == FAILED
+    assert run(alpha, repo, tasks, "--on", "beta").code == 0
     (tmp_path / "upgraded").touch()
     code, report = review(alpha, repo, "--wait")
     assert (code, [task["state"] for task in report["tasks"]]) == (0, ["passed"] * 3)
@@ -77,6 +82,11 @@ def test_a_released_laptop_starts_updates_and_reviews_a_run(fleet, tmp_path):
     code, report = review(beta, repo, "--wait")
     assert (code, [task["state"] for task in report["tasks"]]) == (0, ["passed"])
     assert changed(repo, "main", "run/tasks/all") == ["a"]
+
+
+def run_plan(host, repo, *options):
+    plan = b"## Task 1: A\n\n- [ ] DO: touch a\n\n## Task 2: B\n\n- [ ] DO: touch b\n"
+    return host.cli("run", "-", "--with", "scripted", *options, given=plan, cwd=repo.folder)
 
 
 def another_list(host, repo, far):

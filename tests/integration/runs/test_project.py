@@ -95,6 +95,20 @@ def test_the_caller_is_told_what_a_run_does_otherwise(source):
     assert count(["rules"]) == 2
 
 
+def test_only_a_plan_needs_to_be_committed(source):
+    def counts(file=source / "plan.md"):
+        with opened(source) as repo:
+            requests = (msgspec.structs.replace(request_of(repo), format=each) for each in ("list", "steps"))
+            return [len([*notes(repo, request, file, has_untracked=True)]) for request in requests]
+
+    sh(source, "echo one > plan.md")
+    assert counts() == [0, 1]
+    sh(source, "git add plan.md; git commit -qm plan")
+    assert (counts(), counts(source.parent / "plan.md")) == ([0, 0], [0, 1])
+    sh(source, "echo two >> plan.md")
+    assert counts() == [0, 1]
+
+
 def test_a_checkout_has_the_remote_and_cannot_push_to_it(tmp_path, source):
     sh(source, "git branch topic; git commit -q --allow-empty -m ahead; git clone -q --bare . ../origin.git")
     sh(tmp_path, "git clone -q -b topic origin.git clone")
