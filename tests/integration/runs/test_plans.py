@@ -77,7 +77,7 @@ def test_a_join_gets_the_conflicts_of_all_its_predecessors(night):
 
 
 def test_a_step_may_leave_the_check_failing_for_a_later_one(night):
-    script = ("touch test", ":", ":", ":", ":", "touch code", "touch x")
+    script = ("touch test", ":", ":", ":", ":", "touch code", "touch x", "touch y", "test -e code && touch z")
     run = night(*script, tasks=5, after=CHAIN | {5: [1, 4]}, check=f"echo red; {TESTS_FIRST}")
     view = run.finish()
     assert [(task.state, task.combined, task.blocked_by) for task in view.tasks] == [
@@ -89,6 +89,9 @@ def test_a_step_may_leave_the_check_failing_for_a_later_one(night):
     ]
     assert (view.summary.combined.check, "\nred" in run.prompts[2]) == ("passed", True)
     assert run.update(rerun_failed=True).repeated == []
+    edits.follow_up(run.store, 1, "Go on.", "")
+    run.update()
+    assert run.finish().summary.exit_code == 0
 
 
 def test_a_last_step_that_changes_nothing_does_not_hide_a_failing_check(night):

@@ -27,8 +27,10 @@ def changing_tasks(store: RunStore) -> Iterator[Run]:
         for n in spoiled:
             with store.editing(n) as task:
                 if follow_ups.shed_unwanted_work(task, graph):
-                    follow_ups.resume(task, graph)
-                    task.state = "cancelled" if run.is_stopped or task.is_erased else task.state
+                    if run.is_stopped or task.is_erased:
+                        task.state = "cancelled"
+                    else:
+                        follow_ups.resume(task, graph)
         for node, state, blocked_by in (store.graph() if spoiled else graph).unstarted():
             if (node.state, node.blocked_by) != (state, blocked_by):
                 with store.editing(node.n) as task:

@@ -54,16 +54,8 @@ def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: 
         problem = f"a follow-up needs a text, and those of a task can have {MAX_TEXT} characters in all"
         raise RunError("usage", problem, "say briefly what to change", USAGE)
     store.forget_verdicts()
-    if successors := [node.n for node in graph.descendants(task.n) if _has_built(graph, node)]:
-        task = Task(
-            n=next_number(store, 1),
-            key=_FOLLOW_UP + key,
-            title=shorten(f"Follow-up to task {task.n}: {task.title}", 200),
-            text=task.text,
-            after=graph.furthest(successors),
-            continues=task.n,
-            earlier_answer=task.answer or "",
-        )
+    if successors := [node for node in graph.descendants(task.n) if _has_built(graph, node)]:
+        task = _later_task(store, graph, task, successors, key)
     else:
         follow_ups.shed_unwanted_work(task, graph)
         follow_ups.resume(task, graph)
@@ -71,6 +63,24 @@ def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: 
     task.follow_ups[key] = text
     store.put(task)
     return task.n
+
+
+def _later_task(store: RunStore, graph: Graph, step: Task, successors: list[Node], key: str) -> Task:
+    """Return a task that comes after the successors of a step. What that step blocks waits for it."""
+    number = next_number(store, 1)
+    for node in (node for node in graph if step.n in node.blocked_by and step.n in node.after):
+        with store.editing(node.n) as blocked:
+            blocked.after.append(number)
+    combinable = [node for node in successors if node.combined not in follow_ups.LEFT_OUT] or successors
+    return Task(
+        n=number,
+        key=_FOLLOW_UP + key,
+        title=shorten(f"Follow-up to task {step.n}: {step.title}", 200),
+        text=step.text,
+        after=graph.furthest([node.n for node in combinable]),
+        continues=step.n,
+        earlier_answer=step.answer or "",
+    )
 
 
 def _has_built(graph: Graph, node: Node) -> bool:

@@ -54,7 +54,7 @@ def add_tasks(store: RunStore, request: RunRequest) -> list[int]:
                 awaited[item.key].update(each for each in after if not graph.builds_on(n, each))
             elif after != graph[n].after:
                 with store.editing(n) as task:
-                    task.after = after
+                    task.after = after + [each for each in task.after if graph[each].continues in after]
     return added
 
 
@@ -102,10 +102,10 @@ def _update_tasks(store: RunStore, run: Run, request: RunRequest, result: Starte
     texts = {item.key: item.text for item in request.tasks}
     listed = {*texts, *request.ticked}
     graph = store.graph()
-    for task in store.tasks():
-        if task.continues and store.task(task.continues).key in listed:
-            listed.add(task.key)
-            texts[task.key] = task.text
+    for node in graph:  # a follow-up stays as long as its step does
+        if node.continues and graph[node.continues].key in listed:
+            listed.add(node.key)
+            texts[node.key] = store.task(node.n).text
     for task in store.tasks():
         if task.key in texts:
             is_carried = task.is_left_failing and any(map(_carries, graph.descendants(task.n)))

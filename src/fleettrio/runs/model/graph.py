@@ -23,6 +23,7 @@ class Node(msgspec.Struct, kw_only=True):
     state: str
     after: list[int] = []
     blocked_by: list[int] = []
+    continues: int = 0
     commit: str = ""
     contains: dict[int, str] = {}
     combined: str | None = None
