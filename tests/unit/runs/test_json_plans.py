@@ -122,12 +122,13 @@ def test_a_task_has_all_that_its_record_says():
         ({"status": "deferred"}, False),
         ({"id": 7, "dependencies": [2], "priority": "low"}, False),
         ({"subtasks": [task(1, status="done", details="how\n<info added on today>\nIt works.")]}, False),
-        ({"description": "why not"}, True),
+        ({"description": "- [x] cafe\u0301\r\n"}, False),
+        ({"description": "- [ ] tea"}, True),
         ({"subtasks": [task(1, details="how else")]}, True),
     ],
 )
 def test_only_an_edit_changes_a_key(change, is_edit):
-    record = task(1, description="why", subtasks=[task(1, details="how")])
+    record = task(1, description="- [ ] café", subtasks=[task(1, details="how")])
     before, after = (keys(read(inside("tasks", each, task(2)))) for each in (record, record | change))
     assert (before != after) == is_edit
 

@@ -179,6 +179,7 @@ def test_a_plan_reads_the_same_however_it_is_saved(data):
         (STEPS, " 2.", " 12.", 0),
         (STEPS, "[ ]* 2.2", "[x] 2.2", 0),
         (STEPS, "Write it", "Write that", 1),
+        (TWO.format("```\n- [ ] a\n```"), "[ ]", "[x]", 0),
         (TWO.format("- 1.5 seconds"), "1.5", "2.5", 1),
         ("- A\n- B\n- C\n  After: 1", "After: 1", "- **After:** 1, 2", 0),
         ("- A\n- B\n  After: 1", "\n  After: 1", "", 0),

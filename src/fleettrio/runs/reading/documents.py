@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import bisect
 import re
-import unicodedata
 from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from fleettrio.runs.reading.graph import Entry, Reading, in_sequence, named, plan_error, plan_item
+from fleettrio.runs.reading.graph import Entry, Reading, in_sequence, named, plan_error, plan_item, words_of
 from fleettrio.runs.reading.outline import BOX, MARKER, Box, Outline, read_outline
 from fleettrio.runs.reading.task_file import Item, as_title
 
@@ -201,7 +200,7 @@ def _words(outline: Outline, title: str, own: list[int]) -> str:
             content = _without_layout(line)
             is_numbered = re.search(r"[#\]]|\*\*", line[: len(line) - len(content) + 2])  # a heading, a box or a label
             words.append(_without_label(content) if is_numbered else content)
-    return unicodedata.normalize("NFC", "".join(_NOT_WORDS.sub("", "\n".join(words)).split()))
+    return words_of(_NOT_WORDS.sub("", "\n".join(words)))
 
 
 def _without_layout(line: str) -> str:

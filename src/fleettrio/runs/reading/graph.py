@@ -5,6 +5,8 @@ from __future__ import annotations
 import graphlib
 import heapq
 import itertools
+import re
+import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
@@ -13,7 +15,18 @@ from fleettrio._util.answers import shorten
 from fleettrio.runs.reading.task_file import Item, Keys, TaskFile, TaskFileError, check_limits
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
 
-__all__ = ("Entry", "Reading", "State", "assemble", "in_sequence", "named", "plan_error", "plan_item", "within_limits")
+__all__ = (
+    "Entry",
+    "Reading",
+    "State",
+    "assemble",
+    "in_sequence",
+    "named",
+    "plan_error",
+    "plan_item",
+    "within_limits",
+    "words_of",
+)
 
 State = Literal["open", "finished", "postponed"]
 _MOST_NAMED = 5
@@ -61,6 +74,11 @@ def plan_item(line: int, text: str, context: str, path: str) -> Item:
     if len(context) > max(room, 0) + len(mark):
         context = context[: max(room, 0)] + mark
     return Item(line, text, (place + context).strip())
+
+
+def words_of(text: str) -> str:
+    """Return a text without the differences that wrapping, encoding and ticking make."""
+    return unicodedata.normalize("NFC", "".join(re.sub(r"(?<=[-*+] )\[[ xX~-]\]", "", text).split()))
 
 
 def named(names: Sequence[str]) -> str:

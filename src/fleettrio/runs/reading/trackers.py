@@ -7,7 +7,17 @@ import re
 import textwrap
 from collections.abc import Iterator
 
-from fleettrio.runs.reading.graph import Entry, Reading, State, in_sequence, named, plan_error, plan_item, within_limits
+from fleettrio.runs.reading.graph import (
+    Entry,
+    Reading,
+    State,
+    in_sequence,
+    named,
+    plan_error,
+    plan_item,
+    within_limits,
+    words_of,
+)
 from fleettrio.runs.reading.json_records import Record
 from fleettrio.runs.reading.task_file import Item, as_title
 
@@ -158,7 +168,7 @@ def _name_postponed(records: list[Record], warnings: list[str]) -> None:
 def _entry(record: Record, state: State, context: str, path: str, *extras: str) -> Entry:
     subtasks = _subtasks(record)
     fields = (each.prose(key) for each in (record, *subtasks) for key in ("title", *_CONTENT) if key in each)
-    words = "".join("".join(_PROGRESS.sub("", text) for text in fields).split())
+    words = words_of("\n".join(_PROGRESS.sub("", text) for text in fields))
     if state != "open":
         return Entry(Item(record.line, ""), "", words, state, record.text("id"))
     if not (own := _description(record)):
