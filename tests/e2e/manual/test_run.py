@@ -17,18 +17,23 @@ git add .; git commit -qm first
 UV = """
 [ "$1" = sync ] && exec mkdir -p .venv
 [ -e lexer.py ] && echo FAILED lexer.py && exit 1
+[ -e writer.py -a ! -e export.toml ] && echo FAILED writer.py && exit 1
 test -d .venv -a -f .env
 """
 MODEL = """
-import os, sys
+import os, re, sys
 WORK = {
-    "Keep both changes.": "echo both > parser.py",
+    "Leave the old test as it was.": "echo old > test_printer.py",
+    "This task is finished, but": "printf 'parser\\ncache\\n' > parser.py",
     "Fix the parser.": "echo parser > parser.py",
     "Fix the printer.": "echo new | tee printer.py > test_printer.py",
     "Fix the lexer.": "echo lexer > lexer.py",
     "Fix the cache.": "echo cache > parser.py",
+    "Define the export format.": "echo format > format.py",
+    "Write exports to the bucket.": "cp format.py writer.py",
+    "Add the export command.": "cp writer.py command.py",
 }
-prompt = sys.stdin.read()
+prompt = re.sub(r"(?m)^\\d+\\. .*", "", sys.stdin.read())  # the titles of the other tasks
 os.system(next((command for text, command in WORK.items() if text in prompt), "true"))
 print("Fixed.")
 """
@@ -50,7 +55,9 @@ def test_the_guide_ends_with_merged_work():
         laptop.env["START"] = "shop"
         run_page(PAGE, machines)
         merged = {path.name: path.read_text() for path in laptop.home.glob("shop/*.py")}
-        assert merged == {"parser.py": "both\n", "printer.py": "new\n", "test_printer.py": "new\n"}
+        assert merged == {"parser.py": "parser\ncache\n", "printer.py": "new\n", "test_printer.py": "old\n"} | {
+            f"{name}.py": "format\n" for name in ("format", "writer", "command")
+        }
 
 
 def test_the_readme_shows_the_commands_and_output_of_the_guide():

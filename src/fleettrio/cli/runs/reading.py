@@ -78,7 +78,8 @@ def print_tasks(found: TaskFile, *, as_json: bool) -> None:
         return
     for n, task, after in rows:
         print_quoted(f"task {n}" + f", after {', '.join(map(str, after))}" * bool(after), task.text)
-    echo(f"{describe_reading(found)}; nothing was sent")
+    echo(describe_reading(found))
+    echo("nothing was sent")
 
 
 def _predecessors(found: TaskFile) -> list[list[int]]:
