@@ -47,6 +47,7 @@ def test_a_night_without_the_laptop_ends_with_checked_code(fleet, tmp_path):
         ("touch stashed; git stash -u", "failed", None, None),
         ("git stash pop; git merge mine", "no-change", None, None),
         ("touch needs-helper build/helper", "check-failed", None, ["needs-helper"]),
+        ("echo z > shared MERGE: grep -x '[xz]' shared | sort -o shared", "passed", "yes", ["shared"]),
     ]
     tasks = [f"Task {n}. DO: echo {n} >> {tmp_path}/ran; {case[0]}" for n, case in enumerate(cases, 1)]
     check = f"test -e .env -a -d build && {CHECK} && test ! -e needs-helper -o -e build/helper"
@@ -65,7 +66,10 @@ def test_a_night_without_the_laptop_ends_with_checked_code(fleet, tmp_path):
     code, report = review(laptop, repo)
     assert (code, report["finished"], report["combined"]["check"]) == (FAILED, True, "passed")
     assert outcomes(report) == [case[1:3] for case in cases]
-    assert [task["branch"] and changed(repo, base, task["branch"]) for task in report["tasks"]] == [c[3] for c in cases]
+    *unsettled, settled = report["tasks"]
+    assert [task["n"] for task in report["tasks"] if task["settled"]] == [settled["n"]]
+    changes = [task["branch"] and changed(repo, base, task["branch"]) for task in unsettled]
+    assert [*changes, changed(repo, settled["origin"], settled["branch"])] == [case[3] for case in cases]
     assert sorted(map(int, (tmp_path / "ran").read_text().split())) == sorted([5, *range(1, len(cases) + 1)])
     assert [changed(repo, base, ref) for ref in report["tasks"][4]["kept"]] == [["half"]]
     assert report["tasks"][10]["reason"] == "unclean"
@@ -75,6 +79,7 @@ def test_a_night_without_the_laptop_ends_with_checked_code(fleet, tmp_path):
     wait_until("its agents have gone", lambda: {agent.name for agent in box.status().fleet.agents} == {"human"})
     repo.git("merge", "run/tasks/all")
     assert changed(repo, base, "main") == ["a", "b", "c", "e", "f", "left", "shared"]
+    assert repo.git("show", "main:shared") == "x\nz"
     subprocess.run(["sh", "-c", CHECK], cwd=repo.folder, check=True)
 
 
