@@ -134,7 +134,8 @@ class RandomNight:
                 self._finish()
         self.outcomes = self.settlements = {"pass": 1}
         self.note("from now on, every agent succeeds")
-        self._act("rerun")
+        if self._act("rerun") == "built-on":  # a follow-up has revived a removed step, and others have built on it
+            return
         self._finish()
         for n in self.store.numbers("check-failed"):  # a rerun skips a red step that a successor has made pass
             if any(n in task.blocked_by for task in self.store.tasks()):
@@ -197,6 +198,7 @@ class RandomNight:
         return starting.start(self.paths.runs_dir, self.repo.folder, request, profiles, "box")
 
     def _act(self, action="", n=0):
+        """Give one command, by default a random one. Return the reason if it is refused."""
         action = action or self._choose(self.actions)
         n = n or self.random.choice(self.store.numbers())
         before = self._records()
@@ -222,7 +224,9 @@ class RandomNight:
         except RunError as error:
             self.note(f"refused: {error.reason}: {error}")
             assert self._records() == before, "a refused command has changed the run"
+            return error.reason
         self.checker.observe()
+        return ""
 
     def _records(self):
         with self.store.transaction(writes=False):
