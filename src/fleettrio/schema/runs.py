@@ -211,6 +211,8 @@ class StartedRun(msgspec.Struct, kw_only=True):
     """The listed tasks that stay cancelled. The last four are numbers of tasks."""
     continues: str = ""
     """The name of the run whose remaining tasks a new run has taken over."""
+    unmerged: list[int] = []
+    """The tasks of that run that succeeded, but whose work the new base lacks."""
 
 
 class ListRuns(msgspec.Struct, forbid_unknown_fields=True):
@@ -342,6 +344,8 @@ class RunTask(msgspec.Struct, kw_only=True):
     """The commit from which its changes are measured."""
     settled: bool = False
     """Whether an agent has merged it with other tasks, because it conflicted or broke the check."""
+    resolved: list[str] = []
+    """The files whose conflicts its agent has resolved: in a settlement, a follow-up, or the merge of predecessors."""
     conflicts: list[str] = []
     """If `combined` is `conflict`, the files that conflict."""
     conflicts_with: list[int] = []
@@ -414,7 +418,7 @@ class TaskDetail(msgspec.Struct, kw_only=True):
     settlement: str = ""
     """The answer of its last settlement, even one that failed."""
     merge_changes: str = ""
-    """If it is `settled`, what the agent changed in the merge, as a patch."""
+    """If it is `settled` or has `resolved` a conflict, what the agent changed in the merge, as a patch."""
 
 
 class TaskDiff(msgspec.Struct):

@@ -21,10 +21,12 @@ UV = """
 test -d .venv -a -f .env
 """
 MODEL = """
-import os, re, sys
-WORK = {
+import os, sys
+LATER = {
     "Leave the old test as it was.": "echo old > test_printer.py",
-    "This task is finished, but": "printf 'parser\\ncache\\n' > parser.py",
+    "This task is finished, but": "(echo parser; echo cache) > parser.py",
+}
+WORK = {
     "Fix the parser.": "echo parser > parser.py",
     "Fix the printer.": "echo new | tee printer.py > test_printer.py",
     "Fix the lexer.": "echo lexer > lexer.py",
@@ -33,8 +35,10 @@ WORK = {
     "Write exports to the bucket.": "cp format.py writer.py",
     "Add the export command.": "cp writer.py command.py",
 }
-prompt = re.sub(r"(?m)^\\d+\\. .*", "", sys.stdin.read())  # the titles of the other tasks
-os.system(next((command for text, command in WORK.items() if text in prompt), "true"))
+prompt = sys.stdin.read()
+own = prompt.partition("Do only your own task")[0]
+commands = [LATER[text] for text in LATER if text in prompt] + [WORK[text] for text in WORK if text in own]
+os.system(commands[0] if commands else "true")
 print("Fixed.")
 """
 

@@ -112,7 +112,7 @@ def test_a_step_that_only_undoes_another_is_not_taken_for_merged(project):
     project.run("a b:a")
     project.finish("ab", a="touch kept shim", b="rm shim")
     project.sh("git merge -q --squash a; save")
-    project.run("a b:a")
+    assert project.run("a b:a").unmerged == [2]
     assert project.plan() == "b"
 
 
@@ -124,6 +124,7 @@ def test_later_rounds_repeat_nothing(project):
         task.dropped_by = "review"
     project.sh("git merge -q all")
     assert project.run(plan, source="other/file") == "head-moved"
+    assert project.run(f"{plan} new:dropped") == "dropped-step"
     second = project.run(plan)
     assert project.plan() == "b late:b c:late d:c"
     again = project.run(plan)

@@ -73,6 +73,7 @@ def test_a_join_gets_the_conflicts_of_all_its_predecessors(night):
     assert [task.combined for task in view.tasks] == ["yes"] * 4
     assert sh(run.store.folder / "repo.git", f"git show {view.summary.combined.commit}:log").split() == [*"abc"]
     assert (run.store.task(4).files, run.task(4).kept) == (["d", "log"], [])
+    assert (run.task(4).resolved, "-=======" in views.detail(run.store, 4).merge_changes) == (["log"], True)
     assert run.task(4).origin in views.refs(run.store).values()
 
 
@@ -101,10 +102,13 @@ def test_a_last_step_that_changes_nothing_does_not_hide_a_failing_check(night):
     assert (view.summary.combined.commit, view.summary.exit_code) == (None, FAILED)
 
 
-def test_a_plan_can_create_the_project(night):
-    run = night("echo : > setup", "touch b", tasks=2, after={2: [1]}, setup="sh setup", check="true", base_check=False)
+def test_a_plan_can_create_the_project_in_any_of_its_steps(night):
+    run = night(
+        "touch a", ":", "echo : > setup", "touch c", after=CHAIN, setup="sh setup", check="true", base_check=False
+    )
     view = run.finish()
-    assert ([task.state for task in view.tasks], view.summary.exit_code, len(view.warnings)) == (["passed"] * 2, 0, 1)
+    assert [task.state for task in view.tasks] == ["check-failed", "passed", "passed"]
+    assert (view.summary.exit_code, len(view.warnings)) == (0, 1)
 
 
 @pytest.mark.parametrize(
@@ -163,4 +167,20 @@ def test_a_follow_up_without_a_branch_builds_on_the_combined_work_and_outlives_a
     edits.follow_up(run.store, 2, "Build on it.", "")
     assert [task.combined for task in run.finish().tasks] == ["yes", "yes"]
     edits.drop(run.store, 1)
+    assert [task.combined for task in run.finish().tasks] == ["dropped", "yes"]
+
+
+def test_a_failed_step_that_is_ticked_is_skipped_but_its_predecessors_are_not(night):
+    run = night("touch a", FAILS, "test -e a && touch c", after=CHAIN)
+    run.finish()
+    first, second, last = run.request.tasks
+    run.update(tasks=[last], ticked=[first.key, second.key])
+    assert [(task.after, task.combined) for task in run.finish().tasks] == [([], "yes"), ([1], "dropped"), ([1], "yes")]
+
+
+def test_a_step_that_returns_without_its_predecessor_is_done_again(night):
+    run = night("touch a", "touch b", "test ! -e a && touch b", tasks=2, after={2: [1]})
+    run.finish()
+    run.update(tasks=[])
+    run.update(tasks=[msgspec.structs.replace(run.request.tasks[1], after=[])])
     assert [task.combined for task in run.finish().tasks] == ["dropped", "yes"]

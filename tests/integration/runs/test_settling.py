@@ -78,7 +78,7 @@ def test_a_follow_up_of_a_settled_task_is_done_again_if_the_other_task_is_droppe
 
 
 def test_a_stop_ends_the_settlements_and_keeps_the_results(night, monkeypatch):
-    run = night("echo 1 > log", "echo 2 > log", "echo 3 > log", tasks=3)
+    run = night("echo 1 > log", "echo 2 > log", "echo 3 > log", KEEP_BOTH, KEEP_BOTH, tasks=3)
     queue = runner.queue_settlement
     monkeypatch.setattr(runner, "queue_settlement", lambda store: queue(store) and edits.stop(store))
     view = run.finish()
@@ -86,3 +86,6 @@ def test_a_stop_ends_the_settlements_and_keeps_the_results(night, monkeypatch):
         ("unchecked", combined) for combined in ("yes", "conflict", "conflict")
     ]
     assert (view.summary.state, len(run.prompts)) == ("finished", 3)
+    monkeypatch.setattr(runner, "queue_settlement", queue)
+    run.update(rerun_failed=True)
+    assert log_of(run) == ([1, 2, 3], 0)

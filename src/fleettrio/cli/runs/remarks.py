@@ -45,8 +45,8 @@ def remarks_of(task: RunTask) -> Iterator[str]:
         yield task.combined
     if task.reason not in (*_ROUTINE, task.combined):
         yield task.reason
-    if task.settled:
-        yield "settled"
+    if task.combined != "dropped" and (task.settled or task.resolved):
+        yield "settled" if task.settled else "resolved conflicts"
     yield from (_NOTES[note][0] for note in _notes_of(task))
     if "flaky" in task.notes:
         yield "flaky"
@@ -58,7 +58,7 @@ def remarks_of(task: RunTask) -> Iterator[str]:
         yield f"{len(task.denied)} denied"
     if task.questions:
         yield counted(len(task.questions), "question")
-    if any(not ref.rpartition("/")[2].startswith("build-output") for ref in task.kept):
+    if any(not ref.rpartition("/")[2].startswith(("build-output", "undone")) for ref in task.kept):
         yield "work kept"
 
 

@@ -164,8 +164,9 @@ def run(
     on, in a clean checkout and a new conversation. The command returns once the host can continue alone.
     `fleettrio review` fetches the results, and `fleettrio stop run:NAME` cancels the rest.
 
-    Run it again after editing FILE to add and drop tasks. Nothing is repeated, and omitted options keep their values.
-    After you have merged a part of the results, it starts a new run with the rest.
+    Run it again after editing FILE to add and drop tasks. Nothing is repeated, and omitted options keep their values,
+    but --as-list and --in-order must be given again. After you have merged a part of the results, it starts a new run
+    with the rest.
 
     Set-up and checks run code that agents wrote, with the account's full rights unless the profile has a sandbox.
     """

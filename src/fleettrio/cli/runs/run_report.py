@@ -35,6 +35,8 @@ def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
         print(f"to wait for the rest: {command_line('review', *option, '--wait')}")
     if failure and (blocked := [task.n for task in view.tasks if failure.n in task.blocked_by]):
         print(f"task {failure.n} blocks {task_list(blocked, 40)}")
+    if failure and (red := _failing_since(view, failure)) is not failure:
+        print(f"the check has been failing since task {red.n}")
     if first := failure or next((task for task in view.tasks if run.state == "finished" and _needs_look(task)), None):
         print(f"to look at a task: {command_line('review', str(first.n), *option)}")
     _print_findings(view.tasks, conflict_of, option)
@@ -83,6 +85,14 @@ def _first_failure(view: RunView) -> RunTask | None:
     return min(failed, key=lambda task: "left-failing" in task.notes, default=None)
 
 
+def _failing_since(view: RunView, task: RunTask) -> RunTask:
+    """Return the first of the steps that have left the check failing up to this one."""
+    red = {each.n: each for each in view.tasks if "left-failing" in each.notes}
+    while earlier := next((red.pop(n) for n in task.after if n in red), None):
+        task = earlier
+    return task
+
+
 def _needs_look(task: RunTask) -> bool:
     return task.state != "blocked" and task.combined != "dropped" and (any(remarks_of(task)) or not task.combined)
 
@@ -107,6 +117,7 @@ def _print_combined(view: RunView, option: tuple[str, ...], *, is_merged: bool) 
 
 def _doubt(task: RunTask) -> str:
     doubts = doubts_of(task)
+    doubts += ["resolved conflicts between tasks"] * bool(task.resolved and not task.settled)
     doubts += ["leaves a tracked file out of date"] * bool(task.stale_files)
     doubts += ["adds a large file"] * bool(task.large_files)
     return " and ".join(doubts)

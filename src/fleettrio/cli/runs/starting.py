@@ -15,7 +15,7 @@ from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.output import advise, warn
 from fleettrio.cli.runs.questions import Questions
 from fleettrio.cli.runs.session import Session
-from fleettrio.cli.runs.view import counted, status_of
+from fleettrio.cli.runs.view import counted, status_of, task_list
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.host.updates import nothing_to_do
 from fleettrio.runs.laptop.fetching import read_run
@@ -30,7 +30,7 @@ _REFUSALS = {
         "set-up failed on your HEAD",
         (
             "correct --setup; it runs in each new checkout, with only the ignored files that .worktreeinclude names; "
-            "if it starts containers, stop them with --teardown"
+            "if it starts containers, stop them with --teardown; if the tasks create the project, add --no-base-check"
         ),
     ),
     "check-failed": (
@@ -109,6 +109,11 @@ def _warnings(started: StartedRun, view: RunView, prepared: PreparedRun) -> Iter
     for agent in view.agents:
         if agent.state == "left-out":
             yield f"{agent.name} ({agent.profile}) is left out: {agent.detail}"
+    if started.unmerged:
+        yield (
+            f"your HEAD lacks the finished work of {task_list(started.unmerged)} of the run {started.continues}; "
+            f"listed items are done again, but follow-ups are not; see `fleettrio review --name {started.continues}`"
+        )
     if started.cancelled:
         numbers = ", ".join(map(str, started.cancelled))
         remedy = "--rerun-failed repeats them or, if they were dropped, `fleettrio review N --again TEXT`"

@@ -38,7 +38,8 @@ def print_task(detail: TaskDetail, view: RunView) -> None:
         suffix += f", with {counted(len(attempt.problems), 'repair')}" * bool(attempt.problems)
         echo(f"{kind} at {format_time(attempt.started_at)} by {attempt.agent}{suffix}: {result}", indent="  ")
     print_quoted("answer of the settlement", detail.settlement)
-    print_quoted("what the settlement changed in the merge", detail.merge_changes)
+    print_quoted("files whose conflicts its agent resolved", "\n".join(task.resolved))
+    print_quoted("what its agent changed in the merge", detail.merge_changes)
     print_quoted("set-up output" if task.reason == "setup-error" else "check output", detail.output)
     for text in task.denied:
         print_quoted("denied request", text)
@@ -67,7 +68,7 @@ def _print_relations(task: RunTask, view: RunView) -> None:
     if conflict := conflict_of(task):
         echo(f"it {conflict}", indent="  ")
     if "left-failing" in task.notes:
-        until = "a later step fixed that" if task.combined == "yes" else "it is combined once a later step passes"
+        until = "a later step fixed that" if task.combined == "yes" else "no later step has fixed that"
         echo(f"its agent left the check failing; {until}", indent="  ")
     print_quoted("builds on", _describe(view, task.after))
     print_quoted("blocked by", _describe(view, task.blocked_by))

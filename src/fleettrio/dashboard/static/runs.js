@@ -60,7 +60,7 @@ const remarks = (task) => [...new Set([
   task.blocked_by.length && `blocked by ${taskList(task.blocked_by)}`,
   task.combined === "conflict" && conflict(task),
   LEFT_OUT.get(task.combined),
-  task.settled && "settled by an agent",
+  task.settled ? "settled by an agent" : task.resolved.length > 0 && "resolved conflicts",
   task.tests_changed.length && `changed ${count(task.tests_changed.length, "test file")}`,
   ...task.notes.map((note) => NOTES.get(note)),
   isFixedLater(task) && "fixed by a later step",
@@ -103,7 +103,7 @@ function overview({ summary: run, options, agents, detail, tasks, warnings, look
   const isPlan = tasks.some((task) => task.after.length);
   const cause = tasks.find((task) => task.n === lookFirst);
   const blocked = tasks.filter((task) => task.blocked_by.includes(lookFirst)).map((task) => task.n);
-  const settled = tasks.filter((task) => task.settled && task.combined === "yes").map((task) => task.n);
+  const settled = tasks.filter((task) => (task.settled || task.resolved.length) && task.combined === "yes").map((task) => task.n);
   const canMerge = run.state === "finished" && branch && check !== "failed";
   return [
     h("article", { class: "card", "data-key": "summary" },
@@ -158,7 +158,8 @@ const taskDetails = ({ task, text, follow_ups: followUps, history, output, files
   card("answer", "Answer", verbatim(task.answer)),
   card("conflicts", "Files that conflict", verbatim(task.conflicts.join("\n"))),
   card("settlement", "Answer of the settlement", verbatim(settlement)),
-  card("merge", "What the settlement changed in the merge", mergeChanges && coloured(mergeChanges)),
+  card("resolved", "Files whose conflicts the agent resolved", verbatim(task.resolved.join("\n"))),
+  card("merge", "What the agent changed in the merge", mergeChanges && coloured(mergeChanges)),
   card("output", "Check output", verbatim(output)),
   card("denied", "Denied requests", task.denied.length && task.denied.map(verbatim)),
   card("questions", "Questions that the agent had to decide itself", task.questions.length && task.questions.map(verbatim)),

@@ -8,10 +8,10 @@ import msgspec
 
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.updates import NEW_RUN
-from fleettrio.runs.model.records import SUCCEEDED, RunError
+from fleettrio.runs.model.records import SUCCEEDED, Run, RunError
 from fleettrio.schema.runs import RunRequest
 
-__all__ = ("done_before", "merged_tasks", "without")
+__all__ = ("done_before", "dropped_before", "merged_tasks", "unmerged_tasks", "without")
 
 
 def merged_tasks(store: RunStore, merged: Collection[str]) -> set[int]:
@@ -52,15 +52,32 @@ def done_before(store: RunStore, request: RunRequest, *, is_same_list: bool) -> 
     return sorted(done)
 
 
-def without(request: RunRequest, keys: Collection[str]) -> RunRequest:
-    """Tick the items with these keys. What builds on one of them then builds on its predecessors."""
-    omitted = set(keys)
+def unmerged_tasks(store: RunStore, merged: Collection[str]) -> list[int]:
+    """Return the tasks that succeeded, and whose work is not in the commits `merged`."""
+    done = merged_tasks(store, merged)
+    return [task.n for task in store.tasks(*SUCCEEDED) if task.n not in done and not task.dropped_by]
+
+
+def dropped_before(store: RunStore, merged: Collection[str]) -> list[str]:
+    """Return the keys that a new run omits although its base lacks their work."""
+    done = merged_tasks(store, merged)
+    dropped = (node.key for node in store.graph() if node.dropped_by == "review" and node.n not in done)
+    return sorted({*store.run().dropped_before, *dropped})
+
+
+def without(request: RunRequest, run: Run) -> RunRequest:
+    """Tick the items that a run omits. What builds on one of them then builds on its predecessors."""
+    omitted = set(run.done_before)
+    dropped = {task.key: task.title for task in request.tasks if task.key in run.dropped_before}
     inherited: dict[str, list[str]] = {}
     tasks = []
     for task in request.tasks:
         after = [*dict.fromkeys(each for key in task.after for each in inherited.get(key, [key]))]
         if task.key in omitted:
             inherited[task.key] = after
+        elif missing := next((dropped[key] for key in task.after if key in dropped), None):
+            text = f"{task.title!r} builds on {missing!r}, which was dropped from an earlier run"
+            raise RunError("dropped-step", text, "remove or tick the dropped step, or reword it to have it done again")
         else:
             tasks.append(msgspec.structs.replace(task, after=after))
     return msgspec.structs.replace(request, tasks=tasks, ticked=[*request.ticked, *inherited])

@@ -54,7 +54,7 @@ def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: 
         problem = f"a follow-up needs a text, and those of a task can have {MAX_TEXT} characters in all"
         raise RunError("usage", problem, "say briefly what to change", USAGE)
     store.forget_verdicts()
-    if successors := [node for node in graph.descendants(task.n) if _has_built(graph, node)]:
+    if successors := graph.builders(task.n):
         task = _later_task(store, graph, task, successors, key)
     else:
         follow_ups.shed_unwanted_work(task, graph)
@@ -81,12 +81,6 @@ def _later_task(store: RunStore, graph: Graph, step: Task, successors: list[Node
         continues=step.n,
         earlier_answer=step.answer or "",
     )
-
-
-def _has_built(graph: Graph, node: Node) -> bool:
-    """Return whether a task has used the work of its predecessors, and its own may be combined."""
-    has_begun = node.state in (*SUCCEEDED, "no-change", "working", "checking") or node.is_settling
-    return has_begun and not graph.has_unwanted_work(node.contains)
 
 
 def next_number(store: RunStore, count: int) -> int:
@@ -161,7 +155,7 @@ def _changing(store: RunStore) -> Iterator[Run]:
 def reopen(store: RunStore, run: Run) -> None:
     """Have the runner combine the tasks again. A task whose settlement succeeded may need another after the edit."""
     for node in store.graph():
-        if node.settled_for and node.combined == "yes":
+        if node.settled_for and node.combined not in follow_ups.LEFT_OUT:
             with store.editing(node.n) as task:
                 task.settled_for = []
     run.is_stopped = False

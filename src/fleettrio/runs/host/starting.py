@@ -12,12 +12,13 @@ from typing import NamedTuple
 from fleettrio._util.files import make_folder, remove_tree, sync_folder
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.continuing import done_before, without
+from fleettrio.runs.host.continuing import done_before, dropped_before, unmerged_tasks, without
 from fleettrio.runs.host.edits import stop
+from fleettrio.runs.host.linking import add_tasks
 from fleettrio.runs.host.ownership import Listing, other_origin, refusal
 from fleettrio.runs.host.readings import check_not_repeated, format_of, other_reading
 from fleettrio.runs.host.store import RunStore, stored_runs
-from fleettrio.runs.host.updates import add_tasks, extra_options, update
+from fleettrio.runs.host.updates import extra_options, update
 from fleettrio.runs.host.upkeep import damage_of
 from fleettrio.runs.model.records import Run, RunError
 from fleettrio.schema.runs import (
@@ -45,7 +46,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         stop(RunStore(runs_dir / run.id))
         runs.remove(run)
     if earlier := run_to_update(runs_dir, request, host):
-        return update(RunStore(runs_dir / earlier.id), without(request, earlier.done_before))
+        return update(RunStore(runs_dir / earlier.id), without(request, earlier))
     if not request.tasks:
         raise RunError("no-tasks", "the file has no open task", "write each task as an item of a list", USAGE)
     found = _namesakes(runs_dir, request, host)
@@ -53,7 +54,6 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
     was_accepted = any(format_of(each.run) == format_of(request) != "list" for each in found)
     if request.list_name and not (request.new or was_accepted):
         _check_other_readings(runs_dir, runs, request)
-    rest = without(request, done)
     taken = {name.casefold() for name in (*request.taken, *(run.name for run in runs))}
     names = (request.name + f"-{number}" * (number > 1) for number in itertools.count(1))
     run_id = secrets.token_hex(8)
@@ -75,9 +75,12 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         format=request.format,
         in_order=request.in_order,
         done_before=done,
+        dropped_before=dropped_before(found[0].store, request.merged) if done else [],
     )
-    started = _create(runs_dir, source, rest, run)
-    started.continues = found[0].run.name if done else ""
+    started = _create(runs_dir, source, without(request, run), run)
+    if done:
+        started.continues = found[0].run.name
+        started.unmerged = unmerged_tasks(found[0].store, request.merged)
     return started
 
 

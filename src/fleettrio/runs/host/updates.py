@@ -6,19 +6,19 @@ import msgspec
 
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.consequences import changing_tasks
-from fleettrio.runs.host.edits import NEW_RUN, is_being_cancelled, leave_out, next_number, reopen
+from fleettrio.runs.host.edits import NEW_RUN, is_being_cancelled, leave_out, reopen
+from fleettrio.runs.host.linking import add_tasks, has_used_order
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import states
 from fleettrio.runs.model.graph import Graph, Node
-from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, RunError, Task
+from fleettrio.runs.model.records import UNFINISHED, UNSTARTED, Run, RunError, Task
 from fleettrio.schema.runs import (
     ExtraOptions,
     RunRequest,
     StartedRun,
 )
 
-__all__ = ("NEW_RUN", "add_tasks", "extra_options", "nothing_to_do", "update")
+__all__ = ("NEW_RUN", "extra_options", "nothing_to_do", "update")
 
 
 def extra_options(stored: ExtraOptions, request: RunRequest) -> ExtraOptions:
@@ -31,40 +31,6 @@ def extra_options(stored: ExtraOptions, request: RunRequest) -> ExtraOptions:
         return msgspec.convert(values | request.extra, ExtraOptions)
     except msgspec.ValidationError as error:
         raise RunError("usage", f"an option of the run is invalid: {error}", "correct it", USAGE) from None
-
-
-def add_tasks(store: RunStore, request: RunRequest) -> list[int]:
-    """Add the new items, and give the file's order to the tasks that have not used an earlier one."""
-    with changing_tasks(store):
-        graph = store.graph()
-        numbers = {node.key: node.n for node in graph}
-        ticked = set(request.ticked)
-        # What a successor of each item waits for. A ticked item that failed has been done by hand.
-        awaited = {node.key: {node.n} for node in graph if node.key in ticked and not _has_failed(node)}
-        first = next_number(store, sum(item.key not in numbers for item in request.tasks))
-        added: list[int] = []
-        for item in request.tasks:
-            after = sorted({n for key in item.after for n in awaited.get(key, ())})
-            n = numbers.get(item.key, first + len(added))
-            awaited[item.key] = {n}
-            if n >= first:
-                added.append(n)
-                store.put(Task(n=n, key=item.key, title=item.title, text=item.text, after=after))
-            elif _has_used_order(graph, graph[n]):  # so its successors take on its new predecessors
-                awaited[item.key].update(each for each in after if not graph.builds_on(n, each))
-            elif after != graph[n].after:
-                with store.editing(n) as task:
-                    task.after = after + [each for each in task.after if graph[each].continues in after]
-    return added
-
-
-def _has_failed(node: Node) -> bool:
-    return node.state in ("failed", "check-failed", "cancelled", "blocked") and not node.is_left_failing
-
-
-def _has_used_order(graph: Graph, node: Node) -> bool:
-    has_work = bool(node.commit) and not any(graph[n].dropped_by for n in node.contains)
-    return has_work or node.state in (*SUCCEEDED, "no-change", "working", "checking")
 
 
 def update(store: RunStore, request: RunRequest) -> StartedRun:
@@ -90,7 +56,8 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         result.added += add_tasks(store, request)
         if not (result.added or result.dropped or result.repeated):  # a new order alone may have freed them
             result.added = sorted(set(blocked).intersection(store.numbers(*UNFINISHED)))
-        if result.added or result.dropped or result.repeated or run.extra.settle > settled:
+        may_settle = run.extra.settle and (not settled or (run.is_stopped and request.rerun_failed))
+        if result.added or result.dropped or result.repeated or may_settle:
             reopen(store, run)
         elif any(not store.task(n).dropped_by for n in result.cancelled):
             raise nothing_to_do(run.name)
@@ -102,13 +69,16 @@ def _update_tasks(store: RunStore, run: Run, request: RunRequest, result: Starte
     texts = {item.key: item.text for item in request.tasks}
     listed = {*texts, *request.ticked}
     graph = store.graph()
+    ordered = {n for node in graph if node.after for n in (node.n, *node.after)}
+    # A step that failed and is ticked has been done by hand, and must no longer block the others.
+    listed -= {node.key for node in map(graph.__getitem__, ordered) if node.key not in texts and _has_failed(node)}
     for node in graph:  # a follow-up stays as long as its step does
         if node.continues and graph[node.continues].key in listed:
             listed.add(node.key)
             texts[node.key] = store.task(node.n).text
     for task in store.tasks():
         if task.key in texts:
-            is_carried = task.is_left_failing and any(map(_carries, graph.descendants(task.n)))
+            is_carried = task.is_left_failing and any(node.state != "no-change" for node in graph.builders(task.n))
             _update_task(task, texts[task.key], result, rerun_failed=request.rerun_failed and not is_carried)
             store.put(task)
         elif task.key not in listed and not task.dropped_by:
@@ -118,14 +88,13 @@ def _update_tasks(store: RunStore, run: Run, request: RunRequest, result: Starte
             result.dropped.append(task.n)
 
 
-def _carries(node: Node) -> bool:
-    """Return whether a task has made the check pass that a predecessor left failing, or is trying to."""
-    return node.state in (*SUCCEEDED, "working", "checking") or node.is_settling
+def _has_failed(node: Node) -> bool:
+    return node.state in ("failed", "check-failed", "cancelled", "blocked") and not node.is_left_failing
 
 
 def _check_removal(graph: Graph, task: Task, listed: set[str]) -> None:
     for node in graph.descendants(task.n):
-        if node.key in listed and _has_used_order(graph, node):
+        if node.key in listed and has_used_order(graph, node):
             problem = f"the file changes or removes task {task.n}, {task.title!r}, on which task {node.n} has built"
             hint = f"restore its words, and use `fleettrio review {task.n}` with --again TEXT or --drop; or {NEW_RUN}"
             raise RunError("built-on", problem, hint)

@@ -155,7 +155,7 @@ def _worst_blocker(store: RunStore) -> int:
 
 def detail(store: RunStore, n: int) -> TaskDetail:
     task = store.task(n)
-    has_merge = task.is_settled and task.commit and task.unresolved
+    has_merge = (task.is_settled or task.resolved) and task.commit and task.unresolved
     return TaskDetail(
         task=_row(store.run(), task),
         text=task.text,
@@ -208,6 +208,7 @@ def _row(run: Run, task: Task) -> RunTask:
         blocked_by=task.blocked_by,
         origin=task.origin if task.commit else None,
         settled=task.is_settled,
+        resolved=task.resolved if task.commit else [],
         conflicts=task.conflicts if task.combined == "conflict" else [],
         conflicts_with=task.conflicts_with if task.combined == "conflict" else [],
     )

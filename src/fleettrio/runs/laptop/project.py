@@ -60,8 +60,8 @@ def notes(repo: ScratchRepository, request: RunRequest, file: Path | None, *, ha
         yield f"warning: uncommitted changes stay behind: {name_list(others)}"
     if file and request.format not in ("", "list") and (name in changed or not is_in_head(repo, file)):
         yield (
-            "warning: this version of the plan is not committed, so its neighbours stay behind unless they are; "
-            "agents get its tasks, and can read only what HEAD has"
+            "warning: this version of the plan is not committed; agents get its tasks, but uncommitted files beside "
+            "it, such as its design, stay behind"
         )
     if request.folder:
         yield f"the project is all of {repo.tree}; agents, set-up and checks start in {request.folder}"

@@ -11,7 +11,7 @@ from fleettrio.runs.model.graph import Graph
 from fleettrio.runs.model.prompts import problem_of
 from fleettrio.runs.model.records import SUCCEEDED, Task
 
-__all__ = ("LEFT_OUT", "begin_settlement", "end_settlement", "resume", "shed_unwanted_work")
+__all__ = ("LEFT_OUT", "begin_settlement", "end_settlement", "forget_unwanted_start", "resume", "shed_unwanted_work")
 
 LEFT_OUT = ("conflict", "breaks-check")
 
@@ -23,11 +23,16 @@ def resume(task: Task, graph: Graph) -> None:
     task.start = task.commit
     if task.combined in LEFT_OUT:
         task.needs_merge = task.combined
-    if any(graph[n].dropped_by or not graph[n].commit for n in task.contains):
-        task.start = ""  # its commit has work that is no longer wanted
+    forget_unwanted_start(task, graph)
     failure = task.reason if task.state == "failed" else ""
     states.requeue(task)
     task.earlier_failure = failure
+
+
+def forget_unwanted_start(task: Task, graph: Graph) -> None:
+    """Have a task start afresh if its commit has work that was dropped or undone."""
+    if any(graph[n].dropped_by or not graph[n].commit for n in task.contains):
+        task.start = ""
 
 
 def begin_settlement(task: Task, graph: Graph) -> None:
@@ -48,7 +53,7 @@ def end_settlement(task: Task) -> None:
         task.answer = earlier.answer
         return
     if task.state == "cancelled":  # it has not had its chance
-        task.settled_for.pop()
+        del task.settled_for[-1:]
     task.restore("settlement")
     task.combined = "dropped" if task.dropped_by else earlier.combined
 

@@ -71,6 +71,12 @@ class Graph:
         """Return all that builds on a task, and is not dropped."""
         return [node for node in self if self.builds_on(node.n, n) and not node.dropped_by]
 
+    def builders(self, n: int) -> list[Node]:
+        """Return the tasks that have built on a task, or are doing so, and whose own work may be combined."""
+        begun = (*SUCCEEDED, "no-change", "working", "checking")
+        nodes = (node for node in self.descendants(n) if node.state in begun or node.is_settling)
+        return [node for node in nodes if not self.has_unwanted_work(node.contains)]
+
     def furthest(self, numbers: Collection[int]) -> list[int]:
         """Return those on which none of the others builds."""
         behind = self._behind(numbers)
@@ -106,7 +112,7 @@ class Graph:
             if state in UNSTARTED and not node.is_settling:
                 state = "blocked" if blockers else "waiting" if must_wait else "queued"
                 yield node, state, sorted(blockers)
-            if state in UNFINISHED or (state == "no-change" and must_wait):
+            if state in UNFINISHED or (must_wait and (state == "no-change" or node.is_left_failing)):
                 awaited.add(node.n)
             is_usable = (state in SUCCEEDED or node.is_left_failing) and not self.has_unwanted_work(node.contains)
             if node.dropped_by or not (is_usable or state in (*UNFINISHED, "blocked", "no-change")):

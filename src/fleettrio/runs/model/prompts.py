@@ -42,7 +42,8 @@ _RULES = (
 )
 _MERGE = (
     "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work. "
-    "Editing the files is enough: you need not stage them, or conclude the merge."
+    "Editing the files is enough: you need not stage them, or conclude the merge. A conflicting file without markers "
+    "is binary, or one side has deleted it: compare it in HEAD and MERGE_HEAD, and edit, delete or `touch` it."
 )
 _STEP = (
     "This task is one step of a plan. Leave the plan's file alone, and do not tick its boxes. "
@@ -54,8 +55,8 @@ _SETTLE = (
 )
 _REPAIR = "Fix the cause without weakening the tests, or say why you cannot."
 _MAY_STAY = (
-    " If this step is meant to leave the check failing, as when it adds tests that a later step makes pass, "
-    "say so and change nothing."
+    " If this step is meant to leave that failing, as when it adds tests that a later step makes pass, say so and "
+    f"change nothing. If it is not, and you cannot fix it, {_FAILURE}, or else later steps will build on the fault."
 )
 _PROBLEMS = {
     "check-failed": "The check failed in a separate checkout of your work, which lacks the ignored files that you made",
@@ -84,36 +85,41 @@ class Briefing(NamedTuple):
     conflicts: Sequence[str] | None = None
     """The files that conflict, or None if no merge is in progress."""
     is_step: bool = False
+    has_successors: bool = False
 
 
 def first_prompt(task: Task, run: Run, briefing: Briefing) -> str:
     parts = [task.text, *_neighbours(task, briefing), *_history(task)]
     if briefing.conflicts is not None:
         parts.append(_MERGE + _listed(" These files conflict:", briefing.conflicts))
-    if briefing.merged:
-        parts.append(f"Your files have the work of these other tasks: {', '.join(map(str, briefing.merged))}.")
     parts += [_STEP] * briefing.is_step
     parts.append(_RULES)
+    if run.done_before:
+        parts.append("The file also has tasks that are not listed here, because they are done or were dropped.")
     if run.base_lacks_setup:
         parts.append(f"Before the check, this set-up must succeed in a fresh checkout:\n{run.options.setup}")
     if run.options.check:
-        parts.append(f"Your work counts only if this check passes:\n{run.options.check}")
-    return "\n\n".join(parts)
+        unless = "Unless a later step is meant to make it pass, your" if briefing.has_successors else "Your"
+        parts.append(f"{unless} work counts only if this check passes:\n{run.options.check}")
+    return "\n\n".join(filter(None, parts))
 
 
 def _neighbours(task: Task, briefing: Briefing) -> Iterator[str]:
-    nearest = sorted(briefing.titles.keys() - {task.n}, key=lambda n: abs(n - task.n))
-    numbers = sorted(nearest[:_MAX_NAMES]) + nearest[_MAX_NAMES:]
-    titles = [f"{n}. {shorten(briefing.titles[n], _MAX_TITLE)}" for n in numbers]
-    if titles:
-        yield _listed(f"Do only your own task, which is number {task.n}. The other tasks are not yours:", titles)
+    """Name tasks by their titles, since a plan has numbers of its own."""
+
+    def title(n: int) -> str:
+        return shorten(briefing.titles[n], _MAX_TITLE)
+
+    nearest = sorted(briefing.titles.keys() - {task.n, task.continues}, key=lambda n: abs(n - task.n))
+    others = [f"- {title(n)}" for n in (*sorted(nearest[:_MAX_NAMES]), *nearest[_MAX_NAMES:])]
+    yield _listed("Do only your own task, which is the one above. These are the other tasks:", others)
+    yield _listed("Your files have the work of these tasks:", [f"- {title(n)}" for n in briefing.merged])
     predecessors = briefing.predecessors[:_MAX_NAMES]
     for each in predecessors:
-        answer = _end(each.answer, _MAX_ANSWERS // max(len(predecessors), 4))
-        yield f"Your files have the work of task {each.n}, on which yours builds. Its answer was:\n{answer or '(none)'}"
+        answer = _end(each.answer, _MAX_ANSWERS // max(len(predecessors), 4)) or "(none)"
+        yield f"Your task builds on this one, whose work is in your files: {title(each.n)}\nIts answer was:\n{answer}"
         if each.failing_output is not None:
-            output = _end(each.failing_output, _MAX_OUTPUT)
-            yield f"Task {each.n} has left the check failing, with this output:\n{output}"
+            yield f"That task has left the check failing, with this output:\n{_end(each.failing_output, _MAX_OUTPUT)}"
 
 
 def _history(task: Task) -> Iterator[str]:
@@ -123,7 +129,7 @@ def _history(task: Task) -> Iterator[str]:
         opening = _SETTLE if task.is_settling else f"This task was attempted before. {done}."
         answer = fit_answer(task.earlier_answer.encode(), _MAX_ANSWERS).decode()
         yield f"{opening} Its answer was:\n{answer or '(none)'}"
-        yield from filter(None, [task.earlier_problem])
+        yield task.earlier_problem
         last = [] if task.is_settling else [follow_ups.pop()]
         yield from (f"An earlier follow-up:\n{text}" for text in follow_ups)
         yield from (f"Now do this:\n{text}" for text in last)
@@ -161,5 +167,4 @@ def stale_prompt(files: list[str]) -> str:
 
 
 def repair_prompt(outcome: str, output: str, *, may_stay: bool = False) -> str:
-    exception = _MAY_STAY * (may_stay and outcome == "check-failed")
-    return f"{_PROBLEMS[outcome]}. {_REPAIR}{exception}\n\n{output}"
+    return f"{_PROBLEMS[outcome]}. {_REPAIR}{_MAY_STAY * may_stay}\n\n{output}"

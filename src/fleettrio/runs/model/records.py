@@ -112,6 +112,8 @@ class Result(msgspec.Struct, kw_only=True):
     """The commits of all other tasks whose work it has."""
     unresolved: str = ""
     """The last merge as its agent found it, with any conflict markers."""
+    resolved: list[str] = []
+    """The files that had a conflict in any of its merges."""
     is_join: bool = False
     """Whether that merge was one of its predecessors, and so is not its own work."""
     commit: str = ""
@@ -278,6 +280,8 @@ class Run(msgspec.Struct, kw_only=True):
     """The last two are as in `RunRequest`."""
     done_before: list[str] = []
     """The keys of the items that it omits, because they were merged or dropped in the runs that it continues."""
+    dropped_before: list[str] = []
+    """Those of them that were dropped."""
     is_stopped: bool = False
     """Whether the operator's last command was a stop, after which no settlement starts."""
 

@@ -172,16 +172,23 @@ def answered(task: Task, commit: str, unclean: str, *, has_changes: bool, has_ch
 def checked(task: Task, findings: Findings) -> None:
     """Take the step that follows a check."""
     attempt = task.attempt
-    is_unrepaired = attempt.problems[-1:] == ["check-failed"] and attempt.findings.commit == findings.commit
+    is_unrepaired = attempt.problems[-1:] == [findings.outcome] and attempt.findings.commit == findings.commit
     attempt.findings = findings
     if task.is_cancelled:
         conclude(task, "cancelled")
-    elif is_unrepaired and attempt.may_leave_failing and findings.outcome == "check-failed":
+    elif is_unrepaired and _may_stay(attempt, findings.outcome):
         end(task, "left-failing", "")
     elif findings.outcome == "passed" and not attempt.has_changes:
         end(task, "no-change", "")
     elif not (findings.stale and _remind(task, "stale-files", stale_prompt(findings.stale))):
         conclude(task, findings.outcome)
+
+
+def _may_stay(attempt: Attempt, outcome: str) -> bool:
+    """Return whether a later step may be meant to cure a failure. That of set-up only if it has yet to work."""
+    return attempt.may_leave_failing and (
+        outcome == "check-failed" or (outcome == "setup-error" and attempt.is_unproven)
+    )
 
 
 def _remind(task: Task, subject: str, prompt: str) -> bool:
@@ -219,7 +226,7 @@ def _continue_or_end(task: Task, outcome: str, detail: str) -> None:
     has_model = attempt.step != "prepare" and attempt.has_agent
     if rule.is_repairable and has_model and len(attempt.problems) < MAX_REPAIRS:
         attempt.problems.append(outcome)
-        tell(task, repair_prompt(outcome, detail or task.output, may_stay=attempt.may_leave_failing))
+        tell(task, repair_prompt(outcome, detail or task.output, may_stay=_may_stay(attempt, outcome)))
     elif rule.is_continued and attempt.was_refused and attempt.continuations < MAX_CONTINUATIONS:
         attempt.continuations += 1
         tell(task, CONTINUE)

@@ -19,7 +19,7 @@ from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_disk_full
 from fleettrio.runs.host.views import bounded
-from fleettrio.runs.model import states
+from fleettrio.runs.model import follow_ups, states
 from fleettrio.runs.model.prompts import Briefing, first_prompt
 from fleettrio.runs.model.records import Attempt, Findings, RunError, Step, Task, now_ms
 from fleettrio.runs.runner.agents import Agent, AgentError, Progress
@@ -137,6 +137,8 @@ class Slot:
             if task := next(untried, None) or next(others, None):
                 availability.report(self.name)
                 self._lacked_space = False
+                if task.start and not task.is_settling:  # what it contains may have changed while it waited
+                    follow_ups.forget_unwanted_start(task, self._store.graph())
                 states.begin(task, Attempt(agent=self.name, profile=self.profile, started_at=now_ms()))
                 self._store.put(task)
         return task
@@ -183,7 +185,7 @@ class Slot:
             return self._conclude(task.n, obstacle.reason, obstacle.detail)
         processes = self.agent.processes()
         with self._store.editing(task.n) as stored:
-            start.apply(stored, run.base, unresolved)
+            start.apply(stored, run.base, unresolved, briefing.conflicts or ())
             prompt = first_prompt(stored, run, briefing)
             stored.attempt.boot = boot_id()
             stored.attempt.processes = processes

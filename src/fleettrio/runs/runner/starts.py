@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from fleettrio.runs.git.checkout import Checkout
 from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.prompts import Briefing, Predecessor
 from fleettrio.runs.model.records import SUCCEEDED, Earlier, Result, Task
@@ -37,18 +39,20 @@ class Start(NamedTuple):
         commit, conflicts = checkout.merge_in_progress() if self.merges else ("", None)
         return commit, self.briefing._replace(conflicts=conflicts)
 
-    def apply(self, task: Task, base: str, unresolved: str) -> None:
-        """Record it, once the agent's files are ready. `unresolved` is the result of `merge_in`."""
+    def apply(self, task: Task, base: str, unresolved: str, conflicts: Sequence[str]) -> None:
+        """Record it, with the results of `merge_in`, once the agent's files are ready."""
         if not task.start:
             if task.contains:  # the record of what that commit contains is about to be replaced
                 task.keep("replaced", task.commit)
                 task.commit = ""
             task.is_settled = False
+            task.resolved = []
             task.earlier = [Earlier()] * self.has_others  # so that it starts again if one of them is dropped
         if self.merges or not task.start:
             task.merge = self.floor if self.floor != base else ""
             task.unresolved = unresolved
             task.is_join = bool(self.merges and not task.start)
+        task.resolved = bounded(sorted({*task.resolved, *conflicts}))
         task.contains = self.contains
         task.needs_merge = ""
         task.attempt.is_unproven = self.is_unproven
@@ -82,10 +86,11 @@ def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
     proven = {result.commit for result in sources.values() if result.state in SUCCEEDED}
     proven |= {run.base} if run.options.base_check else set()
     briefing = Briefing(
-        titles={node.n: node.title for node in graph if not node.dropped_by},
+        titles={node.n: node.title for node in graph if not node.dropped_by or node.n in task.after},
         predecessors=predecessors,
         merged=[part.n for part, _ in chain],
         is_step=is_step,
+        has_successors=has_successors,
     )
     is_unproven = is_step and floor not in proven
     return Start(task.start or floor, merges, floor, contains, is_unproven, has_successors, bool(chain), briefing)
@@ -108,7 +113,8 @@ def _others(repository: Repository, base: str, graph: Graph, task: Task, *, is_s
     if not task.start:
         parts = parts_of(graph) if task.follow_ups and not is_step else []
         return [part for part in parts if part.combined in ("yes", None)]
-    parts = [part for part in parts_of(graph) if part.combined == "yes"] if task.needs_merge else []
+    combined = (node for node in graph if node.combined == "yes" and node.state in SUCCEEDED)  # some may contain it
+    parts = [node for node in combined if task.needs_merge and not graph.has_unwanted_work(node.contains)]
     if task.needs_merge != "conflict":
         return parts
     # Only those that change the same files, so that dropping another does not affect it.

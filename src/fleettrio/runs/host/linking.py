@@ -1,0 +1,73 @@
+"""Give a run the tasks and the order of a version of its file. Functions block, and raise `RunError`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from fleettrio.runs.host.consequences import changing_tasks
+from fleettrio.runs.host.edits import next_number
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.model import follow_ups, states
+from fleettrio.runs.model.graph import Graph, Node
+from fleettrio.runs.model.records import SUCCEEDED, Task
+from fleettrio.schema.runs import RunRequest
+
+__all__ = ("add_tasks", "has_used_order")
+
+
+def add_tasks(store: RunStore, request: RunRequest) -> list[int]:
+    """Add the new items, and give the file's order to the tasks that have not used an earlier one."""
+    with changing_tasks(store):
+        _restart_orphans(store, {item.key for item in request.tasks})
+        graph = store.graph()
+        numbers = {node.key: node.n for node in graph}
+        awaited = _bypass(store, graph, set(request.ticked))
+        first = next_number(store, sum(item.key not in numbers for item in request.tasks))
+        added: list[int] = []
+        for item in request.tasks:
+            after = sorted({n for key in item.after for n in awaited.get(key, ())})
+            n = numbers.get(item.key, first + len(added))
+            awaited[item.key] = {n}
+            if n >= first:
+                added.append(n)
+                store.put(Task(n=n, key=item.key, title=item.title, text=item.text, after=after))
+            elif has_used_order(graph, graph[n]):  # so its successors take on its new predecessors
+                awaited[item.key].update(each for each in after if not graph.builds_on(n, each))
+            else:
+                _relink(store, n, after + [each for each in graph[n].after if graph[each].continues in after])
+    return added
+
+
+def has_used_order(graph: Graph, node: Node) -> bool:
+    has_work = bool(node.commit) and not any(graph[n].dropped_by for n in node.contains)
+    return has_work or node.state in (*SUCCEEDED, "no-change", "working", "checking")
+
+
+def _restart_orphans(store: RunStore, keys: Collection[str]) -> None:
+    """Start an item afresh if it has returned to the file without a step on which its work builds."""
+    graph = store.graph()
+    gone = {node.n for node in graph if node.dropped_by == "file"}
+    for node in graph:
+        if node.key in keys and node.contains.keys() & gone and not (node.dropped_by or node.is_erased):
+            with store.editing(node.n) as task:
+                if any(graph.builds_on(node.n, n) for n in gone):
+                    follow_ups.forget_unwanted_start(task, graph)
+                    if task.state in SUCCEEDED or task.is_left_failing:
+                        states.requeue(task)
+
+
+def _bypass(store: RunStore, graph: Graph, ticked: Collection[str]) -> dict[str, set[int]]:
+    """Link past the steps that the file has dropped. Return what each ticked key stands for."""
+    standing: dict[int, set[int]] = {}
+    for node in graph:
+        after = {each for n in node.after for each in standing[n]}
+        standing[node.n] = after if node.dropped_by == "file" else {node.n}
+        if after != set(node.after) and not (node.dropped_by or has_used_order(graph, node)):
+            _relink(store, node.n, sorted(after))
+    return {node.key: standing[node.n] for node in graph if node.key in ticked}
+
+
+def _relink(store: RunStore, n: int, after: list[int]) -> None:
+    if (task := store.task(n)).after != after:
+        task.after = after
+        store.put(task)
