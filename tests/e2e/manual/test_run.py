@@ -25,6 +25,7 @@ import os, sys
 LATER = {
     "Leave the old test as it was.": "echo old > test_printer.py",
     "This task is finished, but": "(echo parser; echo cache) > parser.py",
+    "FAILED writer.py": "echo >> writer.py",
 }
 WORK = {
     "Fix the parser.": "echo parser > parser.py",

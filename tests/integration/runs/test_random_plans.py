@@ -103,6 +103,8 @@ class Checker:
         self.planned_tasks |= listed
         returned = self.removed & opened
         self.removed = (self.removed - opened) | (self.planned_tasks - listed)
+        failed = (n for n in done_by_hand if self.tasks[n].state in (*BAD, "blocked"))
+        self.removed.update(n for n in failed if self.store.task(n).dropped_by)  # an update may drop those too
         for n in (n for n in returned if self.behind(n) & self.removed):  # its work rests on a step that is gone
             self.facts[n].has_passed = False
         self.ever["cancelled"] |= self.removed
