@@ -1,4 +1,4 @@
-"""What the commands of runs have in common when they print one. Its text is untrusted, and passes the sanitiser."""
+"""Shared output of the commands for runs. A run's text is untrusted, and passes the sanitiser."""
 
 from __future__ import annotations
 

@@ -76,7 +76,7 @@ class Predecessor(NamedTuple):
 
 
 class Briefing(NamedTuple):
-    """What a model is told about the other tasks."""
+    """The facts about other tasks for a prompt."""
 
     titles: Mapping[int, str] = {}
     predecessors: Sequence[Predecessor] = ()
