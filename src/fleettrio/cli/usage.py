@@ -20,7 +20,7 @@ FIRST_COMMANDS = {
     "peek": "Show an agent's current task, queue, output and open dialog",
     "dashboard": "Watch and control the fleet in a web browser",
     "connect": "Add a machine that you can reach with ssh",
-    "run": "Turn a list of tasks into checked branches",
+    "run": "Turn a plan or a list of tasks into checked branches",
     "review": "Fetch a run's branches, and show what needs a look",
     "stop": "Stop agents and delete their inboxes",
     "doctor": "Diagnose problems and suggest fixes",
