@@ -94,22 +94,13 @@ class Repository:
         """Return a commit that has both, or None if they conflict."""
         if self._git.contains(ours, theirs):
             return ours
-        make_folder(self._folder / "indexes")
-        with tempfile.TemporaryDirectory(dir=self._folder / "indexes") as scratch:
-            drivers = self._merge_attributes(Path(scratch), ours, theirs)
-            tree = ""
-            if not drivers:  # `merge-tree` overlooks attributes
-                with contextlib.suppress(GitError):  # it also needs git 2.38
-                    tree = self._git("merge-tree", "--write-tree", ours, theirs)
-            tree = tree or self._merge_in_worktree(Path(scratch, "tree"), ours, theirs, drivers)[0]
+        tree, _ = self._merge_trees(ours, theirs)
         return self.objects.commit(tree, [ours, theirs], message) if tree else None
 
     def conflicts(self, ours: str, theirs: str) -> list[str]:
         """Return the files that conflict in a merge."""
-        make_folder(self._folder / "indexes")
-        with tempfile.TemporaryDirectory(dir=self._folder / "indexes") as scratch:
-            drivers = self._merge_attributes(Path(scratch), ours, theirs)
-            return sorted(map(escaped, self._merge_in_worktree(Path(scratch, "tree"), ours, theirs, drivers)[1]))
+        _, conflicts = self._merge_trees(ours, theirs)
+        return sorted(map(escaped, conflicts))
 
     def pack(self, commits: Iterable[str], have: Iterable[str], file: IO[bytes], limit: int, *, thin: bool) -> None:
         """Append what the owner of `have` lacks of `commits`, unless the file would be longer than `limit`."""
@@ -117,6 +108,16 @@ class Repository:
         command = ("pack-objects", "-q", "--revs", "--stdout", "--delta-base-offset", *["--thin"] * thin)
         if not self._git.copy(*command, data=revisions, into=file, limit=limit):
             raise Limit(limit, f"fetch them from {self.objects.path} with git").error("the results exceed", {})
+
+    def _merge_trees(self, ours: str, theirs: str) -> tuple[str, set[str]]:
+        """Return the merged tree, or else the paths that conflict."""
+        make_folder(self._folder / "indexes")
+        with tempfile.TemporaryDirectory(dir=self._folder / "indexes") as scratch:
+            drivers = self._merge_attributes(Path(scratch), ours, theirs)
+            if not drivers:  # `merge-tree` overlooks attributes
+                with contextlib.suppress(GitError):  # it also needs git 2.38
+                    return self._git("merge-tree", "--write-tree", ours, theirs), set()
+            return self._merge_in_worktree(Path(scratch, "tree"), ours, theirs, drivers)
 
     def _merge_attributes(self, scratch: Path, ours: str, theirs: str) -> set[str]:
         """Return the values of the attribute `merge` for the files whose contents git may have to merge."""
@@ -132,7 +133,6 @@ class Repository:
         return set(found[2::3]) - {"unspecified"}
 
     def _merge_in_worktree(self, tree: Path, ours: str, theirs: str, drivers: set[str]) -> tuple[str, set[str]]:
-        """Return the merged tree, or else the paths that conflict."""
         self.objects.lend(tree, ours)
         git = self._git.using(GIT_DIR=tree / ".git", GIT_WORK_TREE=tree)
         refuse_drivers(git, drivers)  # a task may have named a new one

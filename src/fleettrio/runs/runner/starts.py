@@ -29,9 +29,6 @@ class Start(NamedTuple):
     contains: dict[int, str]
     is_unproven: bool
     """Whether a step of a plan cannot rely on `floor` to pass."""
-    has_successors: bool
-    has_others: bool
-    """Whether it has work beyond that of its predecessors."""
     briefing: Briefing
 
     def merge_in(self, checkout: Checkout) -> tuple[str, Briefing]:
@@ -47,7 +44,7 @@ class Start(NamedTuple):
                 task.commit = ""
             task.is_settled = False
             task.resolved = []
-            task.earlier = [Earlier()] * self.has_others  # so that it starts again if one of them is dropped
+            task.earlier = [Earlier()] if self.briefing.merged else []  # it starts again if one of those is dropped
         if self.merges or not task.start:
             task.merge = self.floor if self.floor != base else ""
             task.unresolved = unresolved
@@ -56,7 +53,7 @@ class Start(NamedTuple):
         task.contains = self.contains
         task.needs_merge = ""
         task.attempt.is_unproven = self.is_unproven
-        task.attempt.may_leave_failing = self.has_successors and not task.is_settling
+        task.attempt.may_leave_failing = self.briefing.has_successors and not task.is_settling
 
 
 def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
@@ -93,7 +90,7 @@ def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
         has_successors=has_successors,
     )
     is_unproven = is_step and floor not in proven
-    return Start(task.start or floor, merges, floor, contains, is_unproven, has_successors, bool(chain), briefing)
+    return Start(task.start or floor, merges, floor, contains, is_unproven, briefing)
 
 
 def _handed_on(task: Task, graph: Graph, successor: int) -> Result:
