@@ -3,11 +3,16 @@
 import pytest
 
 from fleettrio.runs.reading.plans import read_plan
-from fleettrio.runs.reading.task_file import TaskFileError
+from fleettrio.runs.reading.task_file import TaskFileError, decode_file, read_list
 
 
 def read(text, path="", **options):
     return read_plan(text.encode(), path, **options)
+
+
+def read_tasks(data, **limits):
+    """Read a file as a flat list."""
+    return read_list(decode_file(data), **limits)
 
 
 def order(found):

@@ -5,9 +5,9 @@ import re
 import pytest
 
 from fleettrio.runs.reading.plans import read_plan
-from fleettrio.runs.reading.task_file import TaskFileError, read_tasks
+from fleettrio.runs.reading.task_file import TaskFileError
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT
-from tests.support.plan_files import keys, order, read, refusal
+from tests.support.plan_files import keys, order, read, read_tasks, refusal
 
 PHASES = """\
 # Tasks: Export

@@ -5,8 +5,9 @@ import tracemalloc
 
 import pytest
 
-from fleettrio.runs.reading.task_file import TaskFileError, read_tasks
+from fleettrio.runs.reading.task_file import TaskFileError
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT
+from tests.support.plan_files import read_tasks
 
 SPRINT = """# Sprint 14
 ## Rules

@@ -37,7 +37,6 @@ __all__ = (
     "read_layout",
     "read_line",
     "read_list",
-    "read_tasks",
 )
 
 _LIST_FORM = 'start each task with "- ", as in "- Fix the parser.", and indent its other lines'
@@ -157,16 +156,11 @@ class _Section:
     has_items: bool = False
 
 
-def read_tasks(data: bytes, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_TEXT) -> TaskFile:
-    """Return the tasks of a file. Raises `TaskFileError`.
+def read_list(source: str, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_TEXT) -> TaskFile:
+    """Return the tasks of a decoded file. Raises `TaskFileError`.
 
     A key depends only on the words of its item, and on how many equal items precede it.
     """
-    return read_list(decode_file(data), max_tasks=max_tasks, max_text=max_text)
-
-
-def read_list(source: str, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_TEXT) -> TaskFile:
-    """Do the same as `read_tasks` for a decoded file."""
     found = TaskFile([], [], [])
     keys = Keys()
     for item in read_items(source, found.unused):

@@ -8,7 +8,8 @@ import pytest
 from fleettrio.cli.messages import task_input
 from fleettrio.cli.messages.task_input import TaskInput
 from fleettrio.client.line_keys import LineKeys
-from fleettrio.runs.reading.task_file import TaskFileError, read_tasks
+from fleettrio.runs.reading.task_file import TaskFileError
+from tests.support.plan_files import read_tasks
 
 
 @pytest.fixture(params=["file", "pipe"])
