@@ -148,10 +148,11 @@ class Reconciler:
     def _query_again(self, host: HostId, now: Now) -> list[Action]:
         outbox, rows = self._outbox, self._outbox.to_query(host)
         outbox.note_queried(host, [*filter(outbox.is_query_unanswered, rows)])
-        rows = [
-            row for row in rows if row.kind in LIVE_KINDS or outbox.is_absent(row) or outbox.is_query_unanswered(row)
-        ]
-        return self._query(host, rows, now)
+        return self._query(host, [*filter(self._needs_another_query, rows)], now)
+
+    def _needs_another_query(self, row: SentRow) -> bool:
+        is_absent = self._outbox.progress_note(row.key) == "absent"  # even a held message, if a restore has lost it
+        return is_absent or row.kind in LIVE_KINDS or self._outbox.is_query_unanswered(row)
 
     def _query(self, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
         in_transit = self._links.broker.unconfirmed_keys() if rows else set()

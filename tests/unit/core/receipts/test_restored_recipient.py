@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fleettrio.core.model.events import AgentReserved, HookDeliveryObserved
+from fleettrio.core.model.events import AgentReserved, HeartbeatDue, HookDeliveryObserved
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.state.clock_guard import RESTORED_SETTING
 from fleettrio.core.state.outbox import FOLLOW_LOST_S
@@ -168,6 +168,27 @@ def test_a_request_overtakes_a_message_that_was_sent_after_a_restore(kind, after
     assert alpha.sent_state(row.msg_id) == reported
     beta.receive(alpha.signed(publish))
     assert beta.state(row.msg_id, "worker") == stored
+
+
+@pytest.mark.parametrize(
+    ("to", "before"), [("reader@beta", "held"), ("human@beta", "held"), ("worker@beta", "confirmed")]
+)
+def test_a_queued_message_that_a_restore_lost_ends_although_it_seems_newer(to, before) -> None:
+    world, alpha, beta = pair()
+    beta.run(AttachRequested(beta.call(), agent("reader", "beta", takes="pull", transport="pull")))
+    beta.wait(2)
+    world.settle()
+    msg_id = alpha.send(to)
+    world.settle()
+    restore_under_a_slow_clock(beta)
+    beta.run(HeartbeatDue())
+    world.settle()
+    assert alpha.sent_state(msg_id) == before
+    for _ in range(8):
+        alpha.wait(5)
+        beta.run(HeartbeatDue())
+        world.settle()
+    assert alpha.sent_state(msg_id) == "unconfirmed(ledger-lost)"
 
 
 def test_a_withdrawal_that_overtakes_a_task_after_a_restore_neither_ends_nor_moves_it() -> None:
