@@ -51,6 +51,7 @@ BEADS = [
     [
         (lines({"tasks": TASKS}), "taskmaster", TASK_ORDER),
         (lines({"master": {"tasks": TASKS}, "other": {"tasks": []}}), "taskmaster", TASK_ORDER),
+        (lines({"master": {"tasks": []}, "other": {"tasks": TASKS}}), "taskmaster", TASK_ORDER),
         (lines({"only": {"tasks": TASKS}}), "taskmaster", TASK_ORDER),
         (lines(*BEADS), "beads", {"b": [], "a": [1]}),
         (json.dumps(BEADS, indent=2), "beads", {"b": [], "a": [1]}),

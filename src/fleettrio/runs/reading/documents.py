@@ -17,13 +17,20 @@ __all__ = ("read_document",)
 _DECORATION = re.compile(r"(?::\w+:|\[[xX]\]|[\W_])*")
 _NUMBER = r"#?[a-z]?-?\d+[a-z]?(?:\.\d+[a-z]?)*"
 _KIND = re.compile(rf"(?i)(task|step|phase)\s+{_NUMBER}|\d+[a-z]?\\?\.(?!\d)")
+_UNNUMBERED = re.compile(r"(?i)\W*(?:final (task|step|phase)|(task|step|phase) (?-i:[A-Z]))\b")
+_TOOL_FORMS = (
+    (re.compile(r"(?i)task (?:\d+|[a-z])\b"), re.compile(r"\**Step 1\b"), 1),  # superpowers
+    (re.compile(r"\W*[^\W\d]+(?: ?\d| [A-Z]\b)"), re.compile(r"\**T\d{3}\b"), 2),  # spec-kit, in any language
+    (re.compile(r"\d+[ ):]"), re.compile(r"\**\d+\.1\b"), 2),  # OpenSpec
+)
+"""A heading, its first box, and how many such sections prove that a tool has written the file."""
 _STEP = re.compile(r"[*_]*(\d+)[a-z]?\\?\.(?!\d)")
 _SUBSTEP = re.compile(r"[*_]*(\d+)[a-z]?\.\d")
 _REQUIREMENTS = re.compile(rf"\s*(?:{MARKER}\s+)?(?:\\?_|\*)(?:Requirements:|[^\W_]+ ?[:：] ?\d+\.\d)")
 """Kiro writes this word in the user's language."""
 _LAYOUT = re.compile(rf"[\s>#]*(?:{MARKER}(?:\s+|(?=\[)))?(?:{BOX})?\s*")
 _LABEL = re.compile(rf"(?i)[*_]*(?:(?:task|step|phase)\s+{_NUMBER}|\d+[a-z]?(?:\\?\.\d*[a-z]?)+)")
-_MAY_BE_PLAN = re.compile(r"(?im)^[ \t]*#.*(?:task|step|phase|\d[a-z]?\\?\.)|^(?:=|--)|[\]☐☑☒][\s\\*_\ufe0f]*\d")
+_MAY_BE_PLAN = re.compile(r"(?im)^[ \t]*#.*(?:task|step|phase|\d[a-z]?\\?\.)|^(?:=|--)|[\]☐☑☒][\s\\*_\ufe0f]*T?\d")
 """A task's heading, an underline or a numbered box. Most lists have none, and are spared the search for structure."""
 _NOT_WORDS = re.compile(r"\bT\d{3}[a-z]?\b|\*\*|[✅✓✔\ufe0f]")
 """spec-kit's numbers, which also occur in sentences, emphasis, and the ticks that people add to a line."""
@@ -102,7 +109,7 @@ def _steps(outline: Outline) -> list[_Part]:
 
 def _task_sections(outline: Outline, warnings: list[str]) -> list[_Part]:
     sections = _sections(outline)
-    if not (first := _first_task(outline, sections)):
+    if not (first := _first_task(outline, sections) or _first_by_boxes(outline, sections)):
         phases = [section for section in sections if section.kind == "phase"]
         if len(phases) > len({section.level for section in phases}):
             empty = next((section for section in phases if not section.boxes), phases[0])
@@ -111,11 +118,11 @@ def _task_sections(outline: Outline, warnings: list[str]) -> list[_Part]:
         return []
     parts: list[_Part] = []
     skipped: dict[str, list[str]] = {}
-    for section in sections:
+    for section in map(_with_unnumbered_kind, sections):
         is_task = section.boxes or (section.is_task and section.kind == first.kind)
         if is_task and section.level == first.level and section.start >= first.start:
             parts.append(_Part(section.start, section.end, section.title))
-        elif section.kind == first.kind != "number":
+        elif section.kind == first.kind and first.kind not in ("", "number"):
             is_inside = parts and section.start < parts[-1].end
             is_title = section.start < first.start < section.end
             if not is_inside and not is_title:
@@ -137,6 +144,23 @@ def _first_task(outline: Outline, sections: list[_Section]) -> _Section | None:
         if section.kind == "number" and any(_SUBSTEP.match(outline.boxes[at].text) for at in section.boxes)
     )
     return next(paired, None) or next(numbered, None)
+
+
+def _first_by_boxes(outline: Outline, sections: list[_Section]) -> _Section | None:
+    """Return the first task of a plan whose headings alone could be those of a list."""
+    with_boxes = [(section, outline.boxes[section.boxes[0]].text) for section in sections if section.boxes]
+    for heading, box, needed in _TOOL_FORMS:
+        found = [section for section, text in with_boxes if heading.match(section.title) and box.match(text)]
+        counts = Counter(section.level for section in found)
+        if first := next((section for section in found if counts[section.level] >= needed), None):
+            return _with_unnumbered_kind(first)
+    return None
+
+
+def _with_unnumbered_kind(section: _Section) -> _Section:
+    """Recognise `Final Task` and `Task B`, which count only once the file is known to be a plan."""
+    found = _UNNUMBERED.match(section.title)
+    return section._replace(kind=(found[1] or found[2]).lower()) if found else section
 
 
 def _sections(outline: Outline) -> list[_Section]:

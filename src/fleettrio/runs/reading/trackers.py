@@ -80,8 +80,9 @@ def _task_master(root: Record, path: str) -> Reading | None:
         tags = {"master": root}
     if not tags:
         return None
+    tags = {name: tag for name, tag in tags.items() if tag["tasks"]} or tags  # a new project has an empty `master`
     if "master" not in tags and len(tags) > 1:
-        problem = f"starts a file with several tags, of which none is master: {named([*map(repr, tags)])}"
+        problem = f"starts a file with several tags, and no task in master: {named([*map(repr, tags)])}"
         raise plan_error(root.line, problem, "copy one tag to a file of its own")
     tag = tags.pop("master") if "master" in tags else tags.popitem()[1]
     reading = Reading("taskmaster")
