@@ -20,11 +20,12 @@ TASKS = {
     "Reject expired coupons at checkout.": "edit checkout.py 31 4; edit test_coupons.py 27 0",
     "Escape commas in the CSV export.": "edit export.py 9 3; edit test_export.py 12 2",
     "Upgrade the payment library to version 12.": "edit payments.py 88 61; edit broken 1 0",
-    "Add an index for the order search.": "edit migration.py 17 0",
+    "Accept payments by bank transfer.": "edit transfers.py 17 0",
     "Move the cart to the new session store.": "edit checkout.py 46 38; edit cart.py 73 0",
     "Remove unused feature flags.": "true",
 }
 """What the agent does for each task. `edit FILE N M` adds N lines and removes M."""
+AFTER = {5: "4", 6: "1, 2", 7: "6"}
 FILES = ("refunds.py", "checkout.py", "export.py", "test_export.py", "payments.py")
 AGENT = f"""edit() {{ touch $1; {{ seq -f "$2 %g" $2; tail -n +$(($3 + 1)) $1; }} > new; mv new $1; }}
 case $(grep -m 1 -F {" ".join(f"-e '{task}'" for task in TASKS)}) in
@@ -45,11 +46,12 @@ def finish_run(fleet: Fleet, folder: Path) -> None:
     laptop = fleet["laptop"]
     laptop.ok("host", "grant", "laptop", "manage:box", "pause")
     wait_until("box has the grant", lambda: len({host.fleet_rev for host in laptop.status().fleet.hosts}) == 1)
-    project = Repository.create(folder, "Makefile", "test:\n\ttest ! -e broken\n")
+    project = Repository.create(folder, "Makefile", "test:\n\ttest ! -e broken && ! grep -v '^[0-9]' *.py\n")
     for name in FILES:
         project.commit("lead", name, "".join(f"{number}\n" for number in range(100)))
-    project.commit("lead", "tasks.md", "".join(f"- {task}\n" for task in TASKS))
-    options = ("--on", "box", "--with", "coder:2", "--check", "make test", "--no-settle", "--wait")
+    items = (f"- {task}\n  After: {AFTER[n]}\n" if n in AFTER else f"- {task}\n" for n, task in enumerate(TASKS, 1))
+    project.commit("lead", "tasks.md", "".join(items))
+    options = ("--on", "box", "--with", "coder:2", "--check", "make test", "--wait")
     result = laptop.cli("run", "tasks.md", *options, cwd=folder)
     assert result.code == FAILED, result.err  # as two tasks are left out
 
