@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import threading
-import time
 from collections.abc import Callable
 
 from fleettrio._util.answers import shorten
@@ -26,16 +25,12 @@ from fleettrio.runs.runner.agents import Agent, AgentError, Progress
 from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.judging import audit, judge
 from fleettrio.runs.runner.starts import Start, find_start
+from fleettrio.runs.runner.turns import Turn
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 from fleettrio.schema.runs import MAX_TEXT, RunAgent
 
 __all__ = ("Slot",)
 
-POLL_S = 1.0
-_RECORD_S = 30.0
-"""How much of an attempt's time a crash can forget."""
-_BRIEF_S = 120.0
-"""A task does not move, and so start again, for an outage that is shorter."""
 _MAX_DETAIL = 2_000
 _SHARE_OF_DISK = 4
 """An agent has filled the disk if its files take this part of what was free, since a snapshot and a check copy them."""
@@ -223,7 +218,9 @@ class Slot:
             if msg_id not in task.messages:
                 with self._store.editing(task.n) as stored:
                     stored.messages.append(msg_id)
-            progress = self._await_outcome(task, msg_id, availability)
+            mask = self.worktree.checkout.mask
+            turn = Turn(self.agent, self._store, self._run.options, availability, mask, self._watch_disk)
+            progress = turn.wait(task, msg_id)
         self._reset_at = progress.until / 1_000
         if progress.answer is None:
             return self._conclude(task.n, states.unanswered(task.attempt, progress.failure, boot_id()), progress.detail)
@@ -231,49 +228,9 @@ class Slot:
             stored.answer = shorten(self.worktree.checkout.mask(progress.answer), MAX_TEXT)
             return states.enter(stored, "snapshot")
 
-    def _await_outcome(self, task: Task, msg_id: str, availability: Availability) -> Progress:
-        """Wait for an answer or a failure. Time counts only while this process runs and the model can be used."""
-        worked_s = task.attempt.worked_s
-        idle_s = 0.0
-        outage_s = 0.0
-        active_at = 0
-        while True:
-            started = time.monotonic()
-            progress = self.agent.poll(msg_id, POLL_S)
-            elapsed_s = time.monotonic() - started
-            outage_s = outage_s + elapsed_s if progress.outage else 0.0
-            worked_s += 0.0 if progress.outage else elapsed_s
-            idle_s = 0.0 if progress.outage or progress.active_at > active_at else idle_s + elapsed_s
-            active_at = max(active_at, progress.active_at)
-            availability.report(self.name, Obstacle(progress.outage, progress.detail) if progress.outage else None)
-            self._lacked_space |= is_disk_full(self._store.folder)
-            if detail := self._shed(task):
-                return Progress(failure="filled-disk", detail=detail)
-            task = self._record(task.n, progress, worked_s)
-            if progress.answer is not None or progress.failure:
-                return progress
-            endings = {
-                "cancelled": task.is_cancelled,
-                "task-timeout": worked_s > self._run.options.task_timeout_s,
-                "idle-timeout": idle_s > self._run.options.idle_timeout_s,
-                progress.outage: _is_lasting(progress, outage_s) and availability.has_free_agent(),
-            }
-            if ending := next((name for name, applies in endings.items() if applies), ""):
-                return Progress(failure=ending, detail=progress.detail, until=progress.until)
-
-    def _record(self, n: int, progress: Progress, worked_s: float) -> Task:
-        task = self._store.task(n)
-        reason = progress.outage or "answer"
-        was_refused = bool(progress.denied or progress.questions)
-        interval_s = _RECORD_S if progress.answer is None and not progress.failure else POLL_S
-        if was_refused or task.reason != reason or worked_s > task.attempt.worked_s + interval_s:
-            with self._store.editing(n) as task:
-                task.reason = reason
-                task.denied = bounded([*task.denied, *map(self.worktree.checkout.mask, progress.denied)])
-                task.questions = bounded([*task.questions, *map(self.worktree.checkout.mask, progress.questions)])
-                task.attempt.was_refused |= was_refused
-                task.attempt.worked_s = worked_s
-        return task
+    def _watch_disk(self, task: Task) -> str:
+        self._lacked_space |= is_disk_full(self._store.folder)
+        return self._shed(task)
 
     def _shed(self, task: Task) -> str:
         """Delete the files with which the agent has filled the disk, since nothing could store them. Say which."""
@@ -378,12 +335,3 @@ class Slot:
         with self._store.editing(task.n) as stored:
             states.take_late_work(stored, has_agent=has_agent)
         return True
-
-
-def _is_lasting(progress: Progress, outage_s: float) -> bool:
-    """Return whether an outage is worth starting again with another agent."""
-    if progress.outage not in states.OUTAGES:
-        return False
-    if progress.until:
-        return outage_s + progress.until / 1_000 - time.time() > _BRIEF_S
-    return progress.outage != "overloaded" or outage_s > _BRIEF_S
