@@ -11,7 +11,18 @@ from fleettrio.runs.host.updates import NEW_RUN
 from fleettrio.runs.model.records import SUCCEEDED, Run, RunError
 from fleettrio.schema.runs import RunRequest
 
-__all__ = ("done_before", "dropped_before", "merged_tasks", "unmerged_tasks", "without")
+__all__ = ("CarryOver", "carry_over", "merged_tasks", "without")
+
+
+class CarryOver(msgspec.Struct):
+    """What a new run must know about the run that it continues."""
+
+    done: list[str] = []
+    """The keys that the new run omits."""
+    dropped: list[str] = []
+    """Those among them whose work its base lacks."""
+    unmerged: list[int] = []
+    """The earlier tasks that succeeded, and that the caller has not merged."""
 
 
 def merged_tasks(store: RunStore, merged: Collection[str]) -> set[int]:
@@ -32,14 +43,15 @@ def merged_tasks(store: RunStore, merged: Collection[str]) -> set[int]:
     return found
 
 
-def done_before(store: RunStore, request: RunRequest, *, is_same_list: bool) -> list[str]:
-    """Return the keys that a new run from another base omits. Refuse one that would repeat this run's work."""
+def carry_over(store: RunStore, request: RunRequest, *, is_same_list: bool) -> CarryOver:
+    """Return what a new run from another base omits. Refuse one that would repeat this run's work."""
     run = store.run()
     moved = f"HEAD has moved since the run {run.name} started from {run.base[:12]}"
     if not run.is_over:
         hint = f"wait with `fleettrio review --wait`, cancel it with `fleettrio stop run:{run.name}`, or {NEW_RUN}"
         raise RunError("head-moved", f"{moved}, and that run has not finished", hint)
-    done = _done_keys(store, set(request.merged)) if is_same_list else set()
+    merged = merged_tasks(store, set(request.merged))
+    done = _done_keys(store, merged, has_base=run.base in request.merged) if is_same_list else set()
     known = {*(task.key for task in store.tasks()), *run.done_before * is_same_list}
     repeated = [task.title for task in request.tasks if task.key in known]
     if repeated and not done:
@@ -49,20 +61,12 @@ def done_before(store: RunStore, request: RunRequest, *, is_same_list: bool) -> 
     if repeated and all(task.key in done for task in request.tasks):
         text = f"{moved}, and no task remains: each one is merged, dropped or needed no change"
         raise RunError("head-moved", text, f"add tasks to the file, or {NEW_RUN} that repeats them")
-    return sorted(done)
-
-
-def unmerged_tasks(store: RunStore, merged: Collection[str]) -> list[int]:
-    """Return the tasks that succeeded, and whose work is not in the commits `merged`."""
-    done = merged_tasks(store, merged)
-    return [task.n for task in store.tasks(*SUCCEEDED) if task.n not in done and not task.dropped_by]
-
-
-def dropped_before(store: RunStore, merged: Collection[str]) -> list[str]:
-    """Return the keys that a new run omits although its base lacks their work."""
-    done = merged_tasks(store, merged)
-    dropped = (node.key for node in store.graph() if node.dropped_by == "review" and node.n not in done)
-    return sorted({*store.run().dropped_before, *dropped})
+    if not done:
+        return CarryOver()
+    others = [task for task in store.tasks() if task.n not in merged]
+    dropped = {*run.dropped_before, *(task.key for task in others if task.dropped_by == "review")}
+    unmerged = [task.n for task in others if task.state in SUCCEEDED and not task.dropped_by]
+    return CarryOver(sorted(done), sorted(dropped), unmerged)
 
 
 def without(request: RunRequest, run: Run) -> RunRequest:
@@ -83,12 +87,12 @@ def without(request: RunRequest, run: Run) -> RunRequest:
     return msgspec.structs.replace(request, tasks=tasks, ticked=[*request.ticked, *inherited])
 
 
-def _done_keys(store: RunStore, merged: Collection[str]) -> set[str]:
+def _done_keys(store: RunStore, merged: set[int], *, has_base: bool) -> set[str]:
     """Return the keys of the tasks that are not part of the rest, or none if nothing is provably merged."""
     run = store.run()
-    done = merged_tasks(store, merged)
+    done = set(merged)
     # If a later round has nothing to merge, the proof of the earlier ones is enough.
-    if not done and not (run.done_before and run.base in merged and not store.numbers(*SUCCEEDED)):
+    if not done and not (run.done_before and has_base and not store.numbers(*SUCCEEDED)):
         return set()
     unchanged = {task.n: task.after for task in store.tasks("no-change")}
     while further := {n for n, after in unchanged.items() if n not in done and done.issuperset(after)}:

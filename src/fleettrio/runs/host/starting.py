@@ -12,7 +12,7 @@ from typing import NamedTuple
 from fleettrio._util.files import make_folder, remove_tree, sync_folder
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.continuing import done_before, dropped_before, unmerged_tasks, without
+from fleettrio.runs.host.continuing import CarryOver, carry_over, without
 from fleettrio.runs.host.edits import stop
 from fleettrio.runs.host.linking import add_tasks
 from fleettrio.runs.host.ownership import Listing, other_origin, refusal
@@ -45,12 +45,12 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
     for run in [run for run in runs if run.state == "refused" and request.name in (run.stem, run.name)]:
         stop(RunStore(runs_dir / run.id))
         runs.remove(run)
-    if earlier := run_to_update(runs_dir, request, host):
+    found = _namesakes(runs_dir, request, host)
+    if earlier := _updated_run(found, request):
         return update(RunStore(runs_dir / earlier.id), without(request, earlier))
     if not request.tasks:
         raise RunError("no-tasks", "the file has no open task", "write each task as an item of a list", USAGE)
-    found = _namesakes(runs_dir, request, host)
-    done = done_before(found[0].store, request, is_same_list=not found[0].origin) if found else []
+    earlier_work = carry_over(found[0].store, request, is_same_list=not found[0].origin) if found else CarryOver()
     was_accepted = any(format_of(each.run) == format_of(request) != "list" for each in found)
     if request.list_name and not (request.new or was_accepted):
         _check_other_readings(runs_dir, runs, request)
@@ -74,19 +74,22 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         source=request.source,
         format=request.format,
         in_order=request.in_order,
-        done_before=done,
-        dropped_before=dropped_before(found[0].store, request.merged) if done else [],
+        done_before=earlier_work.done,
+        dropped_before=earlier_work.dropped,
     )
     started = _create(runs_dir, source, without(request, run), run)
-    if done:
+    if earlier_work.done:
         started.continues = found[0].run.name
-        started.unmerged = unmerged_tasks(found[0].store, request.merged)
+        started.unmerged = earlier_work.unmerged
     return started
 
 
 def run_to_update(runs_dir: Path, request: RunRequest, host: str) -> Run | None:
     """Return the newest run with the request's name, list and reading, or None if the request starts a new run."""
-    found = _namesakes(runs_dir, request, host)
+    return _updated_run(_namesakes(runs_dir, request, host), request)
+
+
+def _updated_run(found: list[_Namesake], request: RunRequest) -> Run | None:
     if not found or found[0].run.base != request.base:
         return None
     refusals = []
