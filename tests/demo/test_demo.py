@@ -1,6 +1,6 @@
 """Run the whole demo and check its result, its isolation from the caller's settings, and its clean-up.
 
-The default scenario runs in `tests/release/e2e/fleet/test_without_rabbitmq.py`, as a new user would run it.
+The default scenario also runs in `tests/release/e2e/fleet/test_without_rabbitmq.py`, as a new user would run it.
 """
 
 from __future__ import annotations
@@ -86,6 +86,11 @@ def demo_processes(folder: Path) -> list[str]:
 def assert_all_exited(folder: Path) -> None:
     """Wait until all of the demo's processes have exited."""
     wait_until("the demo's processes have exited", lambda: not demo_processes(folder))
+
+
+def test_the_default_scenario_passes(run_here):
+    code, output = run_here()
+    assert code == 0, output
 
 
 def test_every_story_passes_and_nothing_is_left_behind(run_here, temp_dir):

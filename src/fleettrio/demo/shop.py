@@ -16,13 +16,13 @@ _TASKS = "- Add a discount of 10%.\n- Add a tax of 20%.\n- Speed up the total.\n
 _TEST = """. ./total.sh
 [ "$(total 3 4)" = 12 ] || { echo "FAILED: 3 items at 4 each cost $(total 3 4)"; exit 1; }
 """
-_AGENT = f"""case $(cat) in
+_AGENT = f"""case $(grep -E 'Add a|Speed up' | sed -n 1p) in
 *'Add a discount'*) echo 'discount() {{ echo $(($1 / 10)); }}' > discount.sh ;;
 *'Add a tax'*) echo 'tax() {{ echo $(($1 / 5)); }}' > tax.sh ;;
 *'Speed up'*) echo 'total() {{ echo $(($1 + $2)); }}' > total.sh ;;
 esac
 exec "$@" reply "$FLEETTRIO_MSG_ID" '{ANSWER}'"""
-"""It breaks the code in the third task, and reports success all the same."""
+"""Its task is the first that the prompt names. It breaks the code in the third, and reports success all the same."""
 PROFILE = f"""
 [[profile]]
 name = "scripted"
