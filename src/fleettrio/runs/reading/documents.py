@@ -17,11 +17,12 @@ __all__ = ("read_document",)
 _DECORATION = re.compile(r"(?::\w+:|\[[xX]\]|[\W_])*")
 _NUMBER = r"#?[a-z]?-?\d+[a-z]?(?:\.\d+[a-z]?)*"
 _KIND = re.compile(rf"(?i)(task|step|phase)\s+{_NUMBER}|\d+[a-z]?\\?\.(?!\d)")
-_UNNUMBERED = re.compile(r"(?i)\W*(?:final (task|step|phase)|(task|step|phase) (?-i:[A-Z]))\b")
+_OTHER_KIND = re.compile(r"\W*(?:(?i:final (task|step|phase))|([^\W\d]+)(?: ?\d+| [A-Z]))\b")
+_OTHER_NUMBER = re.compile(r"\d+[ ):]")
 _TOOL_FORMS = (
     (re.compile(r"(?i)task (?:\d+|[a-z])\b"), re.compile(r"\**Step 1\b"), 1),  # superpowers
-    (re.compile(r"\W*[^\W\d]+(?: ?\d| [A-Z]\b)"), re.compile(r"\**T\d{3}\b"), 2),  # spec-kit, in any language
-    (re.compile(r"\d+[ ):]"), re.compile(r"\**\d+\.1\b"), 2),  # OpenSpec
+    (_OTHER_KIND, re.compile(r"\**T\d{3}\b"), 2),  # spec-kit, in any language
+    (_OTHER_NUMBER, re.compile(r"\**\d+\.1\b"), 2),  # OpenSpec
 )
 """A heading, its first box, and how many such sections prove that a tool has written the file."""
 _STEP = re.compile(r"[*_]*(\d+)[a-z]?\\?\.(?!\d)")
@@ -118,7 +119,7 @@ def _task_sections(outline: Outline, warnings: list[str]) -> list[_Part]:
         return []
     parts: list[_Part] = []
     skipped: dict[str, list[str]] = {}
-    for section in map(_with_unnumbered_kind, sections):
+    for section in map(_with_other_kind, sections):
         is_task = section.boxes or (section.is_task and section.kind == first.kind)
         if is_task and section.level == first.level and section.start >= first.start:
             parts.append(_Part(section.start, section.end, section.title))
@@ -153,13 +154,13 @@ def _first_by_boxes(outline: Outline, sections: list[_Section]) -> _Section | No
         found = [section for section, text in with_boxes if heading.match(section.title) and box.match(text)]
         counts = Counter(section.level for section in found)
         if first := next((section for section in found if counts[section.level] >= needed), None):
-            return _with_unnumbered_kind(first)
+            return _with_other_kind(first)
     return None
 
 
-def _with_unnumbered_kind(section: _Section) -> _Section:
-    """Recognise `Final Task` and `Task B`, which count only once the file is known to be a plan."""
-    found = _UNNUMBERED.match(section.title)
+def _with_other_kind(section: _Section) -> _Section:
+    """Recognise `Final Task`, `Task B` and `Fase 2`, which count only once the file is known to be a plan."""
+    found = _OTHER_KIND.match(section.title)
     return section._replace(kind=(found[1] or found[2]).lower()) if found else section
 
 
@@ -215,7 +216,8 @@ def _title(outline: Outline, title: str, own: list[int]) -> str:
 
 def _words(outline: Outline, title: str, own: list[int]) -> str:
     """Return a task without its ticks, numbers and layout."""
-    words = [_without_label(_without_layout(title))]
+    label = None if _KIND.match(title) else _OTHER_KIND.match(title) or _OTHER_NUMBER.match(title)
+    words = [title[label.end() :] if label else _without_label(_without_layout(title))]
     for at in own:
         line = outline.lines[at] or ""
         if at in outline.code:
