@@ -7,6 +7,7 @@ import os
 import secrets
 import signal
 import sys
+import time
 from unittest import mock
 
 import pytest
@@ -20,6 +21,7 @@ from fleettrio.daemon.api import app
 from fleettrio.daemon.api.agents.delegates import Delegates
 from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
+from fleettrio.daemon.store.rollback import CommitCounter
 from fleettrio.runs.runner import agents
 from fleettrio.runs.runner.agents import DECIDE, Agent, AgentError
 from fleettrio.schema.runs import RunOptions
@@ -274,6 +276,27 @@ def test_identical_tasks_are_no_loop(host, delegate):
         set(),
         100,
     )
+
+
+def test_a_task_whose_end_is_stored_during_the_retirement_needs_nobody(host, delegate):
+    increment = CommitCounter.increment
+
+    def commit_slowly(counter, connection):
+        time.sleep(0.2)
+        increment(counter, connection)
+
+    async def wake_often(condition):  # as other traffic does
+        while not condition():  # noqa: ASYNC110
+            await trio.sleep(0.001)
+
+    delegate.start("acp").send("run it", "key")
+    wait_until("it asks", lambda: call(host, "peek", delegate.token, agent="a").dialog)
+    with (
+        mock.patch.object(CommitCounter, "increment", commit_slowly),
+        mock.patch.object(host.executor(), "wait_until", wake_often),
+    ):
+        delegate.retire()
+    assert call(host, "attention").items == []
 
 
 def test_a_request_can_be_denied_but_not_approved(host, delegate):

@@ -12,7 +12,7 @@ from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.daemon.store.outcome import IS_TASK, OUTCOME, UNASSIGNED_TO
 from fleettrio.ids import Gid, HostId, MsgId, WallMs
 
-__all__ = ("Unanswered", "dismiss", "dismissed", "unanswered")
+__all__ = ("Unanswered", "dismiss", "dismissed", "tasks_without_reply", "unanswered")
 
 
 class Unanswered(NamedTuple):
@@ -43,6 +43,12 @@ _UNANSWERED = (
 def unanswered(connection: sqlite3.Connection) -> list[Unanswered]:
     """Return the tasks that get no answer, except those that were cancelled or lost their claim to another agent."""
     return [*map(Unanswered._make, connection.execute(_UNANSWERED))]
+
+
+def tasks_without_reply(connection: sqlite3.Connection, sender: Gid) -> dict[str, int]:
+    """Return the id and time of each task of `sender` that has no reply, whether or not it has ended."""
+    query = f"SELECT msg_id, at FROM outbox WHERE sender = ? AND answered_by IS NULL AND {IS_TASK}"
+    return dict(connection.execute(query, (sender,)))
 
 
 def dismissed(connection: sqlite3.Connection) -> dict[str, int]:

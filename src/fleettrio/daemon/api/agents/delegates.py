@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -17,7 +18,7 @@ from fleettrio.daemon.api.auth.callers import hash_token
 from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.store.attention import unanswered
+from fleettrio.daemon.store.attention import tasks_without_reply
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId
 from fleettrio.wire.gids import derive_gid
@@ -64,8 +65,8 @@ class Delegates:
         if entity is None or entity.gid not in self._gateway.delegations.by_gid:
             return
         await self._stop_agents(entity.gid)
-        tasks = await executor.store.history.read(unanswered, flush=True)
-        failed = {str(task.msg_id): task.at for task in tasks if task.sender == entity.gid}
+        # A task can still look open, because its end is stored after its agent has gone.
+        failed = await executor.store.history.read(partial(tasks_without_reply, sender=entity.gid), flush=True)
         await executor.store.dismiss(failed, executor.clock.now().wall)
         if entity.gid in self._gateway.roster.entities:
             await executor.request(DetachRequested(NEW_CALL, entity.gid, forget=True))

@@ -91,8 +91,9 @@ class LocalItems:
         return len(items), sorted(set(names) - {"all", *KINDS, *(item.id for item in items)})
 
     async def _all(self, runs: list[AttentionItem]) -> list[AttentionItem]:
-        dismissed = await self._store.dismissed()
-        tasks = [self._task(task) for task in await self._unanswered_tasks() if task.msg_id not in dismissed]
+        unanswered = await self._unanswered_tasks()
+        dismissed = await self._store.dismissed()  # second, since a delegate may retire during the scan
+        tasks = [self._task(task) for task in unanswered if task.msg_id not in dismissed]
         items = [*self._agents(), *self._held(), *self._stalls(), *self._inactive(), *self._unread(), *tasks]
         items += filter(needs_operator, runs)
         items += self._unfetched()
