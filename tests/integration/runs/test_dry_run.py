@@ -4,7 +4,7 @@ import json
 
 from click.testing import CliRunner
 
-from fleettrio.cli.runs.run import run
+from fleettrio.cli.main import cli
 from tests.support.e2e.teams import new_project
 
 PLAN = "## Task 1: A\n\n- [x] a\n\n## Task 2: B\n\n- [ ] b\n\n## Task 3: C\n\n- [ ] c\n"
@@ -16,7 +16,7 @@ def test_the_order_names_open_tasks_and_only_a_committed_plan_is_named(tmp_path,
 
     def dry_run(folder, *options):
         monkeypatch.chdir(folder)
-        done = CliRunner().invoke(run, [str(file), "--dry-run", "--json", *options], catch_exceptions=False)
+        done = CliRunner().invoke(cli, ["run", str(file), "--dry-run", "--json", *options], catch_exceptions=False)
         found = json.loads(done.stdout)
         return found["format"], {task["n"]: task["after"] for task in found["tasks"]}, "../login.md" in done.stdout
 
