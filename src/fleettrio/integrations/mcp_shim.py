@@ -249,8 +249,7 @@ class Shim:
         assert self._daemon is not None
         try:
             if events & select.POLLOUT and self._to_daemon:
-                sent = self._daemon.send(memoryview(self._to_daemon)[:_CHUNK])
-                del self._to_daemon[:sent]
+                self._send(self._daemon)
             if events & (select.POLLIN | select.POLLHUP | select.POLLERR):
                 chunk = self._daemon.recv(_CHUNK)
                 if not chunk:
@@ -260,6 +259,13 @@ class Shim:
         except OSError as problem:
             if problem.errno not in (errno.EAGAIN, errno.EINTR):
                 self._on_disconnect()
+
+    def _send(self, daemon: socket.socket) -> None:
+        try:
+            sent = daemon.send(memoryview(self._to_daemon)[:_CHUNK])
+        except ConnectionError:  # the daemon has closed the connection, but its last responses must still be read
+            sent = len(self._to_daemon)
+        del self._to_daemon[:sent]
 
     def _on_daemon_data(self, chunk: bytes) -> None:
         searched = len(self._from_daemon)

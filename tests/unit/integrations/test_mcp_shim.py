@@ -1,6 +1,9 @@
-"""The command line of the MCP proxy."""
+"""The MCP proxy, with the test in place of the daemon."""
 
+import contextlib
 import json
+import os
+import signal
 import socket
 import subprocess
 import sys
@@ -11,6 +14,24 @@ import pytest
 
 from fleettrio.integrations import mcp_shim
 from fleettrio.testing.hosts import clean_environment
+
+
+@contextlib.contextmanager
+def connected_shim(*arguments):
+    """Yield the proxy's process, and the daemon's end of its connection."""
+    with tempfile.TemporaryDirectory(prefix="ft-") as home, socket.socket(socket.AF_UNIX) as listener:
+        Path(home, "run").mkdir()
+        listener.bind(f"{home}/run/fleettrio.sock")
+        listener.listen()
+        listener.settimeout(90)
+        command = [sys.executable, "-m", "fleettrio", "mcp", *arguments]
+        env = {**clean_environment(), "FLEETTRIO_HOME": home}
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=env) as shim:
+            connection, _ = listener.accept()
+            connection.settimeout(90)
+            with connection.makefile("rw") as daemon:
+                connection.close()  # the file keeps it open
+                yield shim, daemon
 
 
 @pytest.mark.parametrize(
@@ -24,17 +45,22 @@ from fleettrio.testing.hosts import clean_environment
     ],
 )
 def test_names_option_is_translated_to_its_socket_value(arguments: str, names: str) -> None:
-    with tempfile.TemporaryDirectory(prefix="ft-") as home, socket.socket(socket.AF_UNIX) as listener:
-        Path(home, "run").mkdir()
-        listener.bind(f"{home}/run/fleettrio.sock")
-        listener.listen()
-        listener.settimeout(90)
-        command = [sys.executable, "-m", "fleettrio", "mcp", *arguments.split()]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, env={**clean_environment(), "FLEETTRIO_HOME": home}):
-            connection, _ = listener.accept()
-            connection.settimeout(90)
-            with connection, connection.makefile("rb") as lines:
-                assert json.loads(lines.readline())["params"]["names"] == names
+    with connected_shim(*arguments.split()) as (_, daemon):
+        assert json.loads(daemon.readline())["params"]["names"] == names
+
+
+def test_refusal_is_read_although_the_request_can_no_longer_be_written() -> None:
+    call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "x" * 1_000_000}}
+    with connected_shim() as (shim, daemon):
+        hello = json.loads(daemon.readline())
+        print(json.dumps(call), file=shim.stdin, flush=True)
+        daemon.read(1)
+        shim.send_signal(signal.SIGSTOP)
+        os.waitpid(shim.pid, os.WUNTRACED)
+        print(json.dumps({"id": hello["id"], "error": {"message": "unknown-token"}}), file=daemon)
+        daemon.close()
+        shim.send_signal(signal.SIGCONT)
+        assert "unknown-token" in shim.stdout.readline()
 
 
 def test_unknown_names_value_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
