@@ -17,11 +17,13 @@ __all__ = ("read_document",)
 _DECORATION = re.compile(r"(?::\w+:|\[[xX]\]|[\W_])*")
 _NUMBER = r"#?[a-z]?-?\d+[a-z]?(?:\.\d+[a-z]?)*"
 _KIND = re.compile(rf"(?i)(task|step|phase)\s+{_NUMBER}|\d+[a-z]?\\?\.(?!\d)")
-_OTHER_KIND = re.compile(r"\W*(?:(?i:final (task|step|phase))|([^\W\d]+)(?: ?\d+| [A-Z]))\b")
-_OTHER_NUMBER = re.compile(r"\d+[ ):]")
+_KIND_WORD = r"((?i:task|step|phase|fase|faza|фаза|阶段|階段|フェーズ))"
+"""Includes translations of "phase". Other words, as in `Sprint 1`, also head the parts of a flat list."""
+_OTHER_KIND = re.compile(rf"\W*(?:(?i:final) {_KIND_WORD}|{_KIND_WORD}(?: ?\d+| [A-Z]))\b")
+_OTHER_NUMBER = re.compile(r"\d+[):]")
 _TOOL_FORMS = (
     (re.compile(r"(?i)task (?:\d+|[a-z])\b"), re.compile(r"\**Step 1\b"), 1),  # superpowers
-    (_OTHER_KIND, re.compile(r"\**T\d{3}\b"), 2),  # spec-kit, in any language
+    (_OTHER_KIND, re.compile(r"\**T\d{3}\b"), 2),  # spec-kit
     (_OTHER_NUMBER, re.compile(r"\**\d+\.1\b"), 2),  # OpenSpec
 )
 """A heading, its first box, and how many such sections prove that a tool has written the file."""
