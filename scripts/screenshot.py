@@ -24,7 +24,7 @@ TASKS = {
     "Move the cart to the new session store.": "edit checkout.py 46 38; edit cart.py 73 0",
     "Remove unused feature flags.": "true",
 }
-"""What the agent does for each task. `edit FILE N M` adds N lines and removes M."""
+"""The agent's commands for each task. `edit FILE N M` adds N lines and removes M."""
 AFTER = {5: "4", 6: "1, 2", 7: "6"}
 FILES = ("refunds.py", "checkout.py", "export.py", "test_export.py", "payments.py")
 AGENT = f"""edit() {{ touch $1; {{ seq -f "$2 %g" $2; tail -n +$(($3 + 1)) $1; }} > new; mv new $1; }}

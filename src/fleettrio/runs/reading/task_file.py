@@ -58,7 +58,7 @@ _VERB = re.compile(
     r"|Investigate|List|Make|Merge|Move|Read|Refactor|Remove|Rename|Replace|Review|Rewrite|Run|Split|Summari[sz]e|Test"
     r"|Translate|Update|Upgrade|Write) "
 )
-"""How a task often starts, and the rest of a sentence does not."""
+"""Typical openings of a task, which distinguish it from a continued sentence."""
 _ORDER = re.compile(rf"##+ +(?:\d+[.)] )?{_VERB.pattern}")
 _COLUMN_NAME = re.compile(r'(?i)"?(?:id|tasks?|titles?|todo|text|description)"?')
 _NOT_PLAIN = {

@@ -37,7 +37,7 @@ _CONTENT = {
 """The fields that say what a task is, with their labels. Only these, the title and the subtasks make its key."""
 _KNOWN = frozenset({"id", "title", "priority", "passes", "status", "dependsOn", "subtasks", "notes", *_CONTENT})
 _PROGRESS = re.compile(r"<info added on [^<>]*>.*", re.DOTALL)
-"""What Task Master appends to the details while someone works on a task."""
+"""The progress notes that Task Master appends to a task's details."""
 
 
 def read_tracker(records: list[Record], path: str) -> Reading | None:

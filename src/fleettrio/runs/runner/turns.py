@@ -18,7 +18,7 @@ __all__ = ("Turn",)
 
 POLL_S = 1.0
 _RECORD_S = 30.0
-"""How much of an attempt's time a crash can forget."""
+"""The interval at which an attempt's elapsed time is stored."""
 _BRIEF_S = 120.0
 """A task does not move, and so start again, for an outage that is shorter."""
 
