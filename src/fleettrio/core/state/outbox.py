@@ -56,6 +56,7 @@ from fleettrio.core.state.outcomes import (
     is_ledger_lost,
     is_open,
     is_refusal,
+    is_stored_failure,
     no_reply_reason,
     other_copy_changes,
     receipt_changes,
@@ -515,6 +516,8 @@ class Outbox:
             return []
         changes = receipt_changes(row, receipt, source)
         if isinstance(changes, AppendJournal):
+            if is_followed and is_stored_failure(receipt):
+                return [changes, *self.end_request(row, LEDGER_LOST, "", now)]
             return [changes]
         self._progress.pop(row.key, None)
         return self._change(row, now, **changes) if changes else []

@@ -13,6 +13,7 @@ Rules:
 6. `unconfirmed(ledger-lost)` is provisional: the message may still be at the broker, so an outcome from the recipient's
    ledger replaces it. The failure of a copy does not, because the lost ledger may have held another.
 7. A delivered request ends without a reply if the recipient's host says so, or no longer has a record of it.
+   It also ends if that host contradicts the delivery, which only a copy of its store can do.
 """
 
 from __future__ import annotations
@@ -54,6 +55,7 @@ __all__ = (
     "is_ledger_lost",
     "is_open",
     "is_refusal",
+    "is_stored_failure",
     "no_reply_reason",
     "other_copy_changes",
     "receipt_changes",
@@ -155,6 +157,11 @@ def is_refusal(row: SentRow) -> bool:
 def concerns_one_copy(receipt: Receipt, said_by: Source) -> bool:
     """Return whether a receipt is a refusal or a dead-letter report."""
     return said_by is Source.REPORT or receipt.reason.startswith(REFUSED)
+
+
+def is_stored_failure(receipt: Receipt) -> bool:
+    """Return whether a receipt shows a final record of non-delivery. `recipient-gone` is also reported without one."""
+    return receipt.state in UNDELIVERED_STATES and receipt.reason != RECIPIENT_GONE
 
 
 def refusal_reason(reason: str) -> str:

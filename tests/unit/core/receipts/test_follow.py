@@ -334,8 +334,26 @@ def test_task_ends_when_its_host_is_revoked_although_no_call_waits():
     assert result(alpha, task) == ("ended", "host-revoked")
 
 
+@pytest.mark.parametrize("later_ms", [-1, 1])
+@pytest.mark.parametrize(("state", "to"), [("failed", "worker"), ("expired", "reader"), ("recalled", "worker")])
+def test_task_ends_if_a_copy_of_its_recipients_store_has_not_delivered_it(state, to, later_ms):
+    world, alpha, beta = reader_pair()
+    task = delivered(world, alpha, beta, to)
+    row = alpha.sent(task)
+    wait = alpha.await_answer(task, "lead")
+    entry = OutcomeEntry(msg_id=task, gid=row.gid, leaf=row.leaf, state=state, at=row.at + later_ms)
+    alpha.receive(control_message(beta, Kind.OUTCOME, alpha, Outcome(fates=(entry,)), re=task))
+    assert (result(alpha, task), wait in alpha.results) == (("ended", "ledger-lost"), True)
+    assert alarms(world) == [("contradiction", f"{row.state} then {state}")]
+    beta.reply(task, to)
+    world.settle()
+    assert result(alpha, task) == ("answered", "")
+
+
 @pytest.mark.parametrize(("later_ms", "expected"), [(0, ("delivered", "")), (1, ("ended", "ledger-lost"))])
-@pytest.mark.parametrize(("state", "reason"), [("absent", ""), ("unconfirmed", "ledger-lost")])
+@pytest.mark.parametrize(
+    ("state", "reason"), [("absent", ""), ("unconfirmed", "ledger-lost"), ("failed", "recipient-gone")]
+)
 def test_only_a_newer_receipt_shows_that_the_record_is_lost(state, reason, later_ms, expected):
     world, alpha, beta = reader_pair()
     row = alpha.sent(delivered(world, alpha, beta))

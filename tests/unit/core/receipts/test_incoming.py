@@ -67,8 +67,9 @@ def test_first_terminal_status_wins_and_contradiction_is_journaled(second: str) 
     _, alpha, beta, _, message = three_hosts()
     alpha.receive(injected(beta, alpha, *message))
     actions = summarise(alpha.receive(outcome(beta, alpha, (*message, second))))
-    assert actions == [f"note contradiction injected then {second}", "ack"]
-    assert alpha.sent_state(message[0]) == "injected"
+    ending = [] if second == "drained" else ["sent injected(ledger-lost)"]
+    assert actions == [f"note contradiction injected then {second}", *ending, "ack"]
+    assert alpha.sent(message[0]).state == "injected"
 
 
 @pytest.mark.parametrize("first", ["drained", "expired", "recalled", "superseded", "failed"])
