@@ -9,6 +9,8 @@ This module works around the following behaviour of tmux:
 - A single-word command is run by a shell, whereas a longer one is executed directly. `#` begins a format string.
 - If the working directory cannot be entered, the program silently starts in another. `env -C` fails instead.
 - Without `remain-on-exit`, the last screen of a program is lost when it exits.
+- When a program exits, tmux 3.3a discards the output that it has not read yet, unless the pane has a pipe. Even then,
+  it misses output that the kernel has yet to pass on.
 """
 
 from __future__ import annotations
@@ -92,6 +94,8 @@ class PrivateTmuxServer(Tmux):
             *("new-session", "-d", "-P", "-F", _FORMAT, "-s", name, "-x", str(WIDTH), "-y", str(HEIGHT)),
             *(*variables, "-c", cwd.replace("#", "##"), "--", *words),
         )
+        tag = ("set-option", "-t", f"={name}:", MARK, mark)
+        drain = ("pipe-pane", "-t", f"={name}:", "exec cat > /dev/null")
         lines = [
             *(_quote("set-environment", "-g", "-u", "--", variable) for variable in inherited),
             _quote("set-option", "-g", "remain-on-exit", "on"),
@@ -99,7 +103,7 @@ class PrivateTmuxServer(Tmux):
             _quote("set-option", "-g", "default-shell", shell),
             *(_quote("bind-key", key, *opens, "-e", f"{OPERATOR_PANE}=1") for key, opens in _OPENING_KEYS.items()),
             # On one line, so that an existing session of this name is not marked when new-session fails.
-            f"{_quote(*session)} ; {_quote('set-option', '-t', f'={name}:', MARK, mark)}",
+            f"{_quote(*session)} ; {_quote(*tag)} ; {_quote(*drain)}",
         ]
         script = "".join(f"{line}\n" for line in lines).encode()
         command = ("start-server", ";", "source-file", "-")

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import psutil
 import pytest
 import trio
 
+from fleettrio._util.processes import is_running
 from fleettrio.cli.common import panes
 from fleettrio.cli.common.panes import NewPane
 from fleettrio.panes.tmux_server import PrivateTmuxServer
@@ -61,3 +63,16 @@ def test_harness_that_outlasts_the_wait_keeps_its_last_screen(host, tmp_path, mo
     release.touch()
     wait_until("the process has exited", lambda: pane.has_exited)
     assert pane.close() == ("final output",)
+
+
+def test_pane_has_the_pipe_that_makes_tmux_read_its_last_output_and_leaves_no_process(host, monkeypatch):
+    for variable, value in host.env.items():
+        monkeypatch.setenv(variable, value)
+    pane = NewPane("o", ["sleep", "600"])
+    server = psutil.Process(pane._pane.pid).parent()
+    started = [child.pid for child in server.children()]
+    other = NewPane("other", ["sleep", "600"])  # keeps the server running
+    assert trio.run(pane._server._run, "list-panes", "-a", "-F", "#{pane_pipe}").stdout.split() == [b"1", b"1"]
+    pane.close()
+    wait_until("its processes have ended", lambda: not any(map(is_running, started)))
+    other.close()
