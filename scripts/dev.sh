@@ -131,7 +131,8 @@ if ! .venv/bin/python -c 'import pip' 2> /dev/null; then
     fi
 fi
 say "installing the locked packages (requirements.lock, checked by hash)"
-.venv/bin/python -m pip install --quiet --require-hashes -r requirements.lock
+# The lock is complete. Without --no-deps, an old pip resolves a dependency with an extra to its newest, unlocked version.
+.venv/bin/python -m pip install --quiet --no-deps --require-hashes -r requirements.lock
 say "installing fleettrio in editable mode"
 .venv/bin/python -m pip install --quiet --no-deps --no-build-isolation --editable .
 .venv/bin/python - << 'PYTHON'

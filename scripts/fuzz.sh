@@ -22,7 +22,7 @@ clang -fsanitize=address -x c -o /dev/null - <<< 'int main(void) { return 0; }' 
 export PIP_DISABLE_PIP_VERSION_CHECK=1
 python=$fuzz/bin/python
 [ -x "$python" ] || .venv/bin/python -m venv "$fuzz"
-"$python" -m pip install --quiet --no-compile --require-hashes -r requirements.lock
+"$python" -m pip install --quiet --no-compile --no-deps --require-hashes -r requirements.lock
 "$python" -m pip install --quiet 'atheris>=3,<4'
 
 say "building the instrumented extension"

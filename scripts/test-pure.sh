@@ -32,7 +32,7 @@ cp -R pyproject.toml setup.py README.md LICENSE src "$source"
 find "$source" \( -name '*.so' -o -name '_fast.c' -o -name '*.egg-info' -o -name __pycache__ \) -prune -exec rm -rf {} +
 
 export PIP_DISABLE_PIP_VERSION_CHECK=1
-"$pure/bin/python" -m pip install --quiet --no-compile --require-hashes -r requirements.lock
+"$pure/bin/python" -m pip install --quiet --no-compile --no-deps --require-hashes -r requirements.lock
 "$pure/bin/python" -m pip install --quiet --no-deps --no-build-isolation "$source"
 rm -rf "$source"
 
