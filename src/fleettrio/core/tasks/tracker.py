@@ -109,6 +109,8 @@ class TaskTracker:
         for row in sorted((self._ledger.get(row.key) or row for row in rows), key=lambda row: row.at):
             if not row.wants_reply or row.gid not in entities or (row.answer and not row.pending):
                 continue
+            if row.state in (InboxState.UNCONFIRMED, InboxState.INJECTED):
+                self._turns[row.gid].has_hooks |= _has_session_hooks(entities[row.gid])
             if row.state is InboxState.UNCONFIRMED:
                 self.on_unconfirmed(row, now)
             elif row.state is InboxState.INJECTED:
@@ -121,7 +123,6 @@ class TaskTracker:
         row = task.row
         agent = self._turns[row.gid]
         agent.work.update(dict.fromkeys(task.pending.work))
-        agent.has_hooks |= _has_session_hooks(self._roster.entities[row.gid])
         if task.pending.is_between_turns or task.pending.carrier or task.progress:
             task.hop = HopContext(row.depth, row.trace_id)
         if task.pending.is_between_turns:

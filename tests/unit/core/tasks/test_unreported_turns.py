@@ -48,6 +48,19 @@ def test_a_task_whose_prompt_was_not_reported_also_ends_after_a_restart():
     assert alpha.sent(task).detail == END_DETAILS["unproven"]
 
 
+def test_a_task_that_is_confirmed_only_after_a_restart_ends_if_its_agent_stays_idle():
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    task = alpha.send("worker@beta")
+    world.settle()
+    worker.run(ev.AgentReserved(worker.gid, task))
+    beta.start()
+    beta.open()
+    worker.run(ev.HookDeliveryObserved(worker.gid, (task,)), ev.AgentSeen(worker.gid, "idle", True))
+    worker.wait(GRACE_S)
+    assert (alpha.sent(task).state, alpha.sent(task).detail) == ("injected", END_DETAILS["unproven"])
+
+
 def test_an_overtaken_task_that_is_confirmed_late_ends_with_the_next_turn():
     world, alpha, beta = pair()
     worker, task = Model(world, beta, "worker", has_hooks=False, transport="tmux"), alpha.send("worker@beta")
