@@ -80,9 +80,26 @@ def test_recipient_crash_neither_duplicates_nor_loses_a_message(pair: Pair, poin
     assert [pair.turns_of(short) for short in shorts] == [0 if point == "R4-injecting" else 1] * ROUNDS
 
 
+def _kill_sender_at_receipt(pair: Pair, point: str, body: str) -> str:
+    """Start alpha after its message was delivered, since any receipt triggers the fail point, even at start-up."""
+    settle(pair.fleet)
+    pair.beta.stop()
+    sent = pair.send(body)
+    wait_until("the message is queued at the broker", lambda: _queued(pair, sent.gid) == 1)
+    pair.alpha.stop()
+    pair.beta.up()
+    wait_until("the worker has the message", lambda: pair.turns_of(sent.short) == 1)
+    before = pair.alpha.log.count(f"failpoint {point}: ")
+    pair.alpha.begin({"FLEETTRIO_FAILPOINT": point})
+    _assert_exited_at(pair.alpha, point, before)
+    return sent.msg_id
+
+
 def _kill_sender(pair: Pair, point: str, body: str) -> str:
     """Send a message that makes alpha exit at the fail point, and return its id from the store."""
-    settle(pair.fleet)  # the message has no id yet, so any receipt that is left would trigger the fail point
+    if point == "S3-notice":
+        return _kill_sender_at_receipt(pair, point, body)
+    settle(pair.fleet)  # the message has no id yet, so any work that is left could trigger the fail point
     pair.alpha.stop()
     pair.alpha.up({"FLEETTRIO_FAILPOINT": point})
     before = pair.alpha.log.count(f"failpoint {point}: ")
