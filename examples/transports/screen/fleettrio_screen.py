@@ -5,14 +5,17 @@ from __future__ import annotations
 import os
 import re
 import tempfile
+from collections import defaultdict
 from collections.abc import Mapping
 
 import trio
 
 from fleettrio.errors import ConfigError
-from fleettrio.panes.terminal import EnterForm, PaneFacts, Screen
+from fleettrio.panes.terminal import EnterForm, PaneFacts, Screen, TerminalError
 from fleettrio.transports.harness import Harness
 from fleettrio.transports.terminal import TerminalTransport
+
+_locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)  # overlapping commands make a query fail or hang
 
 
 def open_screen(target: str, harness: Harness, env: Mapping[str, str]) -> TerminalTransport:
@@ -29,19 +32,17 @@ class _Session:
     async def look(self, *, joined: bool) -> Screen | None:
         with tempfile.NamedTemporaryFile() as copy:
             await self._run("-X", "hardcopy", copy.name)
-            cursor = re.match(rb"\((\d+),(\d+)\)/\((\d+),(\d+)\)", await self._run("-Q", "info"))
-            server = re.search(rb"(\d+)\." + re.escape(self._session.encode()) + rb"\t", await self._run("-ls"))
-            shown = await trio.Path(copy.name).read_bytes()
-        if not (cursor and server):
+            cursor = re.search(r"\((\d+),(\d+)\)/\((\d+),(\d+)\)", await self._run("-Q", "info"))
+            shown = copy.read().decode("latin-1").replace("\0", "─")  # screen 4 copies a horizontal rule as NULs
+        if not (server := re.search(rf"(\d+)\.{re.escape(self._session)}\t(?!.*[Dd]ead)", await self._run("-ls"))):
             return None
+        if not cursor:
+            raise TerminalError(f"{self.name} did not answer a query")
         x, y, width, height = map(int, cursor.groups())
-        children = trio.Path(f"/proc/{server[1].decode()}/task/{server[1].decode()}/children")
-        pid = int((await children.read_text()).split()[0])
+        pid = int((await trio.Path(f"/proc/{server[1]}/task/{server[1]}/children").read_text()).split()[0])
         tty = os.readlink(f"/proc/{pid}/fd/0")
         facts = PaneFacts(pane="", pid=pid, tty=tty, width=width, height=height, cursor_x=x - 1, cursor_y=y - 1)
-        # screen 4 copies only the low byte of each character, so a horizontal rule appears as NULs.
-        lines = shown.decode("latin-1").replace("\0", "─").split("\n")
-        return Screen(facts, tuple(line.rstrip(" ") for line in lines))
+        return Screen(facts, tuple(line.rstrip(" ") for line in shown.split("\n")))
 
     async def paste(self, data: bytes, *, framed: bool) -> bool:
         data = b"\x1b[200~" + data + b"\x1b[201~" if framed else data
@@ -50,9 +51,10 @@ class _Session:
         return True
 
     async def press(self, form: EnterForm, shown: str) -> bool:
-        await self._run("-X", "stuff", "^M")
-        return True
+        return await self.paste(b"\r", framed=False)
 
-    async def _run(self, *args: str | bytes) -> bytes:
-        command = ["screen", "-S", self._session, "-p", "0", *args]
-        return (await trio.run_process(command, env=self._env, capture_stdout=True, check=False)).stdout
+    async def _run(self, *args: str | bytes) -> str:
+        command = ["timeout", "10", "screen", "-S", self._session, "-p", "0", *args]
+        async with _locks[self._session]:
+            result = await trio.run_process(command, env=self._env, capture_stdout=True, check=False)
+        return os.fsdecode(result.stdout)

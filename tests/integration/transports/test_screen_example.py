@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import trio
 
 from fleettrio.errors import ConfigError
 from fleettrio.testing.agents.room import composer, until
@@ -20,7 +21,7 @@ from fleettrio.testing.bench import TERMINAL, Situation
 from fleettrio.testing.terminals import OPTIONS, TerminalAgent, harness_for
 from fleettrio.testing.transport_contract import Case, cases
 from fleettrio.testing.waiting import wait_until
-from fleettrio.transports.base import Transport
+from fleettrio.transports.base import AgentState, Transport
 from fleettrio.transports.harness import Harness, load_harness, parse_harness
 from fleettrio.transports.plugins import PluginTransport
 
@@ -50,10 +51,15 @@ class ScreenAgent(TerminalAgent):
         self._screen("-X", "stuff", keys)
 
     def screen(self) -> str:
-        with tempfile.NamedTemporaryFile() as copy:
-            self._screen("-X", "hardcopy", copy.name)
-            self._screen("-Q", "info")  # returns once the copy has been written
-            return Path(copy.name).read_bytes().decode("latin-1").replace("\0", "─")
+        """Read the screen without disturbing a query of the transport, as `-Q` or a search by `-S` would."""
+        sockets = list(Path(self._env["SCREENDIR"]).glob(f"*.{self.session}"))
+        if not sockets:
+            return ""
+        with tempfile.TemporaryDirectory() as folder:
+            command = ["screen", "-X", "eval", f"hardcopy {folder}/copy", f"hardcopy {folder}/done"]
+            subprocess.run(command, env={**self._env, "STY": sockets[0].name}, check=True, timeout=90)
+            wait_until("the copy is written", Path(folder, "done").exists)
+            return Path(folder, "copy").read_bytes().decode("latin-1").replace("\0", "─")
 
     async def hide(self) -> None:
         raise AssertionError("copy mode needs an attached client")
@@ -117,6 +123,19 @@ def screens() -> Iterator[ScreenBench]:
 @pytest.mark.parametrize("case", cases(ScreenBench), ids=str)
 async def test_screen(case: Case, screens: ScreenBench) -> None:
     await case.run(screens)
+
+
+async def test_concurrent_reads_all_find_the_agent(screens: ScreenBench) -> None:
+    agent = await screens.start(Situation.IDLE)
+    states = []
+
+    async def read() -> None:
+        states.append(await agent.open().state())
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(20):
+            nursery.start_soon(read)
+    assert states == [AgentState.IDLE] * 20
 
 
 def test_example_is_at_most_60_lines_and_declares_its_entry_point() -> None:
