@@ -54,7 +54,7 @@ class _Session:
         return await self.paste(b"\r", framed=False)
 
     async def _run(self, *args: str | bytes) -> str:
-        command = ["timeout", "10", "screen", "-S", self._session, "-p", "0", *args]
+        command = ["screen", "-S", self._session, "-p", "0", *args]
         async with _locks[self._session]:
             result = await trio.run_process(command, env=self._env, capture_stdout=True, check=False)
         return os.fsdecode(result.stdout)
