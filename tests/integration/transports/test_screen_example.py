@@ -57,7 +57,8 @@ class ScreenAgent(TerminalAgent):
             return ""
         with tempfile.TemporaryDirectory() as folder:
             command = ["screen", "-X", "eval", f"hardcopy {folder}/copy", f"hardcopy {folder}/done"]
-            subprocess.run(command, env={**self._env, "STY": sockets[0].name}, check=True, timeout=90)
+            if subprocess.run(command, env={**self._env, "STY": sockets[0].name}, check=False, timeout=90).returncode:
+                return ""  # the socket exists before the server listens
             wait_until("the copy is written", Path(folder, "done").exists)
             return Path(folder, "copy").read_bytes().decode("latin-1").replace("\0", "─")
 
