@@ -11,7 +11,8 @@ import collections
 import json
 import os
 import subprocess
-from typing import NamedTuple
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, Protocol
 
 import trio
 
@@ -29,7 +30,7 @@ from fleettrio.integrations.acp.errors import outage_of, quota_reset_ms
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.programs import mcp_command
 
-__all__ = ("run_adapter",)
+__all__ = ("ACTIVE_S", "RETRYING_S", "Adapter", "Spawner", "emit_result", "run_adapter", "run_driver")
 
 MAX_CALLS = 64
 """The limit for remembered tool calls, and for open permission requests."""
@@ -55,13 +56,38 @@ _MAX_ERROR = 2_000
 """How much of the end of a failed turn's text is searched for an outage."""
 _EXIT_S = 1.0
 """Timeout for the rest of the output after the program's exit, or for its exit after the output ends."""
+Spawner = Callable[[Callable[[], Awaitable[object]]], None]
+"""Runs a function in the background, for as long as the program lives."""
 
 
-async def run_adapter(command: AcpCommand, saved: str) -> None:
+class _Translator(Protocol):
+    @property
+    def session(self) -> object: ...
+
+    async def serve(self, saved: str) -> None: ...
+
+    def handle(self, message: Json) -> None: ...
+
+
+async def run_adapter(command: AcpCommand, saved: str, kind: type[Adapter] | None = None) -> None:
     """Run the program, continuing the conversation `saved`, until that raises `Failure`."""
-    process, agent = _start([*command.argv, *extra_arguments(command.argv, mcp_command())])
+    argv = [*command.argv, *extra_arguments(command.argv, mcp_command())]
+    await _run(argv, saved, lambda agent, nursery: (kind or Adapter)(agent, command, nursery), Connection)
+
+
+async def run_driver(
+    argv: list[str], saved: str, make: Callable[[Connection, Spawner], _Translator], dialect: type[Connection]
+) -> None:
+    """Do the same for a program with a protocol of its own."""
+    await _run(argv, saved, lambda agent, nursery: make(agent, nursery.start_soon), dialect)
+
+
+async def _run(
+    argv: list[str], saved: str, make: Callable[[Connection, trio.Nursery], _Translator], dialect: type[Connection]
+) -> None:
+    process, agent = _start(argv, dialect)
     async with trio.open_nursery() as nursery:
-        adapter = _Adapter(agent, command, nursery)
+        adapter = make(agent, nursery)
 
         async def watch_exit() -> None:  # one of its children may hold its output open
             await trio.to_thread.run_sync(process.wait, abandon_on_cancel=True)
@@ -75,10 +101,10 @@ async def run_adapter(command: AcpCommand, saved: str) -> None:
         await trio.to_thread.run_sync(process.wait, abandon_on_cancel=True)
     code = process.returncode
     ending = "closed its output" if code is None else f"exited with code {code}" if code >= 0 else f"got signal {-code}"
-    raise Failure(f"the program {ending}" + ("" if adapter.session else " before it opened an ACP session"))
+    raise Failure(f"the program {ending}" + ("" if adapter.session else " before it opened a session"))
 
 
-def _start(argv: list[str]) -> tuple[subprocess.Popen[bytes], Connection]:
+def _start(argv: list[str], dialect: type[Connection]) -> tuple[subprocess.Popen[bytes], Connection]:
     """Start the program from the main thread, unlike Trio: `bwrap --die-with-parent` dies with the starting thread."""
     (source, requests), (responses, sink) = os.pipe(), os.pipe()
     try:
@@ -87,7 +113,14 @@ def _start(argv: list[str]) -> tuple[subprocess.Popen[bytes], Connection]:
         raise Failure(f"the program {argv[0]} cannot be started: {error.strerror}") from None
     os.close(source)
     os.close(sink)
-    return process, Connection(trio.lowlevel.FdStream(requests), trio.lowlevel.FdStream(responses))
+    return process, dialect(trio.lowlevel.FdStream(requests), trio.lowlevel.FdStream(responses))
+
+
+def emit_result(answer: str, problem: str, outage: Outage | None) -> None:
+    """End a turn."""
+    record(f"[turn failed: {problem}]" if problem else "[turn ended]")
+    answer = fit_answer(answer.encode("utf-8", "replace"), MAX_BODY_BYTES).decode()
+    emit("result", text=answer, problem=shorten(problem.strip(), _MAX_PROBLEM), outage=outage)
 
 
 class _Answered(NamedTuple):
@@ -98,7 +131,9 @@ class _Answered(NamedTuple):
     at: float
 
 
-class _Adapter:
+class Adapter:
+    """Translates between the daemon and one process of an ACP program."""
+
     def __init__(self, agent: Connection, command: AcpCommand, nursery: trio.Nursery) -> None:
         self._agent, self._command, self._nursery = agent, command, nursery
         self._approvals = Approvals(command, nursery)
@@ -138,7 +173,7 @@ class _Adapter:
     async def serve(self, saved: str) -> None:
         """Open the session, and then act on the daemon's lines."""
         self.session = session = await open_session(self._agent, self._command, saved)
-        await self._approvals.close_earlier()  # before a reply can be delivered as a prompt
+        await self._on_open(session)
         emit("ready", about=session.about)
         record(f"[{'continuing' if session.id == saved else 'new'} conversation with {session.about}]")
         if session.not_restored:
@@ -161,6 +196,9 @@ class _Adapter:
                     for request in self._requests.values():
                         if request.id == named:
                             request.close(request.option(allow=allow))
+
+    async def _on_open(self, session: Session) -> None:
+        await self._approvals.close_earlier()  # before a reply can be delivered as a prompt
 
     async def _run_turn(
         self, session: Session, text: str, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
@@ -228,9 +266,7 @@ class _Adapter:
             self._has_answered = True
             self._sends_late |= self._has_late_text
             answer += _MAY_BE_CUT if answer and self._sends_late else ""
-        record(f"[turn failed: {problem}]" if problem else "[turn ended]")
-        answer = fit_answer(answer.encode("utf-8", "replace"), MAX_BODY_BYTES).decode()
-        emit("result", text=answer, problem=shorten(problem.strip(), _MAX_PROBLEM), outage=outage)
+        emit_result(answer, problem, outage)
 
     def handle(self, message: Json) -> None:
         """Act on a request or notification from the program."""
@@ -364,8 +400,11 @@ class _Adapter:
             request.close(option)
         else:
             self._requests[key] = request
-            self._approvals.open(request, self._task)
+            self._decide(request)
         self._nursery.start_soon(self._respond, number, request)
+
+    def _decide(self, request: Request) -> None:
+        self._approvals.open(request, self._task)
 
     async def _respond(self, number: object, request: Request) -> None:
         await self._approvals.wait(request)

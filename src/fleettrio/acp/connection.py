@@ -76,13 +76,13 @@ class Connection:
         """Write one message. A program that has closed its input is about to exit, which is reported then."""
         async with self._writing:
             with contextlib.suppress(trio.BrokenResourceError):
-                await self._input.send_all(json.dumps({"jsonrpc": "2.0", **message}).encode() + b"\n")
+                await self._input.send_all(json.dumps(self._encode(message)).encode() + b"\n")
 
     async def read(self, handle: Callable[[Json], None]) -> None:
         """Pass requests and notifications to `handle`, in order, until the output ends. Raises `Failure`."""
         try:
             async for line in self._lines:
-                match _parse(line):
+                match self._parse(line):
                     case {"method": str()} as message:
                         handle(message)
                     case {"id": int(number)} as response if call := self._calls.pop(number, None):
@@ -93,19 +93,25 @@ class Connection:
         except LineTooLong:
             raise Failure(f"the program wrote a line of more than {MAX_LINE_BYTES >> 20} MiB") from None
 
+    def _parse(self, line: bytes) -> Json:
+        """Banners and log lines are only recorded, but a damaged message may be an awaited response."""
+        text = strip_terminal_codes(line).decode("utf-8", "replace").strip()
+        try:
+            message = self._decode(as_object(json.loads(text)))
+        except (ValueError, RecursionError):
+            if text.startswith('{"') or '"jsonrpc"' in text:
+                raise Failure(f"the program wrote a malformed message: {shorten(text, _MAX_QUOTED)}") from None
+            message = {}
+        if text and not message.keys() & {"jsonrpc", "method", "id"}:
+            record(f"[not ACP] {shorten(text, _MAX_QUOTED)}")
+        return message
 
-def _parse(line: bytes) -> Json:
-    """Parse a message. Banners and log lines are only recorded, but a damaged message may be an awaited response."""
-    text = strip_terminal_codes(line).decode("utf-8", "replace").strip()
-    try:
-        message = as_object(json.loads(text))
-    except (ValueError, RecursionError):
-        if text.startswith('{"') or '"jsonrpc"' in text:
-            raise Failure(f"the program wrote a malformed message: {shorten(text, _MAX_QUOTED)}") from None
-        message = {}
-    if text and not message.keys() & {"jsonrpc", "method", "id"}:
-        record(f"[not ACP] {shorten(text, _MAX_QUOTED)}")
-    return message
+    def _encode(self, message: Json) -> Json:
+        """Put a message into the program's form. `_decode` does the opposite."""
+        return {"jsonrpc": "2.0", **message}
+
+    def _decode(self, message: Json) -> Json:
+        return message
 
 
 def as_object(value: object) -> Json:

@@ -41,6 +41,7 @@ class Session:
     version: str = ""
     is_ordered: bool = False
     """Whether the program is known to send all of a turn's text before the response to its prompt."""
+    model: str = ""
 
     @property
     def about(self) -> str:
@@ -48,7 +49,7 @@ class Session:
 
     def observe(self, update: Json) -> None:
         """Follow a change of mode."""
-        self.mode = str(update.get("currentModeId") or _mode_option(update).get("currentValue") or self.mode)
+        self.mode = str(update.get("currentModeId") or _option(update, "mode").get("currentValue") or self.mode)
 
 
 async def open_session(agent: Connection, command: AcpCommand, saved: str) -> Session:
@@ -75,7 +76,8 @@ async def open_session(agent: Connection, command: AcpCommand, saved: str) -> Se
         name = str(info.get("name") or os.path.basename(command.argv[0]))
         version = str(info.get("version") or "")
         mode = await _select_mode(agent, opened, command.mode)
-        return Session(opened["sessionId"], name, mode, not_restored, version, _is_ordered(name, version))
+        model = str(_option(opened, "model").get("currentValue") or "")
+        return Session(opened["sessionId"], name, mode, not_restored, version, _is_ordered(name, version), model)
     raise Failure(f"the program did not open a session within {SESSION_S:g} s")
 
 
@@ -143,7 +145,7 @@ async def _check_login(agent: Connection, hello: Json) -> None:
 
 async def _select_mode(agent: Connection, opened: Json, wanted: str) -> str:
     """Return the session's mode. A program offers modes either as such or as a configuration option."""
-    modes, option, session = as_object(opened.get("modes")), _mode_option(opened), opened["sessionId"]
+    modes, option, session = as_object(opened.get("modes")), _option(opened, "mode"), opened["sessionId"]
     if not wanted:
         return str(modes.get("currentModeId") or option.get("currentValue") or "")
     groups = [objects(entry.get("options", [entry])) for entry in objects(option.get("options"))]
@@ -164,5 +166,5 @@ async def _select_mode(agent: Connection, opened: Json, wanted: str) -> str:
     return wanted
 
 
-def _mode_option(fields: Json) -> Json:
-    return next((one for one in objects(fields.get("configOptions")) if one.get("category") == "mode"), {})
+def _option(fields: Json, category: str) -> Json:
+    return next((one for one in objects(fields.get("configOptions")) if one.get("category") == category), {})

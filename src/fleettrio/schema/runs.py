@@ -16,6 +16,7 @@ from fleettrio.schema.projects import UploadProject
 
 __all__ = (
     "FEATURES",
+    "MAX_ALLOWED",
     "MAX_REQUEST_BYTES",
     "MAX_TASKS",
     "MAX_TEXT",
@@ -47,12 +48,15 @@ __all__ = (
     "StartedRun",
     "TaskDetail",
     "TaskDiff",
+    "Usage",
+    "Window",
 )
 
 MAX_TASKS = 1_000
 MAX_TEXT = 32_000
 """The characters of one task, with its context."""
 MAX_REQUEST_BYTES = 32 * 2**20
+MAX_ALLOWED = 64
 _Text = Annotated[str, Meta(min_length=1, max_length=MAX_TEXT)]
 _Limit = Annotated[float, Meta(gt=0)]
 _Profiles = Annotated[list[Line], Meta(max_length=64)]
@@ -74,6 +78,8 @@ class RunProfile(msgspec.Struct):
     has_sandbox: bool
     is_stateless: bool = False
     """Whether its command runs once for each message."""
+    is_headless: bool = False
+    """Whether its client can work without a terminal."""
 
 
 class PreparedRun(msgspec.Struct):
@@ -122,6 +128,11 @@ class ExtraOptions(msgspec.Struct, kw_only=True):
     warm: bool = False
     parallel_checks: Annotated[int, Meta(ge=1, le=64)] = 1
     settle: bool = True
+    terminal: bool = False
+    allow: Annotated[list[Line], Meta(max_length=MAX_ALLOWED)] = []
+    models: dict[Line, Annotated[str, Meta(pattern=r"^[^\s\x00-][^\s\x00]{0,199}\Z")]] = {}
+    """By profile."""
+    reserve: Annotated[int, Meta(ge=0, le=99)] = 0
 
 
 FEATURES = (*ExtraOptions.__struct_fields__, "source", "rules", "plans")
@@ -293,6 +304,33 @@ class RunAgent(msgspec.Struct):
     state: str = "starting"
     """`starting`, `blocked` (at a first-run question), `ready` or `left-out`."""
     detail: str = ""
+    about: str = ""
+    """For a built-in profile that is ready: its client, its model, and what it may do."""
+
+
+class Usage(msgspec.Struct, frozen=True):
+    """The tokens that clients have reported."""
+
+    input_tokens: int = 0
+    """Includes those that were read from a cache, or written to one."""
+    output_tokens: int = 0
+    models: tuple[str, ...] = ()
+
+    def plus(self, other: Usage | None) -> Usage:
+        other = other or Usage()
+        models = tuple(sorted({*self.models, *other.models}))
+        return Usage(self.input_tokens + other.input_tokens, self.output_tokens + other.output_tokens, models)
+
+
+class Window(msgspec.Struct, frozen=True, kw_only=True):
+    """One limit of a subscription, as its client last reported it. It includes use outside the run."""
+
+    profile: str
+    name: str
+    """Its length, such as `5h` or `7d`."""
+    used_percent: float
+    resets_at: int
+    """In Unix milliseconds, or 0 if that is unknown."""
 
 
 class Changes(msgspec.Struct):
@@ -350,6 +388,8 @@ class RunTask(msgspec.Struct, kw_only=True):
     """If `combined` is `conflict`, the files that conflict."""
     conflicts_with: list[int] = []
     """The combined tasks that change those files."""
+    usage: Usage | None = None
+    """The sum over all its attempts; null if its clients have reported none."""
 
 
 class RunView(msgspec.Struct, kw_only=True):
@@ -372,6 +412,7 @@ class RunView(msgspec.Struct, kw_only=True):
     """What the start has found out about the commands."""
     look_first: int = 0
     """The task that blocks the most others, or 0."""
+    quota: list[Window] = []
 
 
 class OneTask(msgspec.Struct, forbid_unknown_fields=True):

@@ -45,6 +45,12 @@ class Permit(msgspec.Struct, forbid_unknown_fields=True):
     everything: bool = False
     automatic: bool = True
     """Whether the client may use a mode in which its provider reviews requests."""
+    prefixes: Annotated[list[Path], Meta(max_length=128)] = []
+    """Simple commands that may have further arguments."""
+    model: Line = ""
+    """The client's model, if not its default."""
+    journal: Path = ""
+    """If set, the client runs without a terminal, and its denials and usage are recorded in this file."""
 
 
 class Spawn(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

@@ -102,6 +102,8 @@ class ToolRegistry:
         A known harness that has not connected may be starting or reconnecting, or may lack the server. In any other
         program, the MCP client may not be the process that reads the text. Both get the command as a fallback.
         """
+        if harness == ACP:  # its program lists the tools while the agent is still starting
+            self.has_listed(gid)
         client = self._find(gid)
         if harness in (*HARNESSES, ACP):
             return Interface(

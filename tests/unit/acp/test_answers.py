@@ -75,7 +75,7 @@ def run(*turns, is_ordered=True):
         output, lines = trio.testing.memory_stream_one_way_pair()
         agent = Connection(trio.testing.MemorySendStream(), lines)
         async with trio.open_nursery() as nursery:
-            subject = adapter._Adapter(agent, AcpCommand(argv=("program",)), nursery)
+            subject = adapter.Adapter(agent, AcpCommand(argv=("program",)), nursery)
             subject.session = session = Session(OWN, "program", "", is_ordered=is_ordered)
             subject._approvals.tell = tell
             nursery.start_soon(agent.read, subject.handle)

@@ -1,12 +1,16 @@
 """The permissions of a client that nobody watches."""
 
 import json
+from pathlib import Path
 
 import pytest
 
 from fleettrio.core.model.delegates import Permit
 from fleettrio.daemon.runtime.permissions import Request
 from fleettrio.integrations.harnesses import integration_of
+from fleettrio.integrations.harnesses.claude.launch import unapproved_servers
+from fleettrio.integrations.harnesses.headless import too_old
+from fleettrio.integrations.harnesses.opencode.providers import has_provider, model_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.transports.harness import load_harness
 
@@ -36,8 +40,55 @@ def test_a_mode_is_raised_to_editing_the_whole_worktree_and_never_lowered(tmp_pa
     env = {"HOME": str(tmp_path), "FLEETTRIO_HOME": str(tmp_path / "home")}
     integration = integration_of(client)
     plan = integration.launch("false", (), env)
-    permitted = integration.permit(plan, Unattended((), False, tmp_path / "tree", tmp_path / "tree/folder", env))
-    assert permitted.arguments[len(plan.arguments) :] == (*added, f"--add-dir={tmp_path}/tree")
+    permitted = integration.permit(plan, Unattended(Permit(), tmp_path / "tree", tmp_path / "tree/folder", env))
+    quiet = ["-c", "check_for_update_on_startup=false"] * (client == "codex")
+    cache = [f"--add-dir={tmp_path}/.cache"] * (mode == "read-only")
+    assert permitted.arguments[len(plan.arguments) :] == (*quiet, *added, f"--add-dir={tmp_path}/tree", *cache)
+
+
+@pytest.mark.parametrize(
+    ("file", "settings", "disabled"),
+    [
+        (".claude/settings.json", {"enabledMcpjsonServers": ["a"]}, ["b"]),
+        ("tree/.claude/settings.local.json", {"enableAllProjectMcpServers": True}, []),
+        (
+            "tree/.claude/settings.json",
+            {"enableAllProjectMcpServers": True, "enabledMcpjsonServers": ["a"]},
+            ["a", "b"],
+        ),
+    ],
+)
+def test_only_its_user_can_approve_a_projects_mcp_servers(tmp_path, file, settings, disabled):
+    (tmp_path / "tree").mkdir()
+    (tmp_path / "tree/.mcp.json").write_text('{"mcpServers": {"a": {}, "b": {}}}')
+    (tmp_path / file).parent.mkdir()
+    (tmp_path / file).write_text(json.dumps(settings))
+    session = Unattended(Permit(), tmp_path / "tree", tmp_path / "tree", {"HOME": str(tmp_path)})
+    assert unapproved_servers(session) == disabled
+
+
+@pytest.mark.parametrize(
+    ("file", "content", "is_default", "settings"),
+    [
+        ("unrelated.json", {}, False, {}),
+        (".config/opencode/opencode.json", {"model": "a/b"}, True, {}),
+        (".local/share/opencode/auth.json", {"anthropic": {}}, True, {"disabled_providers": ["opencode"]}),
+        (".local/share/opencode/auth.json", {"opencode": {}}, True, {}),
+    ],
+)
+def test_opencode_uses_no_free_model_unless_it_was_chosen(tmp_path, file, content, is_default, settings):
+    (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+    (tmp_path / file).write_text(json.dumps(content))
+    env = {"HOME": str(tmp_path)}
+    assert (has_provider(env), model_settings(env, tmp_path)) == (is_default, settings)
+
+
+@pytest.mark.parametrize(("printed", "is_old"), [("2.1.99 (Claude Code)", True), ("2.10.0", False), ("", False)])
+def test_only_a_client_that_is_known_to_be_too_old_needs_its_terminal(tmp_path, monkeypatch, printed, is_old):
+    (tmp_path / "claude").write_text(f"#!/bin/sh\necho '{printed}'")
+    (tmp_path / "claude").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert bool(too_old("claude")) == is_old
 
 
 @pytest.mark.parametrize(
@@ -47,7 +98,7 @@ def test_a_mode_is_raised_to_editing_the_whole_worktree_and_never_lowered(tmp_pa
 def test_a_permit_covers_only_its_exact_shell_commands(tool, command, allow):
     fields = {"hook_event_name": "PermissionRequest", "tool_name": tool, "tool_input": {"command": command}}
     request = Request(integration_of("codex").dialect.read(json.dumps(fields).encode()), 0)
-    request.apply(Permit(("make test",)))
+    request.apply(Permit(("make test",)), Path("/tree"))
     assert request.allow is allow
 
 

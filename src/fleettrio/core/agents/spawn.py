@@ -31,7 +31,7 @@ from fleettrio.core.model.depth import MAX_DEPTH
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.events import Adopted, AgentSeen, Launched, ProfilesChanged, SpawnFailed, SpawnReady
 from fleettrio.core.model.handlers import Handlers, Refused
-from fleettrio.core.model.rows import AUTO, Entity, InboxRow, InboxState, Spawnable, SpawnRow, SpawnState
+from fleettrio.core.model.rows import AUTO, Conversation, Entity, InboxRow, InboxState, Spawnable, SpawnRow, SpawnState
 from fleettrio.core.state.ledger import Ledger, queue_owner
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.bodies import SpawnBody
@@ -295,6 +295,8 @@ class Spawns:
             spawn = msgspec.structs.replace(spawn, groups=())
             entity = msgspec.structs.replace(entity, role=ROLE, groups=(), fresh=False, reply=AUTO)
         self.rows[spawn_id] = spawn
+        if (permit := self.delegations.permit_of(spawn_id)) and permit.journal:
+            entity = msgspec.structs.replace(entity, transport="stream", harness="acp", conversation=Conversation.EMPTY)
         self._roster.put_starting(entity)
         return [RecordSpawn(spawn), RecordEntity(entity), Launch(spawn, entity, start=body.start)]
 

@@ -53,6 +53,10 @@ class Permit(msgspec.Struct, frozen=True):
     commands: tuple[str, ...] = ()
     everything: bool = False
     automatic: bool = True
+    prefixes: tuple[str, ...] = ()
+    model: str = ""
+    journal: str = ""
+    """If set, the client runs without a terminal. `schema.spawns.Permit` describes the fields."""
 
 
 class Delegation(msgspec.Struct, frozen=True, kw_only=True):

@@ -217,10 +217,11 @@ class Launcher:
             for problem in integration.requirements.check(program, arguments, env, None if profile.sandbox else cwd):
                 log.warning("starting an agent without hooks", agent=spec.name, problem=problem)
             launch = integration.launch(program, arguments, env)
-            if (permit := spec.permit) and integration.permit:
-                top = _worktree_top(cwd, profile.roots)
-                session = Unattended(permit.commands, permit.everything, top, cwd, env, permit.automatic)
+            if spec.permit and integration.permit:
+                session = Unattended(spec.permit, _worktree_top(cwd, profile.roots), cwd, env)
                 launch = integration.permit(launch, session)
+            if spec.permit and spec.permit.model:
+                launch = launch.adding("--model", spec.permit.model)
         except ConfigError as error:
             if integration.plan:  # the profile's own options conflict with ours, so it relies on `setup`
                 return spec
@@ -236,6 +237,8 @@ class Launcher:
             raise LaunchError("command", f"port {profile.port} is already in use by another program")
 
     async def _start(self, spec: LaunchSpec, folder: Path, created: Worktree | None) -> Launched:
+        if spec.permit and spec.permit.journal:
+            return _headless(spec.profile, spec.permit, folder)
         spec = await trio.to_thread.run_sync(self._with_hooks, spec, created.cwd if created else folder)
         profile, env, name = spec.profile, self._environment(spec), session_name(spec.spawn_id, spec.name)
         cwd, worktree = (str(created.cwd), str(created.path)) if created else (str(folder), "")
@@ -382,6 +385,12 @@ class Launcher:
     def _worktree_of(self, spawn_id: Gid) -> Path | None:
         """Find the worktree of a spawn whose record does not contain the path yet."""
         return next(iter(self.worktree_folder.glob(f"*-{spawn_id[:8]}")), None)
+
+
+def _headless(profile: Profile, permit: Permit, cwd: Path) -> Launched:
+    top = _worktree_top(cwd, profile.roots)
+    command = AcpCommand(profile.command, approver="", env=profile.env, permit=permit, worktree=str(top))
+    return Launched(transport="stream", target=shlex.join(command.words()), cwd=str(cwd))
 
 
 def _worktree_top(cwd: Path, roots: Sequence[str]) -> Path:

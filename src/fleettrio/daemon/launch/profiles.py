@@ -11,6 +11,8 @@ from fleettrio.core.model.rows import Spawnable
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import DEFAULT_HARNESSES, HARNESSES
+from fleettrio.integrations.harnesses.headless import HEADLESS_SINCE
+from fleettrio.integrations.harnesses.opencode.providers import has_provider
 from fleettrio.runs.model.records import RunError
 from fleettrio.schema.runs import RunProfile
 from fleettrio.transports.conversations import at_spawn
@@ -76,11 +78,13 @@ class Profiles:
         known = [profile.name for profile in self._all()]
         usable = [profile.name for profile in self._all() if profile.runs or self._config.clients.builtin_profiles]
         if not names:
-            names = [name for name in DEFAULT_HARNESSES if name in usable]
+            names = [name for name in DEFAULT_HARNESSES if name in usable and self._is_default(name)]
             names *= min(2, self.get(names[0]).max) if len(names) == 1 else 1
         hint = f"choose with --with from: {', '.join(usable)}" if usable else "install a client there, or add a profile"
         if not names:
-            raise RunError("no-such-profile", f"the host has none of {', '.join(DEFAULT_HARNESSES)} for runs", hint)
+            text = f"the host has none of {', '.join(DEFAULT_HARNESSES)} for runs"
+            unused = "the host's opencode has neither a login nor a configured model, so it would use a free one"
+            raise RunError("no-such-profile", unused if "opencode" in usable else text, hint)
         for name in names:
             if name not in known:
                 raise RunError("no-such-profile", f"the host has no profile or installed client {name!r}", hint)
@@ -89,10 +93,16 @@ class Profiles:
                 raise RunError("not-authorised", text, "on that host, add `runs = true` to the profile")
             if names.count(name) > (limit := self.get(name).max):
                 raise RunError("max", f"the profile {name} allows {limit} agents", "ask for fewer, or raise its `max`")
-        return [
-            RunProfile(each.name, self.is_builtin(each.name), bool(each.sandbox), each.runtime == "process")
-            for each in map(self.get, names)
-        ]
+        return [self._run_profile(self.get(name)) for name in names]
+
+    def _run_profile(self, profile: Profile) -> RunProfile:
+        is_builtin = self.is_builtin(profile.name)
+        is_headless = is_builtin and profile.name in HEADLESS_SINCE
+        return RunProfile(profile.name, is_builtin, bool(profile.sandbox), profile.runtime == "process", is_headless)
+
+    def _is_default(self, name: str) -> bool:
+        """An opencode for which its user has chosen no provider would send the project to a free model."""
+        return name != "opencode" or not self.is_builtin(name) or has_provider(self._env)
 
     def is_builtin(self, name: str) -> bool:
         return name in self._builtin

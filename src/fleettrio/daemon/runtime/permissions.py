@@ -17,11 +17,13 @@ import collections
 import dataclasses
 import secrets
 import time
+from pathlib import Path
 
 import trio
 
 from fleettrio.core.model.delegates import Permit
 from fleettrio.ids import Gid
+from fleettrio.integrations.harnesses.allowed import covers
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.schema.steering import DialogView
 from fleettrio.transports.agent_state import AgentStateTracker
@@ -79,9 +81,10 @@ class Request:
     def is_decidable(self) -> bool:
         return self.has_hook and self.event.is_decidable
 
-    def apply(self, permit: Permit | None) -> None:
+    def apply(self, permit: Permit | None, cwd: Path) -> None:
         """Allow the request if the agent's permit covers it. Not every client has an option that says as much."""
-        if permit and self.event.is_decidable and (self.event.is_local_edit or self.event.command in permit.commands):
+        event = self.event
+        if permit and event.is_decidable and (event.is_local_edit or covers(permit, event.command, cwd, cwd)):
             self.allow = True
             self.settled.set()
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from fleettrio.core.model.delegates import Permit
 from fleettrio.errors import ConfigError
 from fleettrio.limits import DEFAULT_APPROVAL_S
 from fleettrio.wire.gids import OPERATOR_RULE, is_operator_address
@@ -28,6 +29,9 @@ class AcpCommand(msgspec.Struct, frozen=True, omit_defaults=True):
     """Empty if nobody gets requests as messages."""
     approval_s: float = DEFAULT_APPROVAL_S
     env: dict[str, str] = {}
+    permit: Permit | None = None
+    """If set, `argv` is only the name of a client, which works unattended in `worktree` (`acp.headless`)."""
+    worktree: str = ""
 
     def words(self) -> list[str]:
         """Return the settings as one JSON word, unless they are all defaults, followed by the command."""

@@ -231,9 +231,9 @@ class Dialect(abc.ABC):
         """Return whether the user can answer this permission request while its hook is waiting."""
         return False
 
-    def decision(self, *, allow: bool) -> bytes:
-        """Encode the hook output that decides a request whose event `is_decidable`."""
-        decision = {"behavior": "allow"} if allow else {"behavior": "deny", "message": _DENIED}
+    def decision(self, *, allow: bool, reason: str = "") -> bytes:
+        """Encode the hook output that decides a request whose event `is_decidable`. `reason` explains a denial."""
+        decision = {"behavior": "allow"} if allow else {"behavior": "deny", "message": reason or _DENIED}
         return msgspec.json.encode({"hookSpecificOutput": {"hookEventName": "PermissionRequest", "decision": decision}})
 
 

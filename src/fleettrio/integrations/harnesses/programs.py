@@ -23,6 +23,7 @@ from pathlib import Path
 __all__ = (
     "DOWNLOAD_PREFIX",
     "MCP_NAME",
+    "RUN_TOOLS",
     "TOKEN_VARIABLE",
     "Style",
     "can_run",
@@ -38,6 +39,8 @@ __all__ = (
 
 MCP_NAME = "fleet"
 """The MCP server's name in every harness. Claude Code and Codex expose its tools as `mcp__fleet__…`."""
+RUN_TOOLS = ("fleet_reply", "fleet_read")
+"""The tools that are listed for a run's built-in profile, which has only its task to read and to answer."""
 DOWNLOAD_PREFIX = "fleettrio-files-"
 """The start of the name of each folder that the MCP server saves attachments to."""
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  the variable's name

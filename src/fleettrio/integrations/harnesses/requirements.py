@@ -24,7 +24,7 @@ from fleettrio.integrations.edits.json_edit import EditError, read_json
 from fleettrio.integrations.edits.plans import home_of
 from fleettrio.integrations.edits.toml_edit import read_toml
 
-__all__ = ("Requirements", "Setting", "find_setting")
+__all__ = ("Requirements", "Setting", "find_setting", "read_settings")
 
 _EFFECT = "turns off the hooks through which fleettrio follows its turns and gets its automatic replies"
 _TRUE = ("1", "true", "yes", "on")
@@ -92,7 +92,7 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
 def find_setting(key: str, files: tuple[str, ...], env: Mapping[str, str], cwd: Path) -> tuple[object, Path]:
     """Return the value of a key, or None, and the file that has it. See `Setting`."""
     for file in (cwd / path for name in reversed(files) if (path := _expand(name, env))):
-        if (value := lookup(_read(file), *key.split("."))) is not None:
+        if (value := lookup(read_settings(file), *key.split("."))) is not None:
             return value, file
     return None, cwd
 
@@ -105,7 +105,8 @@ def _expand(name: str, env: Mapping[str, str]) -> str:
     return ""
 
 
-def _read(file: Path) -> Any:
+def read_settings(file: Path) -> Any:
+    """Return the contents of a JSON or TOML file, or None if it cannot be read."""
     with contextlib.suppress(OSError, ValueError, EditError):
         text = file.read_text("utf-8-sig") if file.is_file() else ""
         return read_toml(text) if file.suffix == ".toml" else read_json(text).value

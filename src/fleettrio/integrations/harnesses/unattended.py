@@ -7,25 +7,28 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio.core.model.delegates import Permit
 from fleettrio.integrations.harnesses.requirements import find_setting
 
 __all__ = ("Unattended",)
 
 
 class Unattended(msgspec.Struct, frozen=True):
-    """A client that starts in `cwd`, and may edit `worktree` and run `commands`, or else do `everything`."""
+    """A client that starts in `cwd`, and may edit `worktree` and do what `permit` says."""
 
-    commands: tuple[str, ...]
-    everything: bool
+    permit: Permit
     worktree: Path
     cwd: Path
     env: Mapping[str, str]
-    automatic: bool = True
-    """Whether it may use a mode in which its provider reviews requests."""
 
     def setting(self, key: str, files: tuple[str, ...]) -> object:
         """Return one of the client's settings, or None. The arguments are as for `Setting`."""
         return find_setting(key, files, self.env, self.cwd)[0]
+
+    def merged(self, key: str, files: tuple[str, ...]) -> list[str]:
+        """Return the strings of a list, or the keys of a table, from all of these files."""
+        values = (self.setting(key, (file,)) for file in files)
+        return [each for value in values if isinstance(value, (list, dict)) for each in value if isinstance(each, str)]
 
     @property
     def add_dir(self) -> tuple[str, ...]:

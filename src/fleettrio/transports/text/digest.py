@@ -45,6 +45,8 @@ class DigestInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The short id, sender and age of each message that awaits the agent's reply."""
     nonce: str = ""
     interface: Interface = SHELL
+    in_run: bool = False
+    """Whether it works for a run, and so has nobody else to talk to."""
 
 
 def digest(facts: DigestInfo) -> str:
@@ -66,6 +68,8 @@ def digest(facts: DigestInfo) -> str:
     if facts.waiting:
         how = "delivery is automatic" if facts.takes == "push" else f"fetch: {interface.fetch()}"
         lines.append(f"{summarise_queued(facts.waiting)}; {how}")
+    if facts.in_run:
+        return _framed(lines, facts.nonce)
     lines.append(f"to message another agent: {interface.send()}")
     if facts.peers:
         shown = ", ".join(f"{address} {state}" for address, state in facts.peers[:MAX_PEERS])

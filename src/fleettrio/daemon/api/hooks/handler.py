@@ -71,6 +71,7 @@ from fleettrio.daemon.runtime.tasks.turn_evidence import end_checked_turn, find_
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.integrations.harnesses import find_integration
+from fleettrio.integrations.harnesses.allowed import denial
 from fleettrio.integrations.harnesses.dialect import EventType
 from fleettrio.integrations.harnesses.reports import Prompt
 from fleettrio.transports.base import AgentState
@@ -276,7 +277,9 @@ class HookMethods:
         if not call.dialect.confirms_decisions:
             await self._report(call, EventType.TOOL_USE)
             permissions.confirm(call.entity.gid, request)
-        return schema.HookAnswer(request.output or call.dialect.decision(allow=allow))
+        permit = self._executor.gateway.delegations.permit_of(call.entity.gid)
+        reason = denial(permit) if permit else ""
+        return schema.HookAnswer(request.output or call.dialect.decision(allow=allow, reason=reason))
 
     async def _replay(self) -> None:
         async with self._replaying:
@@ -407,7 +410,7 @@ class HookMethods:
         request.at = call.at
         request.is_held = not call.dialect.shows_dialog(event) or bool(number_in(env, b"HEADLESS"))
         request.wait_s = self._held_s(call.entity, env) * event.is_decidable if request.is_held else DECISION_WAIT_S
-        request.apply(self._executor.gateway.delegations.permit_of(gid))
+        request.apply(self._executor.gateway.delegations.permit_of(gid), Path(call.entity.cwd))
         return twin is not None, request.wait_s
 
     def _held_s(self, entity: Entity, env: bytes) -> float:

@@ -248,7 +248,8 @@ async def reply(call: Call, params: args.ReplyArgs) -> ToolResult:
     files, notes = await file_tools.upload(call, params, to)
     result = await call.request("reply", re=re, body=params.text.encode(), failed=params.failed, **files)
     if params.failed:
-        return with_warnings(ToolResult({"sent": []}, "Failure reported."), result.warnings)
+        says = "Failure reported."  # some clients show only the data
+        return with_warnings(ToolResult({"sent": [], "says": says}, says), result.warnings)
     if not call.caller.is_operator and (answered := result.messages and result.messages[0].re):
         original = await Lookup(call.context.executor).to_reply(answered, Gid(call.caller.gid))
         if original.kind == Kind.REPLY:

@@ -15,6 +15,7 @@ from fleettrio.core.model.delegates import WORKER_ROLES
 from fleettrio.daemon.api.mcp import agent_tools, compat_tools, file_tools, message_tools, team_tools
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
+from fleettrio.integrations.harnesses.programs import RUN_TOOLS
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("TOOLS", "Tool", "find_tool", "tools_for")
@@ -250,8 +251,10 @@ TOOLS = (
 )
 
 
-def tools_for(role: str, names: str) -> list[Tool]:
+def tools_for(role: str, names: str, *, in_run: bool = False) -> list[Tool]:
     """Return the tools to list for an agent's role (empty if it has none) and the requested tool set."""
+    if in_run:
+        return [tool for tool in TOOLS if tool.name in RUN_TOOLS]
     is_among = {"all": True, "non-workers": role not in WORKER_ROLES, "leads": role not in ("", *WORKER_ROLES)}
     return [tool for tool in TOOLS if tool.names in ("", names) and is_among[tool.listed_for]]
 

@@ -35,7 +35,7 @@ INSTRUCTIONS = (
     "permissions. Never send thanks or acknowledgements. Delegate with fleet_send: wait=answer, any=true for a "
     "role's first free agent, texts for a batch."
 )
-
+_IN_RUN = "The user started this session for tasks that arrive in a [fleettrio ...] frame. Carry them out."
 _ATTACH = "fleettrio attach --name NAME"
 _Context = ServerRequestContext[dict[str, Any], Any]
 
@@ -56,7 +56,7 @@ class Server:
         sdk = SdkServer(
             "fleettrio",
             version=__version__,
-            instructions=INSTRUCTIONS,
+            instructions=_IN_RUN if client.in_run else INSTRUCTIONS,
             on_list_tools=client.list_tools,
             on_call_tool=client.call_tool,
         )
@@ -81,11 +81,16 @@ class _Client:
         context.sessions.leases.add(self.leases)
         self.registered = ToolClient(Interface())
 
+    @property
+    def in_run(self) -> bool:
+        """Whether it belongs to a run's built-in profile, even one that is still starting."""
+        return bool(self._context.executor.gateway.delegations.permit_of(Gid(self._lines.caller().gid)))
+
     async def list_tools(self, ctx: _Context, params: types.PaginatedRequestParams | None) -> types.ListToolsResult:
         roster = self._context.executor.gateway.roster
         entity = roster.entities.get(Gid(self._register(ctx).gid))
         self.registered.identify = lambda: self._agent_gid(self._caller(ctx))
-        tools = tools_for(entity.role if entity else "", self._params.names)
+        tools = tools_for(entity.role if entity else "", self._params.names, in_run=self.in_run)
         return types.ListToolsResult(tools=[to_sdk_tool(tool, self.registered.interface) for tool in tools])
 
     async def call_tool(self, ctx: _Context, params: types.CallToolRequestParams) -> types.CallToolResult:

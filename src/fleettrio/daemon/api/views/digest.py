@@ -65,6 +65,7 @@ class Digests:
                 for row in open_rows
             ],
             nonce=secrets.token_hex(4),
+            in_run=bool(self._gateway.delegations.permit_of(gid)),
         )
         return digest(facts)
 

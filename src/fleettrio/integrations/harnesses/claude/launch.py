@@ -16,7 +16,7 @@ from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit")
+__all__ = ("PROJECT_SETTINGS", "REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit", "unapproved_servers")
 
 UTILITIES = frozenset(
     {"agents", "auth", "auto-mode", "config", "doctor", "install", "mcp", "migrate-installer", "plugin", "plugins"}
@@ -46,12 +46,10 @@ RESUME = Resume(
     is_saved=is_saved,
 )
 _MANAGED = ("/etc/claude-code/managed-settings.json", "/Library/Application Support/ClaudeCode/managed-settings.json")
-_SETTINGS = (
-    "$CLAUDE_CONFIG_DIR/settings.json|$HOME/.claude/settings.json",
-    ".claude/settings.json",
-    ".claude/settings.local.json",
-    *_MANAGED,
-)
+PROJECT_SETTINGS = (".claude/settings.json", ".claude/settings.local.json")
+_SETTINGS = ("$CLAUDE_CONFIG_DIR/settings.json|$HOME/.claude/settings.json", *PROJECT_SETTINGS, *_MANAGED)
+_FILE_COMMANDS = ("mv", "rm", "git mv", "git rm")
+"""Claude Code still asks if one of their paths is outside the worktree."""
 REQUIREMENTS = Requirements(
     options=("--bare", "--safe-mode"),
     variables=("CLAUDE_CODE_SIMPLE", "CLAUDE_CODE_SAFE_MODE"),
@@ -83,12 +81,32 @@ def permit(plan: Launch, session: Unattended) -> Launch:
     position = arguments.index("--settings") + 1
     settings = json.loads(arguments[position])
     mode = session.setting("permissions.defaultMode", _SETTINGS)
-    if session.everything:
+    settings["disabledMcpjsonServers"] = unapproved_servers(session)
+    if session.permit.everything:
         settings["skipDangerousModePermissionPrompt"] = True
         arguments.append("--dangerously-skip-permissions")
-    elif not session.automatic or mode not in (None, "auto", "bypassPermissions"):
+    elif not session.permit.automatic or mode not in (None, "auto", "bypassPermissions"):
         arguments.append("--permission-mode=acceptEdits")
-    commands = (re.sub(r"[\\()*]", r"\\\g<0>", command) for command in session.commands)
-    settings["permissions"]["allow"] += [f"Edit(/{session.worktree}/**)", *(f"Bash({each})" for each in commands)]
+    settings["permissions"]["allow"] += [
+        f"Edit(/{session.worktree}/**)",
+        *(f"Bash({_escaped(command)})" for command in session.permit.commands),
+        *(f"Bash({_escaped(command)} *)" for command in (*session.permit.prefixes, *_FILE_COMMANDS)),
+    ]
     arguments[position] = json.dumps(settings)
     return Launch((*arguments, *session.add_dir), plan.env, plan.session)
+
+
+def _escaped(command: str) -> str:
+    return re.sub(r"[\\()*]", r"\\\g<0>", command)
+
+
+def unapproved_servers(session: Unattended) -> list[str]:
+    """Return the project's MCP servers that its user has not approved.
+
+    In a terminal, Claude Code would stop to ask about each. Without one, it would start them unasked.
+    """
+    own = tuple(file for file in _SETTINGS if file != PROJECT_SETTINGS[0])
+    if session.setting("enableAllProjectMcpServers", own) is True:
+        return []
+    files = tuple(str(folder / ".mcp.json").replace("$", "$$") for folder in (session.cwd, *session.cwd.parents))
+    return sorted({*session.merged("mcpServers", files)} - {*session.merged("enabledMcpjsonServers", own)})

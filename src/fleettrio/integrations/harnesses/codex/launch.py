@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from fleettrio.integrations.edits.plans import home_of
 from fleettrio.integrations.harnesses.codex import configuration
 from fleettrio.integrations.harnesses.launch import UUID, Launch
+from fleettrio.integrations.harnesses.programs import MCP_NAME, RUN_TOOLS
 from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit", "thread_options")
 
 UTILITIES = frozenset(
     {"agents", "app-server", "apply", "a", "archive", "cloud", "completion", "debug", "delete", "doctor", "exec-server"}
@@ -44,6 +47,7 @@ RESUME = Resume(
     is_saved=_is_saved,
 )
 _HELP_S = 15.0
+_ROOTS = "sandbox_workspace_write.writable_roots"
 _SETTINGS = ("/etc/codex/config.toml", "$CODEX_HOME/config.toml|$HOME/.codex/config.toml", ".codex/config.toml")
 REQUIREMENTS = Requirements(
     options=("--disable hooks", r"(-c|--config) features\.hooks\s*=\s*false"),
@@ -76,9 +80,39 @@ def _supports(program: str, option: str) -> bool:
 
 def permit(plan: Launch, session: Unattended) -> Launch:
     """Select the sandbox in which the worktree is writable and its git directory is not."""
-    if session.everything:
+    plan = plan.adding("-c", "check_for_update_on_startup=false")  # its notice is a dialog
+    if session.permit.everything:
         return plan.adding("--dangerously-bypass-approvals-and-sandbox")
-    is_unconfined = session.setting("sandbox_mode", _SETTINGS) == "danger-full-access"
-    if is_unconfined or session.setting("default_permissions", _SETTINGS) not in (None, ":read-only"):
+    if _has_own_sandbox(session, _SETTINGS):
         return plan.adding(*session.add_dir)
-    return plan.adding("--sandbox=workspace-write", *session.add_dir)
+    return plan.adding("--sandbox=workspace-write", *session.add_dir, *(f"--add-dir={one}" for one in _caches(session)))
+
+
+def thread_options(session: Unattended) -> dict[str, Any]:
+    """Return the same for a thread of `app-server`, which ignores the settings of a project that is not trusted.
+
+    They have no `cwd`, because Codex would save that folder as trusted in the user's settings.
+    """
+    server = configuration.mcp_entry(required=True) | {"enabled_tools": RUN_TOOLS}  # it lists them without a thread
+    config: dict[str, Any] = {f"mcp_servers.{MCP_NAME}": server}
+    options = {"config": config, "model": session.permit.model or None}
+    if session.permit.everything:
+        return options | {"sandbox": "danger-full-access", "approvalPolicy": "never"}
+    files = _SETTINGS[:-1]
+    config[_ROOTS] = [*session.merged(_ROOTS, files), str(session.worktree), *map(str, _caches(session))]
+    sandbox = None if _has_own_sandbox(session, files) else "workspace-write"
+    return options | {"sandbox": sandbox, "approvalPolicy": "on-request"}
+
+
+def _has_own_sandbox(session: Unattended, files: tuple[str, ...]) -> bool:
+    is_unconfined = session.setting("sandbox_mode", files) == "danger-full-access"
+    return is_unconfined or session.setting("default_permissions", files) not in (None, ":read-only")
+
+
+def _caches(session: Unattended) -> list[Path]:
+    """Return the folders without which package managers such as uv cannot even run a test."""
+    home = home_of(session.env)
+    folders = [Path(session.env.get("XDG_CACHE_HOME") or home / ".cache"), home / "Library/Caches", home / ".npm"]
+    with contextlib.suppress(OSError):
+        folders[0].mkdir(0o700, exist_ok=True)
+    return [folder for folder in folders if folder.is_dir()]

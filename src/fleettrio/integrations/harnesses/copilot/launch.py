@@ -70,4 +70,6 @@ def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -
 
 
 def permit(plan: Launch, session: Unattended) -> Launch:
-    return plan.adding("--allow-all") if session.everything else plan.adding("--allow-tool=write", *session.add_dir)
+    if session.permit.everything:
+        return plan.adding("--allow-all")
+    return plan.adding("--allow-tool=write", *session.add_dir)

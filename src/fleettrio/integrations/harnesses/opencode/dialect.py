@@ -14,7 +14,7 @@ from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.opencode.questions import question_of
 from fleettrio.integrations.harnesses.outages import classify
 
-__all__ = ("OpenCode",)
+__all__ = ("OpenCode", "outage_in_error")
 
 _EVENT_TYPES = {
     "plugin.started": EventType.OTHER,
@@ -62,7 +62,7 @@ class OpenCode(Dialect):
             prompts=fields.prompts(),
             final_output=fields.text_or_none("words"),
             problem=OUTPUT_LIMIT if fields.text("finish") == "length" else problem,
-            outage=_outage(error) if problem else None,
+            outage=outage_in_error(error) if problem else None,
             api="" if fields.text("api") == _NO_SERVER else fields.text("api"),
             is_new=event == "session.created",
             is_subagent=bool(fields.text("parent")),
@@ -84,11 +84,11 @@ class OpenCode(Dialect):
     def shows_dialog(self, event: HookEvent) -> bool:
         return True
 
-    def decision(self, *, allow: bool) -> bytes:
+    def decision(self, *, allow: bool, reason: str = "") -> bytes:
         return msgspec.json.encode({"response": "once" if allow else "reject"})
 
 
-def _outage(error: Fields) -> Outage | None:
+def outage_in_error(error: Fields) -> Outage | None:
     """Classify an error. Of one that it is going to retry, opencode reports only the text and the time."""
     text, next_ms = error.text("message"), error.number("next")
     outage = classify(text, code=error.text("name"), status=error.number("status"))

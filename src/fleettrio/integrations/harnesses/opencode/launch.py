@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from typing import Any
 
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.launch import Launch, option_value
@@ -12,7 +13,7 @@ from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit")
+__all__ = ("CONTINUE_ON_DENIAL", "REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit", "with_config")
 
 UTILITIES = frozenset(
     {"acp", "agent", "auth", "completion", "db", "debug", "export", "github", "import", "mcp", "models", "plugin"}
@@ -29,10 +30,18 @@ RESUME = Resume(
     files=("$OPENCODE_CONFIG", *(f"{folder}/opencode.{kind}" for folder in _FOLDERS for kind in ("json", "jsonc"))),
 )
 _CONFIG = "OPENCODE_CONFIG_CONTENT"
+CONTINUE_ON_DENIAL = {"experimental": {"continue_loop_on_deny": True}}
 REQUIREMENTS = Requirements(options=("--pure",), variables=("OPENCODE_PURE",), only_warns=True)
 
 
 def launch(_program: str, arguments: tuple[str, ...], env: Mapping[str, str]) -> Launch:
+    ours = configuration.config()
+    session = option_value(arguments, ("--session", "-s"))
+    return Launch(arguments, with_config(env, ours) | configuration.environment(), session=session)
+
+
+def with_config(env: Mapping[str, str], ours: Mapping[str, Any]) -> dict[str, str]:
+    """Return the variable that adds these settings to the user's. Raises `ConfigError`."""
     given = env.get(_CONFIG, "")
     try:
         theirs = json.loads(given) if given.strip() else {}
@@ -43,16 +52,16 @@ def launch(_program: str, arguments: tuple[str, ...], env: Mapping[str, str]) ->
             [f"{_CONFIG} is set, but is not a valid JSON object: {problem}"],
             hint=f"fix or unset {_CONFIG}",
         ) from None
-    ours = configuration.config()
-    merged = {
-        **theirs,
-        "plugin": [*theirs.get("plugin", []), *ours["plugin"]],
-        "mcp": {**theirs.get("mcp", {}), **ours["mcp"]},
-    }
-    session = option_value(arguments, ("--session", "-s"))
-    return Launch(arguments, {_CONFIG: json.dumps(merged), **configuration.environment()}, session=session)
+    for key, value in ours.items():
+        old = theirs.get(key) or ()
+        if isinstance(value, list):
+            theirs[key] = [*old, *value]
+        else:
+            theirs[key] = dict(old) | value if isinstance(value, dict) else value
+    return {_CONFIG: json.dumps(theirs)}
 
 
 def permit(plan: Launch, session: Unattended) -> Launch:
     """Leave edits and commands to the hook, because a rule for them would replace the user's own."""
-    return plan.adding("--auto") if session.everything else plan
+    plan = Launch(plan.arguments, {**plan.env, **with_config(plan.env, CONTINUE_ON_DENIAL)}, plan.session)
+    return plan.adding("--auto") if session.permit.everything else plan

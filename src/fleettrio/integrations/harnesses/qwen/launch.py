@@ -67,7 +67,7 @@ def launch(_program: str, arguments: tuple[str, ...], env: Mapping[str, str]) ->
 
 
 def permit(plan: Launch, session: Unattended) -> Launch:
-    if session.everything:
+    if session.permit.everything:
         return plan.adding("--yolo")
     is_strict = session.setting("tools.approvalMode", _SETTINGS) in ("plan", "default")
     return plan.adding(*["--approval-mode=auto-edit"] * is_strict, *session.add_dir)

@@ -1,0 +1,5 @@
+"""Drive the client of a run's built-in profile through its own non-interactive protocol.
+
+The daemon sees an ACP agent. Nobody is asked anything: the adapter decides each request by the agent's permit, and
+records denials, tokens and quota in the run's journal (`integrations.harnesses.journal`).
+"""

@@ -1,0 +1,235 @@
+"""Drive `claude -p` through `stream-json` and its control requests, as observed in 2.1.358."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import uuid
+
+import trio
+
+from fleettrio.acp.adapter import Spawner
+from fleettrio.acp.connection import AgentError, Connection, Json, as_object, objects
+from fleettrio.acp.headless.driver import Driver, no_login
+from fleettrio.acp.headless.supervisor import Supervisor, count
+from fleettrio.acp.lines import record
+from fleettrio.acp.sdk_records import SdkRecords
+from fleettrio.integrations.harnesses.allowed import DECIDE, covers, denial
+from fleettrio.integrations.harnesses.claude import configuration
+from fleettrio.integrations.harnesses.claude.launch import PROJECT_SETTINGS, permit, unapproved_servers
+from fleettrio.integrations.harnesses.final_message import FinalMessage
+from fleettrio.integrations.harnesses.launch import Launch
+from fleettrio.integrations.harnesses.outages import classify
+from fleettrio.integrations.harnesses.programs import MCP_NAME
+from fleettrio.integrations.harnesses.stream_errors import StreamErrors
+from fleettrio.integrations.harnesses.stream_work import SUBTYPES, is_unprompted
+from fleettrio.integrations.harnesses.unattended import Unattended
+from fleettrio.transports.base import Turn
+from fleettrio.transports.text.stream_dialects import STREAM_JSON, encode_line
+
+__all__ = ("Claude", "Control", "claude_arguments")
+
+_OPTIONS = (
+    *("-p", "--input-format=stream-json", "--output-format=stream-json", "--verbose", "--include-partial-messages"),
+    *("--permission-prompt-tool=stdio", "--disallowedTools=EnterPlanMode"),  # nobody could approve a plan
+)
+_EDITS = "acceptEdits"
+_RIGHTS = {
+    _EDITS: "edit its checkout",
+    "auto": "do what auto mode approves",
+    "bypassPermissions": "do anything that your account can",
+}
+_WINDOWS = {"five_hour": "5h", "seven_day": "7d"}
+_REST = "rest"
+"""The total of the tokens that no message shows, such as those of a compaction."""
+
+
+def claude_arguments(session: Unattended, conversation: str, *, is_new: bool) -> tuple[str, ...]:
+    """Without a terminal, Claude Code ignores what the project's settings allow, so that is passed on."""
+    allowed = [*configuration.PERMISSIONS, *session.merged("permissions.allow", PROJECT_SETTINGS)]
+    servers = json.dumps({"mcpServers": {MCP_NAME: configuration.mcp_entry()}})
+    plan = Launch((*_OPTIONS, "--mcp-config", servers, "--settings", json.dumps({"permissions": {"allow": allowed}})))
+    plan = plan.adding("--session-id" if is_new else "--resume", conversation)
+    plan = plan.adding(*[f"--model={session.permit.model}"] * bool(session.permit.model))
+    return permit(plan, session).arguments
+
+
+class Control(Connection):
+    """Presents control requests as JSON-RPC, and any other record as a notification whose method is its type."""
+
+    def _encode(self, message: Json) -> Json:
+        match message:
+            case {"id": number, "method": method, "params": params}:
+                return {"type": "control_request", "request_id": str(number), "request": {"subtype": method, **params}}
+            case {"method": method, "params": params}:
+                return {"type": method, **params}
+            case {"error": error}:
+                response = {"subtype": "error", "error": error["message"]}
+            case _:
+                response = {"subtype": "success", "response": message["result"]}
+        return {"type": "control_response", "response": {"request_id": message["id"], **response}}
+
+    def _decode(self, message: Json) -> Json:
+        match message:
+            case {"type": "control_request", "request_id": number, "request": dict(request)}:
+                return {"id": number, "method": str(request.get("subtype")), "params": request}
+            case {"type": "control_response", "response": {"request_id": str(number)} as reply} if number.isdecimal():
+                return {"id": int(number), "result": reply.get("response"), "error": reply.get("error")}
+            case {"type": str(kind)}:
+                return {"method": kind, "params": message}
+        return message
+
+
+class Claude(Driver):
+    """`conversation` is the id on its command line."""
+
+    def __init__(self, agent: Connection, supervisor: Supervisor, spawn: Spawner, conversation: str) -> None:
+        super().__init__(agent, supervisor, spawn)
+        self._conversation = conversation
+        self._sdk = SdkRecords()
+        self._final = FinalMessage()
+        self._errors = StreamErrors()
+        self._messages: dict[object, Json] = {}
+        """The latest message of the agent and of each subagent."""
+        self._inputs: dict[object, Json] = {}
+        """The input of each running tool call."""
+
+    async def _open(self, saved: str) -> str:
+        hello = await self._agent.call("initialize")
+        account = as_object(hello.get("account"))
+        if account.get("tokenSource") == "none" and not account.get("apiKeySource"):
+            raise no_login("Claude Code", "claude auth login")
+        if (mode := str(hello.get("current_permission_mode"))) not in _RIGHTS:
+            await self._agent.call("set_permission_mode", mode=(mode := _EDITS))
+        if saved:  # it may have restored its totals
+            earlier = as_object((await self._ask("get_usage")).get("session")).get("model_usage")
+            self._supervisor.skip("earlier", *_total(earlier))
+        while _is_pending(await self._ask("mcp_status")):  # noqa: ASYNC110 - no event reports it
+            await trio.sleep(0.1)
+        program = f"Claude Code {hello.get('claude_code_version', '')}".strip()
+        model = as_object((await self._ask("get_settings")).get("applied")).get("model", "")
+        self._supervisor.introduce(program, model, _RIGHTS[mode], *_project_notes(self._supervisor.session))
+        self.session = self._conversation
+        return program
+
+    async def _ask(self, method: str, **params: object) -> Json:
+        """Make a request that the work does not depend on."""
+        with contextlib.suppress(AgentError):
+            return await self._agent.call(method, **params)
+        return {}
+
+    async def _prompt(self, text: str) -> None:
+        self._errors = StreamErrors()
+        message = {"role": "user", "content": [{"type": "text", "text": text}]}
+        await self._agent.send(method="user", params={"message": message, "uuid": str(uuid.uuid4())})
+
+    async def _interrupt(self) -> None:
+        await self._ask("interrupt")
+
+    def handle(self, message: Json) -> None:
+        event = as_object(message.get("params"))
+        if "id" in message:
+            is_known = message["method"] == "can_use_tool"
+            return self._respond(message, result=self._decide(event)) if is_known else self._refuse_unknown(message)
+        self._final.observe(event)
+        self._errors.observe(event)
+        if event.get("type") in ("assistant", "user") and (text := STREAM_JSON.describe(encode_line(event))):
+            record(text)
+        self._observe(event)
+        if event.get("type") == "result" and self._in_turn and not is_unprompted(event):
+            return self._end_turn(event)
+        if event.get("type") != "system" or event.get("subtype") in SUBTYPES:
+            self._sdk.observe(event, in_turn=False)
+        return None
+
+    def _observe(self, event: Json) -> None:
+        owner = event.get("parent_tool_use_id")
+        match event:
+            case {"type": "stream_event", "event": {"type": "message_start", "message": dict(message)}}:
+                self._messages[owner] = message
+                self._count(message)
+            case {"type": "stream_event", "event": {"type": "message_delta", "usage": usage}}:
+                self._count(self._messages.get(owner, {}) | {"usage": usage})
+            case {"type": "stream_event"}:
+                self._on_output()
+            case {"type": "assistant", "message": dict(message)} if not event.get("error"):
+                self._on_output()
+                self._count(message)
+                calls = (block for block in objects(message.get("content")) if block.get("type") == "tool_use")
+                self._inputs |= {call.get("id"): as_object(call.get("input")) for call in calls}
+            case {"type": "result"}:
+                self._inputs.clear()
+                self._count_rest(as_object(event.get("modelUsage")))
+            case {"type": "rate_limit_event", "rate_limit_info": {"unifiedWindows": dict(windows)}}:
+                self._supervisor.report_quota(
+                    (name, 100 * used, windows[key].get("resetsAt"))
+                    for key, name in _WINDOWS.items()
+                    if isinstance(used := as_object(windows.get(key)).get("utilization"), (int, float))
+                )
+            case {"type": "system", "subtype": "api_retry"}:
+                code = str(event.get("error"))
+                self._on_retry(classify(code, code=code, status=count(event.get("error_status"))))
+            case {"subtype": "permission_denied", "decision_reason_code": "auto_mode_no_check_in_session"}:
+                self._spawn(self._leave_automatic_mode)
+            case {"type": "system", "subtype": "permission_denied"}:
+                self._supervisor.deny(str(event.get("tool_name")), self._inputs.get(event.get("tool_use_id"), {}))
+
+    async def _leave_automatic_mode(self) -> None:
+        """The provider cannot review requests, so auto mode would deny them all."""
+        await self._ask("set_permission_mode", mode=_EDITS)
+        record("[auto mode does not work with this provider, and is now off]")
+
+    def _decide(self, request: Json) -> Json:
+        tool = str(request.get("tool_name"))
+        given = as_object(request.get("input"))
+        session = self._supervisor.session
+        if tool == "AskUserQuestion":
+            self._supervisor.decline("\n".join(str(each.get("question")) for each in objects(given.get("questions"))))
+            return {"behavior": "deny", "message": DECIDE}
+        command = given.get("command") if tool == "Bash" else None
+        if session.permit.everything or covers(session.permit, command, session.cwd, session.worktree):
+            return {"behavior": "allow", "updatedInput": given}
+        self._supervisor.deny(tool, given)
+        return {"behavior": "deny", "message": denial(session.permit)}
+
+    def _count(self, message: Json) -> None:
+        usage = as_object(message.get("usage"))
+        inputs = count(*(usage.get(f"{kind}input_tokens") for kind in ("", "cache_creation_", "cache_read_")))
+        model = str(message.get("model", ""))
+        self._supervisor.spend(str(message.get("id")), model, inputs, count(usage.get("output_tokens")))
+
+    def _count_rest(self, by_model: Json) -> None:
+        inputs, outputs = _total(by_model)
+        known_inputs, known_outputs = self._supervisor.spent_besides(_REST)
+        self._supervisor.spend(_REST, "", inputs - known_inputs, outputs - known_outputs)
+
+    def _end_turn(self, result: Json) -> None:
+        turn = STREAM_JSON.decode(result)
+        assert isinstance(turn, Turn)
+        words = (turn.words or b"").decode()
+        if turn.how == "done":
+            self._finish(self._final.whole(words) or words, "", None)
+        else:
+            self._finish("", turn.detail or "the turn failed", self._errors.outage(result, turn.detail))
+        self._final = FinalMessage()
+
+
+def _total(by_model: object) -> tuple[int, int]:
+    usages = [*map(as_object, as_object(by_model).values())]
+    keys = ("inputTokens", "cacheCreationInputTokens", "cacheReadInputTokens")
+    inputs = count(*(usage.get(key) for usage in usages for key in keys))
+    return inputs, count(*(usage.get("outputTokens") for usage in usages))
+
+
+def _is_pending(status: Json) -> bool:
+    servers = objects(status.get("mcpServers"))
+    return any((server.get("name"), server.get("status")) == (MCP_NAME, "pending") for server in servers)
+
+
+def _project_notes(session: Unattended) -> list[str]:
+    """Name what a terminal would have asked about."""
+    found = {
+        "runs the project's hooks for": sorted({*session.merged("hooks", PROJECT_SETTINGS)}),
+        "leaves off the MCP servers that your settings have not approved:": unapproved_servers(session),
+    }
+    return [f"{text} {', '.join(names)}" for text, names in found.items() if names]

@@ -1,0 +1,214 @@
+"""Drive `codex app-server`, as observed in 0.177.4."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import shlex
+from pathlib import Path
+
+from fleettrio import __version__
+from fleettrio._util.answers import shorten
+from fleettrio.acp.adapter import Spawner
+from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
+from fleettrio.acp.headless.driver import Driver, no_login
+from fleettrio.acp.headless.supervisor import Supervisor, count
+from fleettrio.acp.lines import record
+from fleettrio.core.model.outage import Outage
+from fleettrio.integrations.acp.errors import outage_in_retry
+from fleettrio.integrations.harnesses.allowed import DECIDE, covers, denial
+from fleettrio.integrations.harnesses.codex.launch import thread_options
+from fleettrio.integrations.harnesses.outages import classify
+
+__all__ = ("Codex",)
+
+_SHELL = re.compile(r"(/usr|/usr/local|/opt/homebrew)?/bin/(ba|da|z)?sh")
+_AFTER_SUBAGENTS = "Your subagents have finished. Complete the task, and give your answer for all of it."
+_NO_SANDBOX = (
+    "Codex's sandbox cannot start, so Codex could run no command: {}; as root, allow user namespaces (on Ubuntu: "
+    "`sysctl kernel.apparmor_restrict_unprivileged_userns=0`), or add --skip-permissions to go without a sandbox"
+)
+_MAX_SUMMARY = 200
+
+
+class Codex(Driver):
+    """A task's turn lasts until its subagents have ended, and the model has had their results."""
+
+    def __init__(self, agent: Connection, supervisor: Supervisor, spawn: Spawner) -> None:
+        super().__init__(agent, supervisor, spawn)
+        self._model = ""
+        self._answer = ""
+        self._running: dict[str, str] = {}
+        """The running turn of each thread."""
+        self._subagents: set[str] = set()
+        """The threads that have been given work that has not ended."""
+        self._is_waiting = False
+        """Whether only subagents keep the turn open."""
+        self._edits: dict[object, list[str]] = {}
+        """The files of each running edit."""
+        self._reset_ms = 0
+
+    async def _open(self, saved: str) -> str:
+        hello = await self._agent.call("initialize", clientInfo={"name": "fleettrio", "version": __version__})
+        await self._agent.send(method="initialized")
+        login = await self._agent.call("account/read")
+        if login.get("requiresOpenaiAuth") and not login.get("account"):
+            raise no_login("Codex", "codex login")
+        options = thread_options(self._supervisor.session)
+        options |= {"threadId": saved, "excludeTurns": True} if saved else {}
+        opened = await self._agent.call("thread/resume" if saved else "thread/start", **options)
+        rights = await self._try_sandbox(as_object(opened.get("sandbox")))
+        self._model = str(opened.get("model", ""))
+        program = f"Codex {str(hello.get('userAgent')).partition(' ')[0].partition('/')[2]}"
+        self._supervisor.introduce(program, self._model, rights)
+        self.session = str(as_object(opened.get("thread")).get("id"))
+        return program
+
+    async def _try_sandbox(self, sandbox: Json) -> str:
+        """Return what the sandbox allows. Raises `Failure` if it cannot start."""
+        if sandbox.get("type") in ("dangerFullAccess", "externalSandbox"):
+            return "run any command, without a sandbox"
+        try:
+            done = await self._agent.call("command/exec", command=["true"], sandboxPolicy=sandbox)
+        except AgentError as error:
+            done = {"stderr": error}
+        if done.get("exitCode") != 0:
+            raise Failure(_NO_SANDBOX.format(shorten(" ".join(str(done.get("stderr")).split()), _MAX_SUMMARY)))
+        return f"run any command in its sandbox, with{'out' * (not sandbox.get('networkAccess'))} a network"
+
+    async def _prompt(self, text: str) -> None:
+        self._answer = ""
+        await self._agent.call("turn/start", threadId=self.session, input=[{"type": "text", "text": text}])
+
+    async def _interrupt(self) -> None:
+        if self._is_waiting:
+            self._is_waiting = False
+            self._finish("", "interrupted", None)
+        for thread, turn in [*self._running.items()]:
+            with contextlib.suppress(AgentError):
+                await self._agent.call("turn/interrupt", threadId=thread, turnId=turn)
+
+    def handle(self, message: Json) -> None:
+        params = as_object(message.get("params"))
+        thread = str(params.get("threadId"))
+        if "id" in message:
+            return self._spawn(lambda: self._decide(message, params))
+        match message["method"], params:
+            case "turn/started", {"turn": {"id": str(turn)}}:
+                self._running[thread] = turn
+                self._subagents |= {thread} - {self.session}
+                self._is_waiting &= thread != self.session
+            case "turn/completed", {"turn": dict(turn)}:
+                self._running.pop(thread, None)
+                self._on_end(thread, turn)
+            case "item/started" | "item/completed" as method, {"item": dict(item)}:
+                self._on_item(item, is_own=thread == self.session, is_over=method == "item/completed")
+            case "thread/tokenUsage/updated", {"tokenUsage": {"total": dict(total), "last": dict(last)}}:
+                self._count(thread, total, last if self._running.get(thread) == params.get("turnId") else {})
+            case "account/rateLimits/updated", {"rateLimits": dict(limits)}:
+                self._on_limits([*objects([limits.get("primary"), limits.get("secondary")])])
+            case "error", {"willRetry": True, "error": dict(error)} if thread == self.session:
+                self._on_retry(outage_in_retry(error | {"willRetry": True}))
+            case str(method), _ if method.startswith("item/") and method.lower().endswith("delta"):
+                self._on_output()
+        return None
+
+    def _on_end(self, thread: str, turn: Json) -> None:
+        self._subagents.discard(thread)
+        if thread != self.session:
+            if self._is_waiting and not self._subagents:
+                self._is_waiting = False
+                self._spawn(lambda: self._begin(_AFTER_SUBAGENTS))
+        elif self._in_turn and turn.get("status") != "completed":
+            error = as_object(turn.get("error"))
+            problem = str(error.get("message") or f"the turn ended as {turn.get('status')}")
+            self._finish("", problem, self._outage(error, problem))
+        elif self._in_turn and self._subagents:
+            self._is_waiting = True
+        elif self._in_turn:
+            self._finish(self._answer, "", None)
+
+    def _outage(self, error: Json, text: str) -> Outage | None:
+        code = error.get("codexErrorInfo")
+        status = count(*(as_object(each).get("httpStatusCode") for each in as_object(code).values()))
+        return classify(text, code=str(code), status=status, until_ms=self._reset_ms * (code == "usageLimitExceeded"))
+
+    def _on_item(self, item: Json, *, is_own: bool, is_over: bool) -> None:
+        if item.get("type") == "userMessage":
+            return
+        self._on_output()
+        match item:
+            case {"type": "agentMessage", "text": str(text)} if is_own and is_over:
+                self._answer = text
+                record(text)
+            case {"type": "commandExecution"} if is_over:
+                record(f"  -> {shorten(str(item.get('aggregatedOutput') or item.get('status')).strip(), _MAX_SUMMARY)}")
+            case {"type": "commandExecution", "command": str(command)}:
+                record(f"[command] {shorten(_unwrapped(command), _MAX_SUMMARY)}")
+            case {"type": "fileChange"} if not is_over:
+                self._edits[item.get("id")] = [str(change.get("path")) for change in objects(item.get("changes"))]
+                record(f"[edit] {', '.join(self._edits[item.get('id')])}")
+            case {"type": "subAgentActivity", "kind": "started", "agentThreadId": str(thread)} if not is_over:
+                self._subagents.add(thread)
+            case {"type": str(kind)} if not is_over and kind not in ("agentMessage", "reasoning"):
+                record(f"[{kind}] {item.get('tool') or item.get('query') or ''}".rstrip())
+
+    def _count(self, thread: str, total: Json, last: Json) -> None:
+        """A thread that was resumed or forked starts with earlier tokens."""
+        inputs = count(total.get("inputTokens"))
+        outputs = count(total.get("outputTokens"))
+        earlier = (inputs - count(last.get("inputTokens")), outputs - count(last.get("outputTokens")))
+        self._supervisor.skip(thread, *earlier)
+        self._supervisor.spend(thread, self._model, inputs, outputs)
+
+    def _on_limits(self, windows: list[Json]) -> None:
+        self._supervisor.report_quota((_name(each), each.get("usedPercent"), each.get("resetsAt")) for each in windows)
+        resets = [count(each.get("resetsAt")) for each in windows if count(each.get("usedPercent")) >= 100]
+        self._reset_ms = 1_000 * max(resets, default=0)
+
+    async def _decide(self, request: Json, params: Json) -> None:
+        session = self._supervisor.session
+        result: Json = {"decision": "decline"}
+        match request["method"]:
+            case "item/commandExecution/requestApproval":
+                command = _unwrapped(str(params.get("command") or ""))
+                if covers(session.permit, command, session.cwd / Path(str(params.get("cwd") or "")), session.worktree):
+                    return self._respond(request, result={"decision": "accept"})
+                self._supervisor.deny("Bash", {"command": command} if command else {"reason": params.get("reason")})
+            case "item/fileChange/requestApproval":
+                self._supervisor.deny("Edit", {"files": ", ".join(self._edits.get(params.get("itemId"), ()))})
+            case "item/permissions/requestApproval":
+                self._supervisor.deny("Permissions", {"permissions": json.dumps(params.get("permissions"))})
+                result = {"permissions": {}, "scope": "turn"}
+            case "mcpServer/elicitation/request":
+                self._supervisor.deny(f"MCP server {params.get('serverName')}", {"message": params.get("message")})
+                result = {"action": "decline"}
+            case "item/tool/requestUserInput":
+                questions = [*objects(params.get("questions"))]
+                self._supervisor.decline("\n".join(str(each.get("question")) for each in questions))
+                answers = {str(each.get("id")): {"answers": [DECIDE]} for each in questions}
+                return self._respond(request, result={"answers": answers})
+            case _:
+                return self._refuse_unknown(request)
+        with contextlib.suppress(AgentError):  # a decision itself has no text
+            note = [{"type": "text", "text": denial(session.permit)}]
+            turn = params.get("turnId")
+            await self._agent.call("turn/steer", threadId=params.get("threadId"), expectedTurnId=turn, input=note)
+        return self._respond(request, result=result)
+
+
+def _unwrapped(command: str) -> str:
+    """Return the line that Codex gives to the system's shell, or else the whole command."""
+    with contextlib.suppress(ValueError):
+        match shlex.split(command):
+            case [shell, "-c" | "-lc", line] if _SHELL.fullmatch(shell) or shell == os.environ.get("SHELL"):
+                return line
+    return command
+
+
+def _name(window: Json) -> str:
+    minutes = count(window.get("windowDurationMins"))
+    size, unit = next(each for each in ((1_440, "d"), (60, "h"), (1, "m")) if minutes % each[0] == 0)
+    return f"{minutes // size}{unit}" if minutes else "current"

@@ -1,0 +1,111 @@
+"""What the drivers of Claude Code and Codex share: the daemon's lines, and the course of a turn."""
+
+from __future__ import annotations
+
+import abc
+import json
+import os
+
+import trio
+
+from fleettrio.acp.adapter import ACTIVE_S, RETRYING_S, Spawner, emit_result
+from fleettrio.acp.connection import AgentError, Connection, Failure, Json
+from fleettrio.acp.headless.supervisor import Supervisor
+from fleettrio.acp.lines import LineReader, emit, record
+from fleettrio.core.model.outage import LOGIN, Outage
+from fleettrio.integrations.harnesses.outages import classify
+
+__all__ = ("Driver", "no_login")
+
+OPEN_S = 120.0
+
+
+class Driver(abc.ABC):
+    """Translates between the daemon and one process of a client. It ignores the events that it does not know."""
+
+    def __init__(self, agent: Connection, supervisor: Supervisor, spawn: Spawner) -> None:
+        self._agent = agent
+        self._supervisor = supervisor
+        self._spawn = spawn
+        self.session = ""
+        """The id of the conversation, once it is open."""
+        self._in_turn = False
+        self._active_due = 0.0
+        self._retrying_since: float | None = None
+        self._has_responded = False
+
+    @abc.abstractmethod
+    def handle(self, message: Json) -> None:
+        """Act on a request or notification from the client."""
+
+    @abc.abstractmethod
+    async def _open(self, saved: str) -> str:
+        """Make sure that the client can work, set `session`, and return the client's name and version."""
+
+    @abc.abstractmethod
+    async def _prompt(self, text: str) -> None:
+        """Start a turn. `handle` ends it."""
+
+    @abc.abstractmethod
+    async def _interrupt(self) -> None:
+        """Ask the client to end its turn."""
+
+    async def serve(self, saved: str) -> None:
+        """Open the conversation, and then act on the daemon's lines. Raises `Failure`."""
+        try:
+            with trio.fail_after(OPEN_S):
+                emit("ready", about=await self._open(saved))
+        except trio.TooSlowError:
+            raise Failure(f"the client did not open a conversation within {OPEN_S:g} s; try --terminal") from None
+        except AgentError as error:
+            raise Failure(f"the client cannot open a conversation: {error}", classify(str(error))) from None
+        async for line in LineReader(trio.lowlevel.FdStream(os.dup(0))):
+            match json.loads(line):
+                case {"type": "message", "text": text}:
+                    self._in_turn = True
+                    self._has_responded = False
+                    emit("began", interruptible=True)
+                    emit("session", id=self.session)
+                    record(text)
+                    await self._begin(text)
+                case {"type": "interrupt"} if self._in_turn:
+                    self._spawn(self._interrupt)
+
+    async def _begin(self, text: str) -> None:
+        try:
+            await self._prompt(text)
+        except AgentError as error:
+            self._finish("", str(error) or "the client refused the prompt", classify(str(error)))
+
+    def _finish(self, answer: str, problem: str, outage: Outage | None) -> None:
+        self._in_turn = False
+        self._retrying_since = None
+        emit_result(answer, problem, outage)
+
+    def _respond(self, request: Json, **response: object) -> None:
+        self._spawn(lambda: self._agent.send(id=request["id"], **response))
+
+    def _refuse_unknown(self, request: Json) -> None:
+        self._respond(request, error={"code": -32601, "message": "Method not found"})
+
+    def _on_output(self) -> None:
+        """Tell the daemon that a model works."""
+        if self._retrying_since is not None or not self._has_responded:
+            emit("responded")
+        elif trio.current_time() >= self._active_due:
+            self._active_due = trio.current_time() + ACTIVE_S
+            emit("active")
+        self._retrying_since = None
+        self._has_responded = True
+
+    def _on_retry(self, outage: Outage | None) -> None:
+        """Report an outage once the client has been trying its model again for some time."""
+        if self._retrying_since is None:
+            self._retrying_since = trio.current_time()
+        if outage and self._in_turn and trio.current_time() - self._retrying_since >= RETRYING_S:
+            emit("retrying", outage=outage)
+
+
+def no_login(client: str, command: str) -> Failure:
+    text = f"{client} is not logged in; run `{command}` on its host"
+    return Failure(text, Outage(LOGIN, text))

@@ -1,0 +1,31 @@
+"""The clients that a run drives through their own non-interactive protocols (`fleettrio.acp.headless`)."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+
+__all__ = ("HEADLESS_SINCE", "too_old")
+
+HEADLESS_SINCE = {"claude": "2.1.332", "codex": "0.171.0", "opencode": "1.18.33"}
+"""The oldest tested version of each. An older one runs in its terminal."""
+_VERSION_S = 30.0
+
+
+def too_old(client: str) -> str:
+    """Say why a client needs its terminal, or return "". This can take seconds."""
+    version = _installed_version(client)
+    needed = HEADLESS_SINCE[client]
+    is_older = bool(version) and [*map(int, version.split("."))] < [*map(int, needed.split("."))]
+    return f"{client} {version} is older than {needed}, and so works in a terminal" * is_older
+
+
+def _installed_version(client: str) -> str:
+    try:
+        done = subprocess.run(
+            [client, "--version"], stdin=subprocess.DEVNULL, capture_output=True, timeout=_VERSION_S, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    found = re.search(rb"\d+\.\d+\.\d+", done.stdout)
+    return found[0].decode() if found else ""
