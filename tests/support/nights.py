@@ -8,7 +8,7 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import starting, updates, views
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.runner import attempts
+from fleettrio.runs.runner import attempts, trials
 from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.runs.runner.availability import Availability
@@ -33,18 +33,22 @@ class Night:
     ):
         options.setdefault("settle", False)
         self.prompts = []
+        self.permits = []
         self.on_end = []
         """Shell lines that run, one each time, when the agent is ended after a prompt."""
         night = self
 
         class Agent:
-            def __init__(self, _socket, _token, _name, _profile, cwd, _options):
+            def __init__(self, _socket, _token, _name, _profile, cwd):
                 self.cwd = cwd
 
             def question(self):
                 return ""
 
-            start = outage = question
+            def start(self, permit):
+                night.permits.append(permit)
+
+            outage = question
             processes = list
 
             def end_leftovers(self, _earlier):
@@ -64,6 +68,7 @@ class Night:
                 return progress
 
         monkeypatch.setattr(attempts, "Agent", Agent)
+        monkeypatch.setattr(trials, "too_old", lambda _client: "")
         self.paths = resolve_paths({"FLEETTRIO_HOME": str(folder / "home")})
         repo = Repo.new(folder / "shop", README_md="shop", _gitignore="build/\n*.out\n")
         sh(
@@ -84,7 +89,11 @@ class Night:
             files={name: (0o600, text.encode()) for name, text in dict(files).items()},
         )
         started = starting.start(
-            self.paths.runs_dir, repo.folder, request, [RunProfile(name, True, False) for name in profiles], "box"
+            self.paths.runs_dir,
+            repo.folder,
+            request,
+            [RunProfile(name, True, False, is_headless=True) for name in profiles],
+            "box",
         )
         self.store = RunStore(self.paths.runs_dir / started.id)
         agents = self.store.run().agents

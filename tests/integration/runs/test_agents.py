@@ -22,9 +22,10 @@ from fleettrio.daemon.api.agents.delegates import Delegates
 from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.daemon.store.rollback import CommitCounter
+from fleettrio.integrations.harnesses.allowed import DECIDE
 from fleettrio.runs.runner import agents
-from fleettrio.runs.runner.agents import DECIDE, Agent, AgentError
-from fleettrio.schema.runs import RunOptions
+from fleettrio.runs.runner.agents import Agent, AgentError
+from fleettrio.schema.spawns import Permit
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import FOREIGN_OPERATOR
 from tests.support.e2e.acp import PROGRAM
@@ -111,9 +112,9 @@ class Delegate:
         self.host.fleet.portal.call(self.host.delegates().retire, self.name)
 
     def start(self, profile, name="a", cwd=None):
-        agent = Agent(self.host.paths.socket, self.token, name, profile, cwd or self.root, RunOptions())
+        agent = Agent(self.host.paths.socket, self.token, name, profile, cwd or self.root)
         self.agents.append(agent)
-        agent.start()
+        agent.start(Permit())
         return agent
 
     def refusal(self, method, **params):
@@ -180,7 +181,7 @@ def test_leftovers_end_and_the_client_keeps_its_helpers(host, delegate):
     file = delegate.root / "pids"
     wait_until("it has started them", file.exists)
     pids = json.loads(file.read_text())
-    later = Agent(host.paths.socket, delegate.token, "a", "client", delegate.root, RunOptions())
+    later = Agent(host.paths.socket, delegate.token, "a", "client", delegate.root)
     delegate.agents.append(later)
     later.end_leftovers(earlier)
     assert {name for name, pid in pids.items() if not is_running(pid)} == pids.keys() & {"tool", "daemon", "child"}
@@ -251,7 +252,7 @@ def test_a_task_for_a_dead_agent_fails(host, delegate):
     os.kill(int((delegate.root / "pid").read_text()), signal.SIGKILL)
     assert outcome(agent, "hello").failure == "session-ended"
     assert "a" not in [each.name for each in call(host, "relaunch.candidates").agents]
-    agent.start()
+    agent.start(Permit())
     assert agent.question() == ""
 
 
@@ -262,7 +263,7 @@ def test_each_agent_reports_its_own_question(host, delegate):
 
     with concurrent.futures.ThreadPoolExecutor() as threads:
         results = [*threads.map(ask, "abc")]
-    assert [(each.questions, DECIDE.decode() in each.answer) for each in results] == [([name], True) for name in "abc"]
+    assert [(each.questions, DECIDE in each.answer) for each in results] == [([name], True) for name in "abc"]
     assert call(host, "inbox", delegate.token).messages == []
 
 

@@ -58,7 +58,7 @@ def remarks_of(task: RunTask) -> Iterator[str]:
         yield f"{len(task.denied)} denied"
     if task.questions:
         yield counted(len(task.questions), "question")
-    if any(not ref.rpartition("/")[2].startswith(("build-output", "undone")) for ref in task.kept):
+    if any(not ref.rpartition("/")[2].startswith(("build-output", "undone", "restarted")) for ref in task.kept):
         yield "work kept"
 
 

@@ -45,6 +45,12 @@ def _profiles(_ctx: click.Context, _param: click.Parameter, values: tuple[str, .
     return profiles
 
 
+def _models(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    if wrong := [value for value in values if not re.fullmatch(r"[^\s=]+=[^\s-]\S{0,199}", value)]:
+        raise click.BadParameter(f"{wrong[0]!r} is not PROFILE=NAME, such as claude=sonnet")
+    return {profile: name for profile, _, name in (value.partition("=") for value in values)}
+
+
 def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> float:
     if value <= 0:
         raise click.BadParameter("must be more than 0")
@@ -55,9 +61,9 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     cls=SectionedCommand,
     sections={
         "Order": "--in-order --as-list --settle",
-        "Agents": "--on --with --skip-permissions --cwd",
+        "Agents": "--on --with --model --allow --skip-permissions --terminal --cwd",
         "Checks": "--setup --check --teardown --no-base-check --warm --parallel-checks",
-        "Limits": "--idle-timeout --task-timeout --attempts",
+        "Limits": "--idle-timeout --task-timeout --attempts --reserve",
         "Running again": "--name --new --rerun-failed",
     },
     epilog="\b\nExamples:\n"
@@ -82,6 +88,20 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     multiple=True,
     callback=_profiles,
     help="The agents (default: one each of the installed Claude Code, Codex and opencode, or two of the only one).",
+)
+@click.option(
+    "--model", "models", metavar="PROFILE=NAME", multiple=True, callback=_models, help="A client's model. Repeatable."
+)
+@click.option(
+    "--allow", metavar="CMD", multiple=True, help="Let agents run CMD with any further arguments. Repeatable."
+)
+@click.option("--terminal", is_flag=True, help="Run the clients' interactive screens in tmux.")
+@click.option(
+    "--reserve",
+    type=click.IntRange(0, 99),
+    default=0,
+    metavar="PERCENT",
+    help="Start no task for a client that has only this share of a subscription's window left.",
 )
 @click.option("--setup", metavar="CMD", callback=not_blank, help="Prepare a checkout, before each task and check.")
 @click.option("--check", metavar="CMD", callback=not_blank, help="A command that must exit with 0 for a task to pass.")
@@ -139,6 +159,10 @@ def run(
     settle: bool,
     host: str,
     profiles: list[str],
+    models: dict[str, str],
+    allow: tuple[str, ...],
+    terminal: bool,
+    reserve: int,
     setup: str,
     check: str,
     teardown: str,
@@ -191,6 +215,7 @@ def run(
         attempts=attempts,
     )
     extra = {"teardown": teardown, "warm": warm, "parallel_checks": parallel_checks, "settle": settle}
+    extra |= {"terminal": terminal, "allow": [*filter(None, allow)], "models": models, "reserve": reserve}
     source_of = click.get_current_context().get_parameter_source
     plan = RunPlan(
         name=name or (place.plan_name if is_plan else place.list_name),
@@ -215,7 +240,8 @@ def run(
         session = stack.enter_context(contextlib.closing(Session()))
         with progress_bar("sending the project") as progress:
             prepared = send_run(session.call, repo, plan, note, progress)
-        if prepared.host == session.host and any(profile.is_builtin for profile in prepared.profiles):
+        needs_tmux = any(each.is_builtin and (terminal or not each.is_headless) for each in prepared.profiles)
+        if prepared.host == session.host and needs_tmux:
             with reporting() as reporter:
                 ensure_tmux(reporter)
         started, view = start(session, repo, plan, prepared, may_ask=not as_json)

@@ -8,6 +8,7 @@ from fleettrio.cli.agents.peek_view import command_line
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import echo, print_table
 from fleettrio.cli.runs.remarks import conflict_of, diff_size, doubts_of, remarks_of
+from fleettrio.cli.runs.usage import describe_use, remedy_for_denials
 from fleettrio.cli.runs.view import counted, print_quoted, ranges, status_of, task_list
 from fleettrio.schema.runs import RunTask, RunView
 
@@ -20,6 +21,8 @@ def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
     echo(f"run {run.name} on {run.host}, {status_of(view)}", indent="  ")
     _print_tasks(view)
     print()
+    for line in describe_use(view):
+        echo(line, indent="  ")
     for agent in view.agents:
         if agent.state in ("left-out", "blocked"):
             echo(f"{agent.name} is {agent.state.replace('-', ' ')}: {one_line(agent.detail, 400)}", indent="  ")
@@ -39,6 +42,8 @@ def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
         print(f"the check has been failing since task {red.n}")
     if first := failure or next((task for task in view.tasks if run.state == "finished" and _needs_look(task)), None):
         print(f"to look at a task: {command_line('review', str(first.n), *option)}")
+    if remedy := remedy_for_denials(view.tasks, view):
+        print(remedy)
     _print_findings(view.tasks, conflict_of, option)
     _print_combined(view, option, is_merged=is_merged)
     if failure:
@@ -112,7 +117,7 @@ def _print_combined(view: RunView, option: tuple[str, ...], *, is_merged: bool) 
     elif run.state == "finished":
         print("there is no combined branch to merge")
         if run.exit_code and all(task.state == "no-change" or task.combined for task in view.tasks):
-            print("no task changed anything; if denied requests were the cause, see --skip-permissions")
+            print("no task changed anything; if denied requests were the cause, see --allow and --skip-permissions")
 
 
 def _doubt(task: RunTask) -> str:

@@ -11,6 +11,7 @@ import click
 from fleettrio.attachments.projects.pieces import persist
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.cli.agents.peek_view import quote
+from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.output import advise, warn
 from fleettrio.cli.runs.questions import Questions
@@ -153,19 +154,9 @@ def _describe(
             if not plan.rerun_failed and (numbers := _unsuccessful(view)):
                 yield f"these tasks have failed or are blocked: {numbers}; add --rerun-failed to run them again"
             return
-    builtin = {profile.name for profile in prepared.profiles if profile.is_builtin} & agents.keys()
-    if builtin and view.options.skip_permissions:
-        yield f"agents may do anything that your account on {host} can, without asking"
-    elif builtin:
-        yield "agents may edit their checkouts, and run what their clients allow; other requests are denied"
-    if configured := sorted(agents.keys() - builtin):
-        yield f"agents of {', '.join(configured)} may do what their profile allows; requests are denied"
-    if view.options.setup or view.options.check:
-        is_confined = agents.keys() <= {profile.name for profile in prepared.profiles if profile.has_sandbox}
-        rights = "in the profile's sandbox" if is_confined else f"with your full rights on {host}"
-        yield f"set-up and checks run code that agents wrote, in {view.shell}, {rights}"
-    if not view.options.check:
-        yield "without --check, nothing verifies the agents' work"
+    if started.is_new:
+        yield from (one_line(f"{agent.name}: {agent.about}", 2_000) for agent in view.agents if agent.about)
+    yield from _describe_rights(view, prepared)
     if is_local:
         yield "this machine must stay awake"
     else:
@@ -174,3 +165,28 @@ def _describe(
         yield f"the run continues after a reboot of {host}"
     else:
         yield f"after a reboot of {host}, the run waits until its daemon is started"
+
+
+def _describe_rights(view: RunView, prepared: PreparedRun) -> Iterator[str]:
+    host = prepared.host
+    agents = {agent.profile for agent in view.agents if agent.state != "left-out"}
+    builtin = {profile.name for profile in prepared.profiles if profile.is_builtin} & agents
+    if builtin and view.options.skip_permissions:
+        yield f"agents may do anything that your account on {host} can, without asking"
+    elif builtin and any(agent.about for agent in view.agents):
+        commands = {"set-up": view.options.setup, "the check": view.options.check}
+        names = [*(name for name, command in commands.items() if command), *(f"`{each}`" for each in view.extra.allow)]
+        granted = f"agents may also run {one_line(', '.join(names), 2_000)}; " * bool(names)
+        yield f"{granted}other requests are denied; --allow CMD permits more"
+    elif builtin:  # the host has 0.5.0
+        yield "agents may edit their checkouts, and run what their clients allow; other requests are denied"
+    if configured := sorted(agents - builtin):
+        yield f"agents of {', '.join(configured)} may do what their profile allows; requests are denied"
+    if view.options.setup or view.options.check:
+        is_confined = agents <= {profile.name for profile in prepared.profiles if profile.has_sandbox}
+        rights = "in the profile's sandbox" if is_confined else f"with your full rights on {host}"
+        yield f"set-up and checks run code that agents wrote, in {view.shell}, {rights}"
+    if not view.options.check:
+        yield "without --check, nothing verifies the agents' work"
+    if view.extra.reserve:
+        yield f"a client starts no task once it reports {100 - view.extra.reserve}% of a subscription's window as used"

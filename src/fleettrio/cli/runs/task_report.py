@@ -7,6 +7,7 @@ from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import echo, format_time
 from fleettrio.cli.runs.remarks import conflict_of, diff_size, doubts_of
+from fleettrio.cli.runs.usage import describe_usage, remedy_for_denials
 from fleettrio.cli.runs.view import counted, print_quoted, task_list
 from fleettrio.schema.runs import RunTask, RunView, TaskDetail
 
@@ -37,14 +38,13 @@ def print_task(detail: TaskDetail, view: RunView) -> None:
         suffix = " (not counted)" * (not attempt.is_counted and not attempt.is_settlement)
         suffix += f", with {counted(len(attempt.problems), 'repair')}" * bool(attempt.problems)
         echo(f"{kind} at {format_time(attempt.started_at)} by {attempt.agent}{suffix}: {result}", indent="  ")
+    if task.usage:
+        echo(describe_usage(task.usage), indent="  ")
     print_quoted("answer of the settlement", detail.settlement)
     print_quoted("files whose conflicts its agent resolved", "\n".join(task.resolved))
     print_quoted("what its agent changed in the merge", detail.merge_changes)
     print_quoted("set-up output" if task.reason == "setup-error" else "check output", detail.output)
-    for text in task.denied:
-        print_quoted("denied request", text)
-    for text in task.questions:
-        print_quoted("question that it had to decide itself", text)
+    _print_refusals(task, view)
     print_quoted(f"changed files ({diff_size(task)})", "\n".join(detail.files))
     if doubts := doubts_of(task):
         echo(f"the task {' and '.join(doubts)}: {name_list(task.tests_changed)}", indent="  ")
@@ -62,6 +62,15 @@ def print_task(detail: TaskDetail, view: RunView) -> None:
     if task.branch:
         origin = task.origin if task.origin and task.origin.isalnum() else view.summary.base
         print(f"to see the diff: git diff {one_line(origin[:12], 12)} {task.branch}")
+
+
+def _print_refusals(task: RunTask, view: RunView) -> None:
+    for text in task.denied:
+        print_quoted("denied request", text)
+    if remedy := remedy_for_denials([task], view):
+        print(remedy)
+    for text in task.questions:
+        print_quoted("question that it had to decide itself", text)
 
 
 def _print_relations(task: RunTask, view: RunView) -> None:

@@ -10,6 +10,7 @@ import msgspec
 
 from fleettrio.cli.agents.peek_view import quote
 from fleettrio.cli.common.display import one_line
+from fleettrio.cli.runs.usage import total_usage
 from fleettrio.schema.runs import RunView, TaskDetail
 
 __all__ = ("as_document", "counted", "print_quoted", "ranges", "status_of", "task_list")
@@ -70,6 +71,8 @@ def as_document(view: RunView, detail: TaskDetail | None = None) -> dict[str, An
         "combined": run.combined,
         "check_can_fail": view.check_can_fail,
         "warnings": view.warnings,
+        "usage": total_usage(view),
+        "quota": view.quota,
         "tasks": view.tasks,
     }
     return dict(msgspec.to_builtins(document | (msgspec.structs.asdict(detail) if detail else {})))

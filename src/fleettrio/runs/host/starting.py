@@ -21,6 +21,7 @@ from fleettrio.runs.host.store import RunStore, stored_runs
 from fleettrio.runs.host.updates import extra_options, update
 from fleettrio.runs.host.upkeep import damage_of
 from fleettrio.runs.model.records import Run, RunError
+from fleettrio.runs.model.rights import check_rights
 from fleettrio.schema.runs import (
     ExtraOptions,
     RunAgent,
@@ -57,6 +58,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
     taken = {name.casefold() for name in (*request.taken, *(run.name for run in runs))}
     names = (request.name + f"-{number}" * (number > 1) for number in itertools.count(1))
     run_id = secrets.token_hex(8)
+    extra = extra_options(ExtraOptions(), request)
     run = Run(
         id=run_id,
         name=next(name for name in names if name.casefold() not in taken),
@@ -69,14 +71,17 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         agents=[RunAgent(f"{each.name[:20]}-{run_id[:6]}-{n}", each.name) for n, each in enumerate(profiles, 1)],
         check_profile=max(profiles, key=lambda each: each.has_sandbox).name,
         stateless=[each.name for each in profiles if each.is_stateless],
+        builtin=sorted({each.name for each in profiles if each.is_builtin}),
+        headless=sorted({each.name for each in profiles if each.is_headless and not extra.terminal}),
         folder=request.folder,
-        extra=extra_options(ExtraOptions(), request),
+        extra=extra,
         source=request.source,
         format=request.format,
         in_order=request.in_order,
         done_before=earlier_work.done,
         dropped_before=earlier_work.dropped,
     )
+    check_rights(run)
     started = _create(runs_dir, source, without(request, run), run)
     if earlier_work.done:
         started.continues = found[0].run.name

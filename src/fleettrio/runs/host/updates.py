@@ -12,6 +12,7 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import states
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import UNFINISHED, UNSTARTED, Run, RunError, Task
+from fleettrio.runs.model.rights import check_rights
 from fleettrio.schema.runs import (
     ExtraOptions,
     RunRequest,
@@ -38,6 +39,7 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
     fixed = {
         "--setup": (request.options.setup, run.options.setup),
         "--check": (request.options.check, run.options.check),
+        "--terminal": (request.extra.get("terminal"), not run.headless),
         "--with": (sorted(request.profiles), sorted(agent.profile for agent in run.agents)),
     }
     if differing := [option for option, (given, stored) in fixed.items() if given and given != stored]:
@@ -49,6 +51,7 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         kept = {name: value for name, value in msgspec.structs.asdict(run.options).items() if name in unchanged}
         run.options = msgspec.structs.replace(request.options, **kept)
         run.extra = extra_options(run.extra, request)
+        check_rights(run)
         run.source = request.source or run.source
         store.forget_verdicts()
         blocked = store.numbers("blocked")

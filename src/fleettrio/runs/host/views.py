@@ -135,6 +135,7 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
             check_can_fail=run.check_can_fail,
             warnings=run.warnings,
             look_first=_worst_blocker(store),
+            quota=run.quota,
         )
         room -= len(msgspec.msgpack.encode(view)) + 16
         for n in (n for n in store.numbers() if 0 < first <= n):
@@ -211,6 +212,7 @@ def _row(run: Run, task: Task) -> RunTask:
         resolved=task.resolved if task.commit else [],
         conflicts=task.conflicts if task.combined == "conflict" else [],
         conflicts_with=task.conflicts_with if task.combined == "conflict" else [],
+        usage=task.usage,
     )
 
 

@@ -34,6 +34,9 @@ from fleettrio.schema.runs import (
 
 __all__ = ("RunPlan", "send_run", "start_run")
 
+_IMPLIED: tuple[object, ...] = (("settle", False), ("terminal", True), ("reserve", 0), ("allow", []))
+"""What a host does that lacks the option."""
+
 
 class RunPlan(msgspec.Struct, kw_only=True):
     """What the operator has asked for."""
@@ -137,8 +140,8 @@ def start_run(call: Call, repo: ScratchRepository, plan: RunPlan, prepared: Prep
 def _extra_for(plan: RunPlan, prepared: PreparedRun) -> dict[str, object]:
     """Return the options that the host knows, and refuse any other that would make a difference."""
     for name, value in plan.extra.items():
-        if name not in prepared.features and (name, value) != ("settle", False):  # such a host never settles
-            option = "--" + "no-" * (value is False) + name.replace("_", "-")
+        if name not in prepared.features and (name, value) not in _IMPLIED:
+            option = "--" + "no-" * (value is False) + name.replace("_", "-").replace("models", "model")
             text = f"the release on {prepared.host} cannot honour {option}"
             hint = f"omit it, or update fleettrio on {prepared.host}"
             raise FileError(text, reason="unknown-option", hint=hint, exit_code=FAILED)

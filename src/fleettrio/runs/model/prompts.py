@@ -6,7 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from fleettrio._util.answers import fit_answer, shorten
+from fleettrio.integrations.harnesses.allowed import describe_commands
 from fleettrio.runs.model.records import Run, Task
+from fleettrio.runs.model.rights import permit_of
 
 __all__ = (
     "CONTINUE",
@@ -34,7 +36,7 @@ NO_CHANGE = (
     "If the task really needs no change, just confirm that."
 )
 _RULES = (
-    "Nobody is watching, so requests for permission are denied: decide for yourself, and state your assumptions. "
+    "Nobody is watching, or can approve a request: decide for yourself, and state your assumptions. "
     "Work only in the current repository. You need not commit: whatever it holds when you answer is the result, "
     "except for ignored files that you have not added with `git add --force`. "
     "Stop your background commands before you answer. "
@@ -94,6 +96,8 @@ def first_prompt(task: Task, run: Run, briefing: Briefing) -> str:
         parts.append(_MERGE + _listed(" These files conflict:", briefing.conflicts))
     parts += [_STEP] * briefing.is_step
     parts.append(_RULES)
+    if task.attempt.profile in run.builtin and not run.options.skip_permissions:
+        parts.append(describe_commands(permit_of(run, task.attempt.profile)))
     if run.done_before:
         parts.append("The file also has tasks that are not listed here, because they are done or were dropped.")
     if run.base_lacks_setup:

@@ -8,7 +8,7 @@ from typing import Literal
 import msgspec
 
 from fleettrio.errors import FAILED, FleetTrioError
-from fleettrio.schema.runs import AttemptView, Changes, Combined, ExtraOptions, RunAgent, RunOptions
+from fleettrio.schema.runs import AttemptView, Changes, Combined, ExtraOptions, RunAgent, RunOptions, Usage, Window
 from fleettrio.states import ERASED_TEXT
 
 __all__ = (
@@ -97,6 +97,8 @@ class Attempt(AttemptView, kw_only=True):
     """Whether its start is not known to pass, so that even an answer without changes is checked."""
     may_leave_failing: bool = False
     """Whether later steps could make a failing check pass."""
+    journal_read: int = 0
+    """How many bytes of its agent's journal have been stored."""
 
 
 class Result(msgspec.Struct, kw_only=True):
@@ -185,6 +187,7 @@ class Task(Result, kw_only=True):
     """The commits of other work, by label."""
     denied: list[str] = []
     questions: list[str] = []
+    usage: Usage | None = None
 
     @property
     def attempt(self) -> Attempt:
@@ -248,6 +251,12 @@ class Run(msgspec.Struct, kw_only=True):
     """The profile in which the base and the combined branch are checked: one with a sandbox, if any has one."""
     stateless: list[str] = []
     """The profiles whose agents remember no earlier turn."""
+    builtin: list[str] = []
+    headless: list[str] = []
+    """The built-in profiles, and those of them that work without a terminal. A run from 0.5.0 names none."""
+    not_automatic: list[str] = []
+    """The profiles whose client's automatic mode has failed in a terminal."""
+    quota: list[Window] = []
     folder: str = ""
     extra: ExtraOptions = msgspec.field(default_factory=ExtraOptions)
     source: str = ""

@@ -16,6 +16,7 @@ from fleettrio._util import agent_trees
 from fleettrio._util.process_trees import stamp_tree
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import FleetTrioError
+from fleettrio.integrations.harnesses.allowed import DECIDE
 from fleettrio.integrations.harnesses.mode_dialogs import is_optional, lacks_automatic_mode
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.runs.model.states import PROVIDER_OUTAGES
@@ -23,14 +24,12 @@ from fleettrio.schema.asks import Answer
 from fleettrio.schema.base import Empty
 from fleettrio.schema.fleet import Status
 from fleettrio.schema.messages import Ack, InboxMessage, MessageView, Pull, Pulled, Wait, Waited
-from fleettrio.schema.runs import RunOptions
 from fleettrio.schema.sends import Reply, Send
 from fleettrio.schema.spawns import Permit, Spawn, Stop
 from fleettrio.schema.steering import Decide, DialogView, Interrupt, Peek, Peeked
 
 __all__ = ("Agent", "AgentError", "Progress")
 
-DECIDE = b"Nobody can answer now. Decide by yourself, and state your assumption in your final message."
 DIALOG_S = 20.0
 """How long a dialog that cannot be denied may stay, since it may be a question that is on its way to the runner."""
 START_S = 600.0
@@ -45,6 +44,7 @@ _LIFETIME_S = 14 * 86_400
 _NOBODY = "0" * 32
 _SESSION_ENDED = "session-ended"
 _PAUSED = "paused"
+_UNDELIVERED = ("waiting", "held")
 _NEEDS_OPERATOR = ("paused", "loop")
 _STORE_INCIDENTS = ("corrupt", "rolled-back", "recreated")
 """The reasons for which the check `store` goes on failing while the store works."""
@@ -79,6 +79,7 @@ class Progress(msgspec.Struct, kw_only=True):
     until: int = 0
     """The end of the outage in Unix milliseconds, if known. It is also set if an outage has ended the task."""
     active_at: int = 0
+    is_delivered: bool = True
     denied: list[str] = []
     questions: list[str] = []
     """The last two have only what this call has dealt with."""
@@ -87,20 +88,21 @@ class Progress(msgspec.Struct, kw_only=True):
 class Agent:
     """For use by one thread. Methods raise `AgentError`, or `ConnectionLost` or `DaemonMissing`."""
 
-    def __init__(self, socket: Path, token: str, name: str, profile: str, cwd: Path, options: RunOptions) -> None:
+    def __init__(self, socket: Path, token: str, name: str, profile: str, cwd: Path) -> None:
         self._connect = functools.partial(Client.connect, socket, token)
         self._client: Client | None = None
-        commands = [command for command in (options.setup, options.check) if command]
-        self._permit = Permit(commands, options.skip_permissions)
-        self._spawn = Spawn(profile=profile, name=name, cwd=str(cwd), permit=self._permit)
+        self._spawn = Spawn(profile=profile, name=name, cwd=str(cwd))
+        self._is_automatic = True
         self._tree = agent_trees.agent_tree(name, str(cwd))
         self._start_outage = ""
         self._healthy_until = 0.0
         self._undecidable: DialogView | None = None
         self._undecidable_at = 0.0
 
-    def start(self) -> None:
+    def start(self, permit: Permit) -> None:
         """Start the agent, unless it is running."""
+        self._spawn.permit = permit
+        self._is_automatic = permit.automatic
         self._start_outage = ""
         if _is_running(self._peek()):
             return
@@ -231,7 +233,7 @@ class Agent:
         """Say what holds up a task or its reply, unless the agent is at fault."""
         if view.wait_reason in _NEEDS_OPERATOR:
             return view.sentence
-        is_undelivered = view.state in ("waiting", "held")
+        is_undelivered = view.state in _UNDELIVERED
         if not is_undelivered and time.monotonic() < self._healthy_until:
             return ""
         obstacle = self._host_obstacle(("store", "clock") if is_undelivered else ("store",))
@@ -262,8 +264,7 @@ class Agent:
         elif peeked.paused and not peeked.turn:
             progress.outage = _PAUSED
             progress.detail = f"{peeked.agent} was paused by {peeked.paused}"
-        elif self._permit.automatic and peeked.dialog and not peeked.dialog.text and self._lacks_automatic_mode():
-            self._permit.automatic = False
+        elif self._is_automatic and peeked.dialog and not peeked.dialog.text and self._lacks_automatic_mode():
             progress.failure = "mode-change"
             progress.detail = "its client's automatic mode does not work with this provider"
             return
@@ -301,9 +302,9 @@ class Agent:
         _questions[question.sender].append(question.body.decode(errors="replace"))
         with contextlib.suppress(AgentError):  # it was withdrawn
             if question.kind == "ASK":
-                self._call("answer", Answer(question.msg_id, DECIDE))
+                self._call("answer", Answer(question.msg_id, DECIDE.encode()))
             else:
-                self._call("reply", Reply(re=question.msg_id, body=DECIDE))
+                self._call("reply", Reply(re=question.msg_id, body=DECIDE.encode()))
 
     def _peek(self, lines: int = 0) -> Peeked | None:
         deadline = time.monotonic() + BUSY_S
@@ -370,6 +371,7 @@ def _describe(peeked: Peeked) -> str:
 
 def _read_outcome(waited: Waited, progress: Progress) -> None:
     view = waited.messages[0]
+    progress.is_delivered = view.state not in _UNDELIVERED
     if replies := waited.answers or waited.stored:
         progress.answer = replies[0].body.decode(errors="replace")
     elif view.wait_reason == "away" or view.reason == "recipient-gone":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
+import time
 from collections.abc import Callable
 
 from fleettrio._util.answers import shorten
@@ -21,8 +22,10 @@ from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model import follow_ups, states
 from fleettrio.runs.model.prompts import Briefing, first_prompt
 from fleettrio.runs.model.records import Attempt, Findings, RunError, Step, Task, now_ms
+from fleettrio.runs.model.rights import permit_of, reserved_window
 from fleettrio.runs.runner.agents import Agent, AgentError, Progress
 from fleettrio.runs.runner.availability import Availability, Obstacle
+from fleettrio.runs.runner.journals import collect, journal_of
 from fleettrio.runs.runner.judging import audit, judge
 from fleettrio.runs.runner.starts import Start, find_start
 from fleettrio.runs.runner.turns import Turn
@@ -49,7 +52,8 @@ class Slot:
         self._run = store.run()
         self.worktree = Workspace(paths, store, repository, agent.name, agent.profile)
         self.checker = Workspace(paths, store, repository, f"{agent.name}-check", agent.profile)
-        self.agent = Agent(paths.socket, token, agent.name, agent.profile, self.worktree.cwd, self._run.options)
+        self.agent = Agent(paths.socket, token, agent.name, agent.profile, self.worktree.cwd)
+        self._journal = journal_of(store, agent.name)
         self._reset_at = 0.0
         self._lacked_space = False
         """Whether the disk was full while the agent worked, so that only a check can vouch for its files."""
@@ -104,8 +108,14 @@ class Slot:
     def remove(self) -> None:
         with contextlib.suppress(AgentError):  # it has had its tries
             self.agent.end()
+        self._journal.unlink(missing_ok=True)
         self.worktree.discard()
         self.checker.discard()
+
+    def start_agent(self) -> None:
+        """Start the agent with the run's present permissions and an empty journal. Raises `AgentError`."""
+        self._journal.unlink(missing_ok=True)
+        self.agent.start(permit_of(self._store.run(), self.profile, str(self._journal)))
 
     def _is_host_usable(self) -> bool:
         """Return whether a new checkout of the base can be made, in which no task has had a part."""
@@ -123,6 +133,7 @@ class Slot:
             return next((task for task in tasks if task.attempt.agent == self.name), None)
 
     def _take(self, availability: Availability) -> Task | None:
+        availability.hold(self.profile, self._reserve())
         if not (availability.is_usable(self.profile) and self._store.numbers("queued")):
             return None
         with self._store.transaction():
@@ -137,6 +148,15 @@ class Slot:
                 states.begin(task, Attempt(agent=self.name, profile=self.profile, started_at=now_ms()))
                 self._store.put(task)
         return task
+
+    def _reserve(self) -> Obstacle | None:
+        run = self._store.run()
+        if not (window := reserved_window(run, self.profile, now_ms())):
+            return None
+        resets_at = window.resets_at / 1_000
+        until = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(resets_at))
+        detail = f"{self.profile} has used {window.used_percent:g}% of its {window.name} window, and so starts no task"
+        return Obstacle("usage-limit", f"{detail} until {until} (--reserve {run.extra.reserve})", resets_at)
 
     def _conclude(self, n: int, outcome: str, detail: str = "", output: str | None = None) -> None:
         with self._store.editing(n) as task:
@@ -176,7 +196,7 @@ class Slot:
             return self._conclude(task.n, verdict.outcome, output=verdict.output)
         self.worktree.checkout.prepared(has_setup=has_setup)
         unresolved, briefing = start.merge_in(self.worktree.checkout)
-        if obstacle := self._start_agent():
+        if obstacle := self._try_start():
             return self._conclude(task.n, obstacle.reason, obstacle.detail)
         processes = self.agent.processes()
         with self._store.editing(task.n) as stored:
@@ -192,10 +212,10 @@ class Slot:
         self.worktree.reset(start.commit, " ".join(start.merges), warm=warm, has_commands=has_setup)
         return self.worktree.set_up(self._watch(task)) if has_setup else Verdict("passed")
 
-    def _start_agent(self) -> Obstacle | None:
+    def _try_start(self) -> Obstacle | None:
         try:
             with _STARTING:
-                self.agent.start()
+                self.start_agent()
             question = self.agent.question()
             return Obstacle(self.agent.outage() or "agent-start", question) if question else None
         except AgentError as error:
@@ -222,6 +242,9 @@ class Slot:
             turn = Turn(self.agent, self._store, self._run.options, availability, mask, self._watch_disk)
             progress = turn.wait(task, msg_id)
         self._reset_at = progress.until / 1_000
+        if progress.failure == "mode-change":
+            with self._store.editing_run() as run:
+                run.not_automatic = sorted({*run.not_automatic, self.profile})
         if progress.answer is None:
             return self._conclude(task.n, states.unanswered(task.attempt, progress.failure, boot_id()), progress.detail)
         with self._store.editing(task.n) as stored:
@@ -280,6 +303,9 @@ class Slot:
         if states.may_have_late_work(attempt) and self._takes_late_work(task, has_agent=True):
             return
         self.agent.end()
+        if attempt.boot:
+            collect(self._store, task, checkout.mask)
+        self._journal.unlink(missing_ok=True)
         self._store.spare_reserve()
         work = {}
         last_commit = attempt.commit
@@ -290,7 +316,8 @@ class Slot:
             if states.may_have_late_work(attempt) and self._takes_late_work(task, last, has_agent=False):
                 return
             last_commit = last.commit
-            work = {"answered": attempt.commit, "unfinished": last.commit, **last.side}
+            label = "restarted" if attempt.outcome == "mode-change" else "unfinished"
+            work = {"answered": attempt.commit, label: last.commit, **last.side}
             work |= checkout.save_ignored(task.n, last.commit)
         states.revise(attempt, last_commit, lacked_space=self._lacked_space)
         origin = task.measured_from(self._run.base)

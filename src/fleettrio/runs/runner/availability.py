@@ -34,6 +34,7 @@ class Availability:
         self._profiles = profiles
         """By agent."""
         self._rests: dict[str, Obstacle] = {}
+        self._holds: dict[str, Obstacle | None] = {}
         self._failures = Counter[str]()
         self._is_idle = dict.fromkeys(profiles, False)
         self._obstacles: dict[str, Obstacle | None] = dict.fromkeys(profiles)
@@ -58,6 +59,10 @@ class Availability:
             return
         self._rests[profile] = outcome._replace(until=max(outcome.until, time.time() + rest_s))
 
+    def hold(self, profile: str, reserve: Obstacle | None) -> None:
+        """Record whether only the user's reserve is left of a profile's quota."""
+        self._holds[profile] = reserve
+
     def is_usable(self, profile: str) -> bool:
         return profile in self._usable()
 
@@ -79,7 +84,7 @@ class Availability:
         return next(filter(None, (*self._obstacles.values(), *map(self._rest, self._profiles.values()))), None)
 
     def _rest(self, profile: str) -> Obstacle | None:
-        rest = self._rests.get(profile)
+        rest = self._holds.get(profile) or self._rests.get(profile)
         return rest if rest and time.time() < rest.until else None
 
     def _usable(self) -> set[str]:

@@ -14,7 +14,6 @@ import threading
 import time
 import traceback
 
-from fleettrio._util.answers import shorten
 from fleettrio._util.shell_commands import end_commands
 from fleettrio.client.errors import ClientError
 from fleettrio.config.paths import Paths
@@ -28,6 +27,7 @@ from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.base_check import BaseCheck
 from fleettrio.runs.runner.combining import combine
 from fleettrio.runs.runner.settling import describe_conflicts, queue_settlement
+from fleettrio.runs.runner.trials import try_agents
 from fleettrio.runs.runner.workspace import HALTING, Workspace
 
 __all__ = ("Runner",)
@@ -37,8 +37,6 @@ RETRY_S = 5.0
 MAX_TRIES = 3
 STALL_S = 60.0
 """How long no task must make progress for a run to stall, and how long one must for the stall to end."""
-QUESTION_S = 600.0
-"""How long a first-run question waits for the operator."""
 
 
 class Runner:
@@ -85,7 +83,7 @@ class Runner:
     def _start(self) -> None:
         base_check = BaseCheck(self._store, self._repository, self._trial, self._workspace)
         try:
-            refusal = base_check.refusal() or self._try_agents()
+            refusal = base_check.refusal() or try_agents(self._store, self._slots)
         except (OSError, FleetTrioError) as error:
             refusal = self._obstacle(error)
         with self._store.editing_run() as run:
@@ -94,43 +92,6 @@ class Runner:
         self._clean_up()
         refusal = refusal or Obstacle("cancelled")
         return self._store.enter("refused", refusal.reason, refusal.detail)
-
-    def _is_abandoned(self) -> bool:
-        return self._store.run().is_abandoned
-
-    def _try_agents(self) -> Obstacle | None:
-        """Start each agent once, while the operator is there to answer its questions."""
-        self._store.enter("starting", "agents")
-        problems = []
-        for number, slot in enumerate(self._slots):
-            if self._is_abandoned():
-                break
-            problem = self._try_agent(number, slot)
-            self._report_agent(number, "left-out" if problem else "ready", problem)
-            problems.append(problem and f"{slot.name}: {problem}")
-        for slot in self._slots:  # only now, so that a profile's `max` applies
-            slot.agent.end()
-        return Obstacle("no-agent", "\n".join(problems)) if all(problems) else None
-
-    def _try_agent(self, number: int, slot: Slot) -> str:
-        slot.agent.end()
-        slot.worktree.reset(self._run.base)
-        deadline = time.monotonic() + QUESTION_S
-        shown = ""
-        try:
-            slot.agent.start()
-            while (question := slot.agent.question()) and time.monotonic() < deadline and not self._is_abandoned():
-                if question != shown:
-                    self._report_agent(number, "blocked", shown := question)
-                time.sleep(POLL_S)
-        except AgentError as error:
-            return str(error)
-        return question and f"its question was not answered: {question}"
-
-    def _report_agent(self, number: int, state: str, detail: str) -> None:
-        with self._store.editing_run() as run:
-            run.agents[number].state = state
-            run.agents[number].detail = shorten(detail, 2_000)
 
     # --- working
 

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model import states
 from fleettrio.runs.model.records import Task
 from fleettrio.runs.runner.agents import Agent, Progress
 from fleettrio.runs.runner.availability import Availability, Obstacle
+from fleettrio.runs.runner.journals import collect, note_refusals
 from fleettrio.schema.runs import RunOptions
 
 __all__ = ("Turn",)
@@ -54,13 +54,14 @@ class Turn:
             self.availability.report(task.attempt.agent, obstacle)
             if detail := self.watch_disk(task):
                 return Progress(failure="filled-disk", detail=detail)
+            collect(self.store, task, self.mask)
             task = self._record(task.n, progress, worked_s)
             if progress.answer is not None or progress.failure:
                 return progress
             endings = {
                 "cancelled": task.is_cancelled,
                 "task-timeout": worked_s > self.options.task_timeout_s,
-                "idle-timeout": idle_s > self.options.idle_timeout_s,
+                "idle-timeout" if progress.is_delivered else "agent-start": idle_s > self.options.idle_timeout_s,
                 progress.outage: _is_lasting(progress, outage_s) and self.availability.has_free_agent(),
             }
             if ending := next((name for name, applies in endings.items() if applies), ""):
@@ -74,9 +75,7 @@ class Turn:
         if was_refused or task.reason != reason or worked_s > task.attempt.worked_s + interval_s:
             with self.store.editing(n) as task:
                 task.reason = reason
-                task.denied = bounded([*task.denied, *map(self.mask, progress.denied)])
-                task.questions = bounded([*task.questions, *map(self.mask, progress.questions)])
-                task.attempt.was_refused |= was_refused
+                note_refusals(task, [*map(self.mask, progress.denied)], [*map(self.mask, progress.questions)])
                 task.attempt.worked_s = worked_s
         return task
 

@@ -1,0 +1,52 @@
+"""Describe what a run's agents have used, and what they were denied."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+
+from fleettrio.cli.common.display import one_line
+from fleettrio.cli.common.output import format_time
+from fleettrio.integrations.harnesses.allowed import missing_prefixes
+from fleettrio.schema.runs import RunTask, RunView, Usage
+from fleettrio.schema.spawns import Permit
+
+__all__ = ("describe_usage", "describe_use", "remedy_for_denials", "total_usage")
+
+_MAX_OPTIONS = 6
+_COMMAND = re.compile(r"^command: (.*)$", re.MULTILINE)
+
+
+def total_usage(view: RunView) -> Usage | None:
+    total = None
+    for task in view.tasks:
+        total = task.usage.plus(total) if task.usage else total
+    return total
+
+
+def describe_usage(usage: Usage) -> str:
+    models = f" ({one_line(', '.join(usage.models), 200)})" * bool(usage.models)
+    return f"tokens: {usage.input_tokens:,} in, {usage.output_tokens:,} out{models}"
+
+
+def describe_use(view: RunView) -> Iterator[str]:
+    """Yield a line for the run's tokens, and one for each window as its client last reported it."""
+    if usage := total_usage(view):
+        yield describe_usage(usage)
+    for window in view.quota:
+        reset = f", until {format_time(window.resets_at)}" if window.resets_at else ""
+        yield one_line(f"{window.profile} has used {window.used_percent:g}% of its {window.name} window{reset}", 200)
+
+
+def remedy_for_denials(tasks: list[RunTask], view: RunView) -> str:
+    """Name the options that would have allowed the commands that were denied most often, or return ""."""
+    permit = Permit(prefixes=[view.options.check, *view.extra.allow])
+    commands = (command for task in tasks for text in task.denied for command in _COMMAND.findall(text))
+    counts = Counter(prefix for command in commands for prefix in missing_prefixes(command, permit))
+    prefixes = [prefix for prefix, _ in counts.most_common(_MAX_OPTIONS) if prefix == one_line(prefix, 80)]
+    if not (prefixes and any(agent.about for agent in view.agents)):
+        return ""
+    options = " ".join(f"--allow {shlex.quote(prefix)}" for prefix in prefixes)
+    return f"to allow commands that were denied, if you trust them: run with {options}"

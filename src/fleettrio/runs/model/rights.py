@@ -1,0 +1,49 @@
+"""What a run's built-in profiles may do, and how much of their subscriptions they may use."""
+
+from __future__ import annotations
+
+from fleettrio.errors import USAGE
+from fleettrio.integrations.harnesses.allowed import simple_words
+from fleettrio.runs.model.records import Run, RunError
+from fleettrio.schema.runs import Window
+from fleettrio.schema.spawns import Permit
+
+__all__ = ("check_rights", "permit_of", "reserved_window")
+
+
+def permit_of(run: Run, profile: str, journal: str = "") -> Permit:
+    """Return an agent's permit. `journal` applies only if the agent works without a terminal."""
+    check = [run.options.check] * bool(simple_words(run.options.check))
+    return Permit(
+        commands=[*filter(None, (run.options.setup, run.options.check))],
+        everything=run.options.skip_permissions,
+        automatic=profile not in run.not_automatic,
+        prefixes=[*check, *run.extra.allow],
+        model=run.extra.models.get(profile, ""),
+        journal=journal if profile in run.headless else "",
+    )
+
+
+def check_rights(run: Run) -> None:
+    """Refuse an option that would have no effect."""
+    for command in run.extra.allow:
+        if not simple_words(command):
+            hint = "give a program and any leading arguments, without ;, &, |, $ or a redirection"
+            raise RunError("usage", f"--allow {command[:100]!r} is not one simple command", hint, USAGE)
+    if unknown := sorted(run.extra.models.keys() - run.builtin):
+        text = f"--model names {unknown[0][:100]!r}, which is not a built-in profile of this run"
+        hint = f"choose from: {', '.join(run.builtin)}" if run.builtin else "set the model in the profile's command"
+        raise RunError("usage", text, hint, USAGE)
+    given = {"--allow": run.extra.allow and not run.builtin, "--reserve": run.extra.reserve and not run.headless}
+    if option := next((name for name, is_useless in given.items() if is_useless), ""):
+        text = f"{option} applies to none of this run's agents"
+        hint = "omit it; it needs a built-in profile" + " that works without a terminal" * (option == "--reserve")
+        raise RunError("usage", text, hint, USAGE)
+
+
+def reserved_window(run: Run, profile: str, now: int) -> Window | None:
+    """Return the last to reset of a profile's windows in which only the user's reserve is left."""
+    limit = 100 - run.extra.reserve
+    windows = (each for each in run.quota if each.profile == profile and each.resets_at > now)
+    full = [each for each in windows if run.extra.reserve and each.used_percent >= limit]
+    return max(full, key=lambda each: each.resets_at, default=None)

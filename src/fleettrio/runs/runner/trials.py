@@ -1,0 +1,78 @@
+"""Start each of a run's agents once, while the operator is there to learn which of them cannot work."""
+
+from __future__ import annotations
+
+import time
+
+from fleettrio._util.answers import shorten
+from fleettrio.integrations.harnesses.headless import too_old
+from fleettrio.integrations.harnesses.journal import read_entries
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.runner.agents import AgentError
+from fleettrio.runs.runner.attempts import Slot
+from fleettrio.runs.runner.availability import Obstacle
+from fleettrio.runs.runner.journals import journal_of
+
+__all__ = ("try_agents",)
+
+QUESTION_S = 600.0
+"""How long a first-run question waits for the operator."""
+_POLL_S = 0.25
+_MAX_TEXT = 2_000
+
+
+def try_agents(store: RunStore, slots: list[Slot]) -> Obstacle | None:
+    """Store whether each agent is ready. Return an obstacle if none is."""
+    store.enter("starting", "agents")
+    outdated = {profile: reason for profile in store.run().headless if (reason := too_old(profile))}
+    with store.editing_run() as run:
+        run.headless = [profile for profile in run.headless if profile not in outdated]
+    problems = []
+    for number, slot in enumerate(slots):
+        if store.run().is_abandoned:
+            break
+        problem = _try_agent(store, number, slot)
+        reason = outdated.get(slot.profile, "")
+        if problem:
+            _report(store, number, "left-out", "; ".join(filter(None, (reason, problem))))
+        else:
+            _report(store, number, "ready", about=_about(store, slot, reason))
+        problems.append(problem and f"{slot.name}: {store.run().agents[number].detail}")
+    for slot in slots:  # only now, so that a profile's `max` applies
+        slot.agent.end()
+    return Obstacle("no-agent", "\n".join(problems)) if all(problems) else None
+
+
+def _try_agent(store: RunStore, number: int, slot: Slot) -> str:
+    slot.agent.end()
+    slot.worktree.reset(store.run().base)
+    deadline = time.monotonic() + QUESTION_S
+    shown = ""
+    try:
+        slot.start_agent()
+        while (question := slot.agent.question()) and time.monotonic() < deadline and not store.run().is_abandoned:
+            if question != shown:
+                shown = question
+                _report(store, number, "blocked", question)
+            time.sleep(_POLL_S)
+    except AgentError as error:
+        return str(error)
+    return question and f"its question was not answered: {question}"
+
+
+def _about(store: RunStore, slot: Slot, outdated: str) -> str:
+    run = store.run()
+    entries, _ = read_entries(journal_of(store, slot.name))
+    if entries or slot.profile not in run.builtin:
+        return next((entry.about for entry in entries if entry.about), "")
+    client = outdated or f"{slot.profile} works in a terminal"
+    model = run.extra.models.get(slot.profile, "as it is set")
+    rights = "do anything that your account can" if run.options.skip_permissions else "edit its checkout"
+    return f"{client}, model {model}; may {rights}"
+
+
+def _report(store: RunStore, number: int, state: str, detail: str = "", about: str = "") -> None:
+    with store.editing_run() as run:
+        run.agents[number].state = state
+        run.agents[number].detail = shorten(detail, _MAX_TEXT)
+        run.agents[number].about = shorten(about, _MAX_TEXT)

@@ -1,0 +1,30 @@
+"""Built-in profiles without a terminal, with fake clients. `tests/real/test_runs.py` has the real ones."""
+
+import os
+import sys
+
+import pytest
+
+from fleettrio.errors import FAILED
+from fleettrio.testing.fleet import Fleet
+from tests.support import headless_client
+from tests.support.e2e.teams import new_project
+from tests.support.runs import run
+
+MODEL = "touch $$; grep -m1 -o '![a-z][a-z]*'"
+
+
+@pytest.mark.parametrize("client", ["claude", "codex"])
+def test_an_unknown_event_is_ignored_and_a_missing_final_event_ends_at_the_idle_timeout(tmp_path, client):
+    repo = new_project(tmp_path)
+    (program := tmp_path / "bin" / client).parent.mkdir()
+    program.write_text(f'#!/bin/sh\nexec {sys.executable} {headless_client.__file__} "{MODEL}" "$@"\n')
+    program.chmod(0o755)
+    options = ("--attempts", "1", "--idle-timeout", "5s", "--wait", "--json")
+    with Fleet(None, "solo", env={"PATH": f"{program.parent}:{os.environ['PATH']}"}) as fleet:
+        done = run(fleet["solo"], repo, ["Say !unknown.", "Say !unfinished."], *options, agents=f"{client}:2")
+    assert done.code == FAILED, done.err
+    first, second = done.json()["tasks"]
+    assert (first["state"], first["answer"]) == ("unchecked", "!unknown")
+    assert (second["state"], second["reason"], len(second["kept"])) == ("failed", "idle-timeout", 1)
+    assert done.json()["usage"]["input_tokens"] == 2 * headless_client.TOKENS[0]

@@ -1,0 +1,106 @@
+"""What a run's agents may do, and what they have used."""
+
+import shlex
+
+import msgspec
+import pytest
+
+from fleettrio.cli.runs.usage import remedy_for_denials
+from fleettrio.cli.runs.view import as_document
+from fleettrio.integrations.harnesses.journal import Entry
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host import views
+from fleettrio.runs.model.records import RunError, now_ms
+from fleettrio.runs.runner import attempts
+from fleettrio.runs.runner.agents import Progress
+from fleettrio.schema.runs import Usage, Window
+from tests.support.nights import DONE, Night
+
+
+@pytest.fixture
+def night(tmp_path, monkeypatch):
+    return lambda *script, **options: Night(tmp_path, monkeypatch, [*script], **options)
+
+
+def records(**fields):
+    """Return the shell line with which an agent appends to its journal."""
+    line = shlex.quote(msgspec.json.encode(Entry(**fields)).decode())
+    return f'printf "%s\\n" {line} >> "../../${{PWD##*/}}.journal"'
+
+
+def test_tokens_count_once_across_a_restart_a_repair_and_another_attempt(night):
+    def spend(tokens, model="a"):
+        return records(usage=Usage(tokens, 1, (model,)))
+
+    script = [(spend(1), Progress()), ("false", None), (f"{spend(20)}; touch broken", DONE)]
+    script += [(spend(300), Progress(failure="session-ended")), (f"{spend(4_000, 'b')}; touch a", DONE)]
+    run = night(*script, tasks=1, check="! test -e broken")
+    with pytest.raises(Exception, match="false"):
+        run.work()
+    run.slots = [attempts.Slot(run.paths, "", run.store, Repository(run.store.folder), run.store.run().agents[0])]
+    run.work()
+    assert (run.task().state, run.task().usage) == ("passed", Usage(4_321, 4, ("a", "b")))
+    assert as_document(views.page(run.store, "box", 1, 2**20))["usage"]["input_tokens"] == 4_321
+    assert [*run.store.folder.glob("*.journal")] == []
+
+
+def test_a_denial_is_masked_and_leads_to_the_option_that_allows_it(night):
+    line = records(denied="Bash\ncommand: ruff check --key=s3cr3t-0f-the-sh0p && make test")
+    run = night(
+        (f"{line}; touch a", DONE), check="make test || true", allow=["make"], files={".env": "K=s3cr3t-0f-the-sh0p"}
+    )
+    run.work()
+    view = views.page(run.store, "box", 1, 2**20)
+    view.agents[0].about = "Claude Code"
+    assert ("s3cr3t" in view.tasks[0].denied[0], view.tasks[0].usage) == (False, None)
+    assert shlex.split(remedy_for_denials(view.tasks, view).partition(" --")[2]) == ["allow", "ruff check"]
+
+
+def test_a_reserve_holds_one_profile_until_its_window_resets_or_the_option_changes(night, monkeypatch):
+    reset = now_ms() + 3_600_000
+    quota = [Window(profile="claude", name="5h", used_percent=80, resets_at=reset)]
+    script = [(f"{records(quota=quota)}; touch a", DONE), *[("touch b", DONE)] * 3]
+    run = night(*script, tasks=4, profiles=("claude", "codex"), reserve=20)
+    run.work(0)
+    assert run.store.numbers("queued") == [2, 3, 4]
+    assert run.slots[1].advance(run.availability)
+    assert run.availability.stall() is None
+    run.availability.report(run.slots[1].name, is_idle=True)
+    assert run.availability.stall()[::2] == ("usage-limit", reset / 1_000)
+    with monkeypatch.context() as later:
+        later.setattr(attempts, "now_ms", lambda: reset)
+        for _ in range(4):
+            assert run.slots[0].advance(run.availability)
+    run.work(0)
+    assert run.store.numbers("queued") == [4]
+    run.update(extra={"reserve": 19})
+    run.work(0)
+    assert run.store.numbers("queued") == []
+
+
+def test_each_start_gets_the_present_rights_and_the_prompt_names_them(night):
+    script = [("touch half", Progress(failure="mode-change")), ("touch a", DONE)]
+    run = night(*script, setup="true; true", check="test -e a", base_check=False, models={"claude": "m"}, terminal=True)
+    run.slots[0].advance(run.availability)
+    run.update(extra={"allow": ["uv add"]})
+    run.work()
+    assert [(each.prefixes, each.automatic, each.model, each.journal) for each in run.permits] == [
+        (["test -e a"], True, "m", ""),
+        (["test -e a", "uv add"], False, "m", ""),
+    ]
+    assert ["uv add" in prompt and "true; true" in prompt for prompt in run.prompts] == [False, True]
+    assert [ref.rpartition("/")[2].partition("-")[0] for ref in run.task().kept] == ["restarted"]
+
+
+def test_a_task_that_never_reaches_its_agent_uses_no_attempt(night):
+    run = night(("", Progress(is_delivered=False)), idle_timeout_s=1e-9, attempts=1)
+    run.work()
+    assert (run.task().state, run.store.task(1).attempt.outcome) == ("queued", "agent-start")
+
+
+def test_an_option_that_would_have_no_effect_is_refused(night):
+    run = night()
+    for extra in ({"allow": ["a | b"]}, {"models": {"codex": "m"}}, {"models": {"claude": "--x"}}, {"terminal": True}):
+        with pytest.raises(RunError):
+            run.update(extra=extra)
+        assert run.store.run().extra == type(run.store.run().extra)(settle=False)
