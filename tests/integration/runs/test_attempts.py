@@ -133,7 +133,7 @@ def test_a_passing_fault_of_the_machine_does_not_use_up_the_attempts(night, monk
 
 
 def test_a_stalled_run_combines_what_it_has(night, monkeypatch):
-    monkeypatch.setattr(runner, "STALL_S", 0)
+    monkeypatch.setattr(runner, "LASTING_S", 0)
     run = night(("touch a", DONE), ("", Progress(failure="login", until=now_ms() + 3_600_000)), tasks=2)
     with ThreadPoolExecutor() as pool:
         finished = pool.submit(run.finish)

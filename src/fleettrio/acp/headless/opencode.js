@@ -2,6 +2,7 @@
 //
 // - The response to a prompt counts only the tokens of the last step.
 // - Nothing reports a retry, so a usage limit would look like an idle agent.
+// - An error has only its text, so a lost login would look like the task's fault.
 // - The work of a subagent is not reported, and its permission requests are never answered.
 // - A denial has no text.
 
@@ -55,6 +56,10 @@ export default async ({ client, worktree }) => {
     },
     "session.status": ({ status: { type, message, next } }) => {
       if (type === "retry") send({ method: "_fleettrio/retry", params: { message, next: Math.round(next) } })
+    },
+    "session.error": ({ sessionID, error: { name, data } }) => {
+      const params = { sessionId: sessionID, name, message: data.message, status: data.statusCode }
+      send({ method: "_fleettrio/error", params })
     },
     "permission.asked": async ({ sessionID, id, permission, patterns, metadata }) => {
       if (!(await client.session.get({ path: { id: sessionID } })).data?.parentID) return

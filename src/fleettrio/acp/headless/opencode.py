@@ -57,6 +57,8 @@ class OpenCode(Adapter):
                 self._supervisor.spend(str(params.get("id")), str(params.get("model")), *tokens)
             case "_fleettrio/active":
                 emit("active")
+            case "_fleettrio/error" if self._is_own(params):
+                self._side.outage = outage_in_error(Fields(params))
             case "_fleettrio/retry":
                 self._on_retry(params)
             case _:

@@ -37,6 +37,8 @@ RETRY_S = 5.0
 MAX_TRIES = 3
 STALL_S = 60.0
 """How long no task must make progress for a run to stall, and how long one must for the stall to end."""
+LASTING_S = 5.0
+"""The first of those, if the obstacle needs a person or is known to last longer."""
 
 
 class Runner:
@@ -155,7 +157,7 @@ class Runner:
             if run.options != self._run.options:
                 return False
             obstacle = availability.stall()
-            is_due = time.monotonic() - agreed_at > STALL_S
+            is_due = time.monotonic() - agreed_at > _patience_s(obstacle)
             if obstacle and (is_due or run.state == "stalled"):
                 self._store.enter("stalled", obstacle.reason, obstacle.detail)
                 if run.combined_revision != run.revision and obstacle.reason != "disk-full":
@@ -197,3 +199,8 @@ class Runner:
             slot.remove()
         self._trial.discard()
         self._workspace.discard()
+
+
+def _patience_s(obstacle: Obstacle | None) -> float:
+    is_lasting = obstacle and (obstacle.reason in ("login", "credit") or obstacle.until > time.time() + STALL_S)
+    return LASTING_S if is_lasting else STALL_S
