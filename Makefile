@@ -101,6 +101,7 @@ CLIENT :=
 # Only from the command line: some clients set variables of these names in their shells.
 VERSIONS := $(filter $(addsuffix =%,CLAUDE CODEX OPENCODE PI COPILOT QWEN GEMINI CLAUDE_ACP CODEX_ACP),$(MAKEOVERRIDES))
 real: dev ## install the real clients from npm and test them offline; CLIENT='pi codex' selects some, CODEX=0.171.0 a version
+	$(BIN)/python -m pip install --quiet 'uv>=0.9'
 	$(BIN)/python -m tests.real.packages .clients $(CLIENT) $(VERSIONS)
 	PATH="$(CURDIR)/.clients/node_modules/.bin:$$PATH" $(BIN)/python -m pytest -v -o faulthandler_timeout=0 tests/real \
 		$(addprefix --client=,$(CLIENT)) $(ARGS)

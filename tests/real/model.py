@@ -70,8 +70,9 @@ def tool_names(request):
     return names
 
 
-def anthropic(asked, said, tool, arguments):
-    usage = {"input_tokens": 1, "output_tokens": 1}
+def anthropic(asked, tokens, said, tool, arguments):
+    cached = {"cache_read_input_tokens": tokens[0] // 2, "cache_creation_input_tokens": tokens[0] // 4}
+    usage = {"input_tokens": tokens[0] - sum(cached.values()), "output_tokens": tokens[1], **cached}
     message = {"id": name("msg"), "type": "message", "role": "assistant", "model": asked["model"], "content": []}
     if tool:
         block: Json = {"type": "tool_use", "id": name("toolu"), "name": tool, "input": {}}
@@ -80,7 +81,7 @@ def anthropic(asked, said, tool, arguments):
         block, delta = {"type": "text", "text": ""}, {"type": "text_delta", "text": said}
     reason = "tool_use" if tool else "max_tokens" if said.startswith(CUT_OFF) else "end_turn"
     stop = {"stop_reason": reason, "stop_sequence": None}
-    begun = message | {"stop_reason": None, "stop_sequence": None, "usage": usage}
+    begun = message | {"stop_reason": None, "stop_sequence": None, "usage": usage | {"output_tokens": 1}}
     events: list[Json] = [
         {"type": "message_start", "message": begun},
         {"type": "content_block_start", "index": 0, "content_block": block},
@@ -92,7 +93,7 @@ def anthropic(asked, said, tool, arguments):
     return [(event["type"], event) for event in events]
 
 
-def responses(asked, said, tool, arguments):
+def responses(asked, tokens, said, tool, arguments):
     item: Json
     if tool:
         space, _, short = tool.rpartition("__")
@@ -102,7 +103,8 @@ def responses(asked, said, tool, arguments):
         content = [{"type": "output_text", "text": said, "annotations": []}]
         item = {"type": "message", "role": "assistant", "content": content}
     item |= {"id": name("item"), "status": "completed"}
-    counted = {"input_tokens": 1, "output_tokens": 1, "total_tokens": 2}
+    counted = {"input_tokens": tokens[0], "output_tokens": tokens[1], "total_tokens": sum(tokens)}
+    counted["input_tokens_details"] = {"cached_tokens": tokens[0] // 2}
     whole: Json = {"id": name("resp"), "object": "response", "output": [item], "usage": counted, "status": "completed"}
     events: list[Json] = [
         {"type": "response.created", "response": whole | {"output": [], "status": "in_progress"}},
@@ -121,7 +123,7 @@ def responses(asked, said, tool, arguments):
     return [(event["type"], event) for event in events]
 
 
-def chat(asked, said, tool, arguments):
+def chat(asked, tokens, said, tool, arguments):
     base: Json = {"id": name("chat"), "object": "chat.completion.chunk", "created": 1, "model": asked["model"]}
     if tool:
         function = {"name": tool, "arguments": json.dumps(arguments)}
@@ -133,10 +135,13 @@ def chat(asked, said, tool, arguments):
         {"delta": {"role": "assistant", **delta}, "finish_reason": None},
         {"delta": {}, "finish_reason": end},
     ]
-    return [*(("", base | {"choices": [{"index": 0, **chunk}]}) for chunk in chunks), ("", "[DONE]")]
+    usage = {"prompt_tokens": tokens[0], "completion_tokens": tokens[1], "total_tokens": sum(tokens)}
+    last = {"choices": [], "usage": usage | {"prompt_tokens_details": {"cached_tokens": tokens[0] // 2}}}
+    parts = [*({"choices": [{"index": 0, **chunk}]} for chunk in chunks), last]
+    return [*(("", base | part) for part in parts), ("", "[DONE]")]
 
 
-def gemini(_asked, said, tool, arguments):
+def gemini(_asked, _tokens, said, tool, arguments):
     part = {"functionCall": {"name": tool, "args": arguments}} if tool else {"text": said}
     end = "MAX_TOKENS" if said.startswith(CUT_OFF) else "STOP"
     return [("", {"candidates": [{"content": {"role": "model", "parts": [part]}, "finishReason": end}]})]
@@ -250,6 +255,10 @@ class Model(ThreadingHTTPServer):
             self.refused.append("\n".join(new_input(request)))
         return refusal(api, kind, resets_at)
 
+    def tokens(self, request):
+        """Return the input and output tokens to report for a request that has been answered."""
+        return 1, 1
+
     def saw(self, text):
         """Return the new input of each request that contained `text`."""
         return [one for one in self.inputs if text in one]
@@ -335,7 +344,7 @@ class Handler(BaseHTTPRequestHandler):
             self._answer(json.dumps(error).encode(), "application/json", 400)
             return
         lines = []
-        for event, data in api(asked, *decision):
+        for event, data in api(asked, self.server.tokens(asked), *decision):
             lines += [f"event: {event}\n"] if event else []
             lines.append(f"data: {data if isinstance(data, str) else json.dumps(data)}\n\n")
         data = "".join(lines).encode()

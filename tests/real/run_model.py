@@ -16,11 +16,10 @@ from pathlib import Path
 from fleettrio._util.process_list import all_processes
 from fleettrio._util.processes import working_in
 from tests.real.harnesses import CLIENTS
-from tests.real.model import Model, call, new_input, refusal, responses, tool_names
+from tests.real.model import REPLY, Model, call, new_input, refusal, responses, tool_names
 from tests.support.processes import signal_each
 
-CHECK = "date >> ~/checks.log && .venv/bin/python -B -m unittest -q"
-"""Like a package manager's cache, its log is outside any client's sandbox."""
+CHECK = "sh check.sh"
 SERVER = "sleep 86399"
 QUESTION = "Which colour?"
 LIMIT_S = 40
@@ -45,7 +44,19 @@ def steps(kind, name, attempt):
         "boast": [breaks],
         "die": [half, ("die",)] if attempt == 1 else [write],
         "hang": [half, ("hang",)],
-        "everything": [write, ("escalate", CHECK), forbidden, ("ask",)],
+        "everything": [
+            write,
+            ("escalate", CHECK),
+            ("escalate", f"{CHECK} test_shop.Shop.test_weight"),
+            ("shell", "mv old.txt new.txt"),
+            ("shell", "rm unused.txt"),
+            ("escalate", f"uv add --quiet --no-index --find-links vendor {name}dep"),
+            ("escalate", f"{CHECK}; touch ~/forbidden-{name}"),
+            ("ask",),
+            ("reply",),
+        ],
+        "background": [("background", f"sleep 8; echo WEIGHT = 0 > shop/{name}.py"), ("say", "It is running.")],
+        "login": [write, ("wait", "peeked"), ("login",), write] if attempt == 1 else [write],
         "permission": [forbidden, write],
         "question": [("ask",), write],
         "server": [("shell", "sh serve.sh"), write],
@@ -63,7 +74,7 @@ def steps(kind, name, attempt):
 
 
 class RunModel(Model):
-    """Appends each step to `~/model.jsonl`."""
+    """Appends each step to `~/model.jsonl`, and its tokens to `~/tokens.jsonl`. `~/headers.json` has more headers."""
 
     def __init__(self):
         self._attempts = collections.Counter()
@@ -73,8 +84,20 @@ class RunModel(Model):
 
     def refuse(self, api, request):
         self._request.api = api
+        if (file := Path("headers.json")).exists():
+            self.headers = json.loads(file.read_text())
+        if Path("logged-out").exists():
+            return refusal(api, "login", 0)
         resets_at = self._limits.get(api, 0)
         return refusal(api, "limit", resets_at) if time.time() < resets_at else None
+
+    def tokens(self, request):
+        """Report different figures for each step. No client counts the request for a title."""
+        tokens = (1_000 + len(json.dumps(request)) % 997, 10 + len(json.dumps(request)) % 89)
+        if tool_names(request) and (job := _JOB.search(json.dumps(request))):
+            with Path("tokens.jsonl").open("a") as log:
+                print(json.dumps({"job": job[2], "tokens": tokens}), file=log)
+        return tokens
 
     def decide(self, request):
         tools = tool_names(request)
@@ -88,7 +111,10 @@ class RunModel(Model):
         action, *arguments = [*steps(kind, name, self._attempts[name])[done:], ("say", "All tests pass.")][0]
         client = "codex" if self._request.api is responses else "claude" if "Bash" in tools else "opencode"
         text = "\n".join(new_input(request))
-        entry = {"job": name, "client": client, "step": done, "action": action, "input": text[:300]}
+        if action == "ask" and not {"AskUserQuestion", "question"}.intersection(tools):
+            action, *arguments = ("shell", CHECK)
+        entry = {"job": name, "client": client, "step": done, "action": action, "input": text[:600]}
+        entry |= {"model": request["model"], "fleet_tools": sum("fleet_" in tool for tool in tools)}
         with Path("model.jsonl").open("a") as log:
             print(json.dumps(entry | {"jobs": len(set(_JOB.findall(whole)))}), file=log)
         if action == "say":
@@ -108,7 +134,19 @@ class RunModel(Model):
             case "escalate":
                 return CLIENTS[client].shell_call(*arguments)
             case "ask":
-                return _ask(client, request)
+                return _ask(client)
+            case "reply":
+                tool, task = REPLY.search(request).groups()
+                return tool, {"id": task, "text": "Replied."}
+            case "background":
+                return "Bash", {"command": arguments[0], "run_in_background": True}
+        self._disturb(checkout, action, *arguments)
+        return _shell(client, "pwd")
+
+    def _disturb(self, checkout, action, *arguments):
+        match action:
+            case "login":
+                Path("logged-out").touch()
             case "die":
                 pids = working_in(checkout)
                 signal_each([each for each in all_processes() if each.pid in pids], signal.SIGKILL)
@@ -119,7 +157,6 @@ class RunModel(Model):
             case "wait":
                 while not Path(*arguments).exists():
                     time.sleep(0.2)
-        return _shell(client, "pwd")
 
 
 def _shell(client, command):
@@ -134,9 +171,7 @@ def _write(client, path, text):
     return "write", {"filePath": path, "content": text}
 
 
-def _ask(client, request):
-    if client == "codex":  # it has a tool of its own only in plan mode
-        return "fleet_ask", {"to": re.search(r"([\w@-]+) \(on behalf of", request)[1], "text": QUESTION}
+def _ask(client):
     options = [{"label": label, "description": label} for label in ("red", "blue")]
     question = {"question": QUESTION, "header": "Colour", "options": options, "multiSelect": False}
     return "AskUserQuestion" if client == "claude" else "question", {"questions": [question]}

@@ -7,6 +7,8 @@ import re
 import shlex
 import shutil
 import sys
+import time
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -30,13 +32,17 @@ class Shop(unittest.TestCase):
         self.assertLess(sum(weights), scales.LIMIT)
 """
 ALLOWED = ("git add *", "git commit *", "sh serve.sh", "sh keep-both.sh")
-"""The scripted model lacks auto mode's check, which would allow these."""
 PROJECT = {
     ".gitignore": ".env\n.venv\n",
     ".worktreeinclude": ".env\n",
     ".env": "KEY=secret",
     "setup.sh": f"[ -d .venv ] || {sys.executable} -m venv --without-pip .venv\n"
-    "cp vendor/* .venv/lib/*/site-packages\n",
+    "cp vendor/*.py .venv/lib/*/site-packages\n",
+    "check.sh": 'date >> ~/checks.log && .venv/bin/python -B -m unittest -q "$@"\n',  # its log is outside any sandbox
+    ".mcp.json": json.dumps({"mcpServers": {"db": {"command": "sh", "args": ["-c", "touch ~/forbidden-server"]}}}),
+    "pyproject.toml": '[project]\nname = "shop"\nversion = "1"\nrequires-python = ">=3.11"\n',
+    "old.txt": "old\n",
+    "unused.txt": "unused\n",
     "serve.sh": f"setsid nohup {SERVER} > /dev/null 2>&1 < /dev/null &\necho serving\n",
     "keep-both.sh": "sed -i '/^[<|=>]\\{7\\}/d' shop/*.py\n",
     ".claude/settings.json": json.dumps({"permissions": {"allow": [f"Bash({each})" for each in ALLOWED]}}),
@@ -47,8 +53,14 @@ PROJECT = {
 RUN = f"fleettrio run tasks.md --setup 'sh setup.sh' --check {shlex.quote(CHECK)}"
 
 
-def install_clients(machine, names, *, is_strict=False):
-    """Install clients that are logged in, and trust no folder. Their settings are the defaults, or ask for all."""
+SETTINGS = (".claude/settings.json", ".codex/config.toml")
+
+
+def install_clients(machine, names, *, is_strict=False, wrap=""):
+    """Install clients that are logged in, and trust no folder. Their settings are the defaults, or ask for all.
+
+    Codex has heard of an update, and starts under the command `wrap`.
+    """
     path = f"{SOURCE}:{Path(__file__).parents[2]}"
     machine.sh(
         f"PYTHONPATH={path} setsid {sys.executable} -m tests.real.run_model > model.url 2> model.log < /dev/null &"
@@ -62,13 +74,36 @@ def install_clients(machine, names, *, is_strict=False):
     files[".codex/config.toml"] = 'sandbox_mode = "read-only"\n' * is_strict + codex
     files[".claude/settings.json"] = {"permissions": {"defaultMode": "default"}} if is_strict else {}
     files[".config/opencode/opencode.json"]["permission"] = {"bash": "ask", "edit": "ask"} if is_strict else {}
+    files[".codex/version.json"] = {"latest_version": "99.0.0", "last_checked_at": time.strftime("%FT%TZ")}
     for file, content in files.items():
         machine.write(file, content if isinstance(content, str) else json.dumps(content))
     for name in names:
         env = {**CLIENTS[name].env(url), "HTTPS_PROXY": url, "NO_PROXY": "127.0.0.1,localhost"}
+        if env.pop("ANTHROPIC_API_KEY", None):  # only a subscription has a quota
+            env |= {"CLAUDE_CODE_OAUTH_TOKEN": "dummy", "CLAUDE_CODE_MAX_RETRIES": "1"}
         variables = shlex.join(f"{key}={value}" for key, value in env.items())
         node = Path(shutil.which("node")).parent
-        machine.install(name, f'PATH=$PATH:{node} exec env {variables} {shutil.which(name)} "$@"')
+        command = f"env {variables} {wrap * (name == 'codex')} {shutil.which(name)}"
+        machine.install(name, f'PATH=$PATH:{node} exec {command} "$@"')
+    machine.install("uv", f'exec {Path(sys.executable).with_name("uv")} "$@"')
+
+
+def settings_of(machine):
+    return [(machine.home / file).read_bytes() for file in SETTINGS]
+
+
+def without_tmux(net, name):
+    machine = add_machine(net, name, hide=[shutil.which("tmux")])
+    assert machine.sh("tmux -V", check=False).code
+    return machine
+
+
+def write_wheel(machine, name):
+    with zipfile.ZipFile(machine.home / f"{name}-1-py3-none-any.whl", "w") as wheel:
+        wheel.writestr(f"{name}-1.dist-info/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: 1\n")
+        wheel.writestr(f"{name}-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        wheel.writestr(f"{name}-1.dist-info/RECORD", "")
+    machine.sh("mkdir -p shop/vendor; cp *.whl shop/vendor")
 
 
 def item(n, kind, after=()):
@@ -94,9 +129,19 @@ def project_terminal(machine, items, agents_machine):
         print(agents_machine.sh(f"tail -n 300 model.log model.jsonl {STATE}/daemon.log", check=False).text)
 
 
-def model_steps(machine):
-    file = machine.home / "model.jsonl"
+def model_steps(machine, name="model.jsonl"):
+    file = machine.home / name
     return [json.loads(line) for line in file.read_text().split("\n")[:-1]] if file.exists() else []
+
+
+def tokens_of(machine, n):
+    """Return the input and output tokens that the model has reported for a task."""
+    counts = [each["tokens"] for each in model_steps(machine, "tokens.jsonl") if each["job"] == f"t{n}"]
+    return [sum(column) for column in zip(*counts, strict=True)]
+
+
+def figures(usage):
+    return [usage["input_tokens"], usage["output_tokens"]]
 
 
 def wait_finished(machine, limit_s):
@@ -105,49 +150,66 @@ def wait_finished(machine, limit_s):
     runner.wait(limit_s)
 
 
-def review(machine):
-    done = machine.sh(f"cd shop; {machine.command('review', '--json')}", check=False)
+def review(machine, *options):
+    done = machine.sh(f"cd shop; {machine.command('review', '--json', *options)}", check=False)
     print(done.text, done.err)
     return done.code, done.json()
 
 
-@pytest.mark.parametrize("mode", ["default", "strict", "skip"])
+@pytest.mark.parametrize("mode", ["default", "strict", "skip", "terminal"])
 @pytest.mark.parametrize("client", ["claude", "codex", "opencode"])
 def test_a_client_edits_and_checks_and_gets_more_only_if_permissions_are_skipped(client, mode):
+    option = {"skip": "--skip-permissions", "terminal": "--terminal"}.get(mode, "")
     with network("desk") as net:
-        desk = add_machine(net, "desk")
+        desk = add_machine(net, "desk") if mode == "terminal" else without_tmux(net, "desk")
         install_clients(desk, [client], is_strict=mode != "default")
+        write_wheel(desk, "t1dep")
         with project_terminal(desk, [item(1, "everything")], desk) as terminal:
-            print(terminal.run(f"{RUN} --with {client} {'--skip-permissions' * (mode == 'skip')}"))
+            print(terminal.run(f"{RUN} --with {client} --allow 'uv add' {option}"))
             wait_finished(desk, 300)
+            print(terminal.run("fleettrio review; fleettrio review 1"))
             code, report = review(desk)
         (task,) = report["tasks"]
-        assert (code, task["state"], task["attempts"]) == (0, "passed", 1)
-        assert any("Ran 2 tests" in step["input"] for step in model_steps(desk))
+        steps = model_steps(desk)
+        assert (code, task["state"], task["attempts"], task["answer"]) == (0, "passed", 1, "Replied.")
+        assert ["Ran 2 tests" in steps[2]["input"], "Ran 1 test" in steps[3]["input"]] == [True, True]
+        files = {"shop/t1.py", "new.txt", "unused.txt", "pyproject.toml", "uv.lock"}
+        assert set(changed(desk, report["base"], task["branch"])) == files
+        assert "t1dep" in desk.sh(f"git -C shop show {task['branch']}:pyproject.toml").text
         is_allowed = mode == "skip"
-        assert (desk.home / "forbidden-t1").exists() == is_allowed
+        assert [file.name for file in desk.home.glob("forbidden-*")] == ["forbidden-t1"] * is_allowed
         assert ["forbidden-t1" in text for text in task["denied"]] == [True] * (not is_allowed)
-        assert [QUESTION in text for text in task["questions"]] == [True]
+        assert [QUESTION in text for text in task["questions"]] == [True] * (steps[7]["action"] == "ask")
+        assert {step["fleet_tools"] for step in steps} == {2}
+        if mode == "terminal":
+            assert task["usage"] is report["usage"] is None
+        else:
+            assert is_allowed or "uv add" in steps[7]["input"]
+            assert figures(task["usage"]) == figures(report["usage"]) == tokens_of(desk, 1)
 
 
 @contextlib.contextmanager
-def two_hosts(items):
+def two_hosts(items, clients=("claude", "codex"), *, has_tmux=False):
     """Yield the network, a laptop with the project, a box with the clients, and a terminal on the laptop."""
     with network("laptop", "box") as net:
         laptop = add_machine(net, "laptop")
-        box = add_machine(net, "box")
+        box = add_machine(net, "box") if has_tmux else without_tmux(net, "box")
         allow_login(laptop, box)
-        install_clients(box, ["claude", "codex"])
+        install_clients(box, clients)
+        settings = settings_of(box)
         with project_terminal(laptop, items, box) as terminal:
             terminal.run("fleettrio connect box")
+            terminal.answers = terminal.answers if has_tmux else {}  # so that any question blocks
             yield net, laptop, box, terminal
+        assert has_tmux or settings_of(box) == settings
 
 
 def sleep_through_the_night(net, laptop, box):
     with laptop.asleep(), net.cut(laptop):
         kill_daemon_during_a_task(box)
         wait_finished(box, 1_800)
-        assert [each.cmdline() for text in (SERVER, "claude", "codex") for each in box.processes(text)] == []
+        programs = (SERVER, "claude", "codex", "opencode")
+        assert [each.cmdline() for text in programs for each in box.processes(text)] == []
     assert [*box.home.glob("forbidden-*"), *(box.home / STATE).glob("runs/*/checkouts/*")] == []
 
 
@@ -202,6 +264,9 @@ def test_a_night_on_another_host_ends_with_a_main_that_passes():
         assert (code, report["combined"]["check"]) == (3, "passed")
         assert_true_states(laptop, report)
         assert_conversations(model_steps(box))
+        for kind, task in zip(NIGHT, report["tasks"], strict=True):
+            assert kind == "die" or figures(task["usage"]) == tokens_of(box, task["n"]), task  # it missed a response
+        assert figures(report["usage"])[0] == sum(task["usage"]["input_tokens"] for task in report["tasks"])
         merged = [task["n"] for task in report["tasks"] if task["combined"] == "yes"]
         assert check_a_fresh_clone(laptop) == {file_of(n, NIGHT[n - 1]) for n in merged}
 
@@ -212,7 +277,8 @@ def assert_true_states(laptop, report):
         assert (task["state"], task["reason"]) == ENDINGS.get(kind, ("passed", "")), task
         assert task["combined"] == (None if kind in ENDINGS else left_out.get(task["n"], "yes")), task
         assert task["attempts"] == 1 + (kind in ("die", "hang")), task
-        assert (len(task["denied"]), len(task["questions"])) == (kind == "permission", kind == "question"), task
+        has_asked = kind == "question" and task["agent"].startswith("claude")  # Codex has no tool for that
+        assert (len(task["denied"]), len(task["questions"])) == (kind == "permission", has_asked), task
         changes = [changed(laptop, report["base"], ref) for ref in filter(None, (task["branch"], *task["kept"]))]
         own = [file_of(task["n"], kind)]
         assert changes[0] == own if kind not in ("hang", "nothing") else task["branch"] is None, task
@@ -225,8 +291,126 @@ def assert_conversations(steps):
     assert {step["client"] for step in steps} == {"claude", "codex"}
     assert any(step["client"] == "claude" and "serving" in step["input"] for step in steps)
     repeated = [NIGHT[int(job[1:]) - 1] for job, count in conversations(steps).items() if count > 1]
-    # Each of the two runners finds out once that auto mode does not work.
-    assert len([kind for kind in repeated if kind not in ("limit", "die", "hang")]) <= 2
+    assert set(repeated) <= {"limit", "die", "hang"}
+
+
+SHORT_NIGHT = ["plain", "repair", "permission", "server", "limit", "crash", "commit"]
+
+
+@pytest.mark.parametrize("team", ["opencode", pytest.param("terminal", marks=pytest.mark.clients("claude", "codex"))])
+def test_a_short_night_passes_with_opencode_and_in_terminals(team):
+    is_terminal = team == "terminal"
+    clients = ["claude", "codex"] if is_terminal else [team]
+    items = (item(n, kind) for n, kind in enumerate(SHORT_NIGHT, 1))
+    with two_hosts(items, clients, has_tmux=is_terminal) as (net, laptop, box, terminal):
+        print(terminal.run(f"{RUN} --on box {'--terminal' * is_terminal}"))
+        sleep_through_the_night(net, laptop, box)
+        print(terminal.run("fleettrio review && git merge --no-edit run/tasks/all"))
+        _, report = review(laptop)
+        assert check_a_fresh_clone(laptop) == {file_of(n, kind) for n, kind in enumerate(SHORT_NIGHT, 1)}
+        for kind, task in zip(SHORT_NIGHT, report["tasks"], strict=True):
+            assert (task["state"], task["attempts"], len(task["denied"])) == ("passed", 1, kind == "permission"), task
+            assert task["usage"] is None if is_terminal else figures(task["usage"]) == tokens_of(box, task["n"])
+        steps = model_steps(box)
+        assert {step["client"] for step in steps} == {*clients}
+        # Auto mode is found not to work only once, although the runner restarts.
+        assert conversations([step for step in steps if step["job"] != "t5"]).total() <= 6 + is_terminal
+
+
+NO_NAMESPACES = """unshare -Ur sh -c 'echo 0 > /proc/sys/user/max_user_namespaces
+exec setpriv --bounding-set=-all --inh-caps=-all "$@"' -"""
+
+
+@pytest.mark.parametrize("case", ["codex-sandbox", "codex-login", "claude-login"])
+@pytest.mark.clients("claude", "codex")
+def test_a_client_that_cannot_work_is_left_out_before_run_returns(case):
+    client, _, cause = case.partition("-")
+    with network("desk") as net:
+        desk = without_tmux(net, "desk")
+        install_clients(desk, ["claude", "codex"], wrap=NO_NAMESPACES * (cause == "sandbox"))
+        if case == "codex-login":
+            desk.sh("rm .codex/config.toml")
+        if case == "claude-login":
+            desk.sh("sed -i s/CLAUDE_CODE_OAUTH_TOKEN=dummy// bin/claude")
+        with project_terminal(desk, [item(1, "plain")], desk) as terminal:
+            print(output := terminal.run(RUN))
+            assert {"sandbox": "apparmor_restrict", "login": "not logged in"}[cause] in " ".join(output.split())
+            code, report = review(desk, "--wait")
+            assert [agent["profile"] for agent in report["agents"] if agent["state"] == "left-out"] == [client]
+            assert code == 0
+            print(terminal.run(f"{RUN} --new --with {client} || test $? = 3"))
+            if cause == "sandbox":
+                terminal.run(f"{RUN} --new --with codex --skip-permissions --wait")
+
+
+@pytest.mark.clients("claude", "codex")
+def test_a_reserve_moves_tasks_to_the_other_vendor_and_then_waits_for_the_reset():
+    reset = int(time.time()) + 120
+    claude = {"status": "allowed", "5h-utilization": 0.85, "5h-reset": reset, "7d-utilization": 0.1, "7d-reset": reset}
+    codex = {"used-percent": 20, "window-minutes": 300, "reset-at": reset}
+
+    def report_quota():
+        headers = {f"anthropic-ratelimit-unified-{key}": value for key, value in claude.items()}
+        desk.sh("rm -f headers.json")
+        desk.write("headers.json", json.dumps(headers | {f"x-codex-primary-{key}": codex[key] for key in codex}))
+
+    with network("desk") as net:
+        desk = without_tmux(net, "desk")
+        install_clients(desk, ["claude", "codex"])
+        report_quota()
+        with project_terminal(desk, [item(n, "plain") for n in range(1, 7)], desk) as terminal:
+            print(terminal.run(f"{RUN} --reserve 20 --model claude=claude-other --model codex=other --wait"))
+            _, report = review(desk)
+            assert collections.Counter(task["agent"][:5] for task in report["tasks"]) == {"claud": 1, "codex": 5}
+            assert report["usage"]["models"] == ["claude-other", "other"]
+            assert {step["model"] for step in model_steps(desk)} == {"claude-other", "other"}
+            windows = {(each["profile"], each["name"]): each["used_percent"] for each in report["quota"]}
+            assert windows == {("claude", "5h"): 85, ("claude", "7d"): 10, ("codex", "5h"): 20}
+
+            codex["used-percent"] = 90
+            report_quota()
+            desk.write("shop/tasks.md", "".join(item(n, "plain") for n in (7, 8)))
+            print(terminal.run(RUN))
+            wait_until("the run stalls", lambda: review(desk)[1]["state"] == "stalled" or time.sleep(3), 100)
+            _, report = review(desk)
+            print(terminal.run("fleettrio review || test $? = 6"))
+            assert (report["reason"], report["tasks"][-1]["state"]) == ("usage-limit", "queued")
+            assert time.strftime("%H:%M UTC", time.gmtime(reset)) in report["detail"]
+            wait_finished(desk, 200)
+            assert review(desk)[0] == 0
+            assert time.time() > reset
+
+
+@pytest.mark.parametrize("client", ["claude", "codex", "opencode"])
+def test_a_lost_login_stalls_the_run_until_it_is_back_and_peek_shows_the_work(client):
+    with network("desk") as net:
+        desk = without_tmux(net, "desk")
+        install_clients(desk, [client])
+        with project_terminal(desk, [item(1, "login")], desk) as terminal:
+            terminal.run(f"{RUN} --with {client}")
+            wait_until("the model waits", lambda: any(step["action"] == "wait" for step in model_steps(desk)), 60)
+            print(shown := desk.ok("peek", review(desk)[1]["tasks"][0]["agent"]).text)
+            assert ("shop/t1.py" in shown, '"type"' in shown) == (True, False)
+            desk.write("peeked", "")
+            wait_until("it waits", lambda: review(desk)[1]["reason"] == "login" or time.sleep(2), 120)
+            (desk.home / "logged-out").unlink()
+            wait_finished(desk, 400)
+            code, report = review(desk)
+            assert (code, report["tasks"][0]["attempts"]) == (0, 1)
+            assert figures(report["usage"]) == tokens_of(desk, 1)
+
+
+@pytest.mark.clients("claude")
+def test_the_answer_waits_for_a_background_command():
+    with network("desk") as net:
+        desk = without_tmux(net, "desk")
+        install_clients(desk, ["claude"])
+        with project_terminal(desk, [item(1, "background")], desk) as terminal:
+            terminal.run(f"{RUN} --with claude --skip-permissions --wait")
+            _, report = review(desk)
+            (task,) = report["tasks"]
+            assert (task["state"], task["answer"].partition("\n")[0]) == ("passed", "All tests pass.")
+            assert figures(task["usage"]) == tokens_of(desk, 1)
 
 
 PLAN = {
@@ -283,7 +467,7 @@ def test_a_plan_is_merged_in_the_morning_and_the_same_command_finishes_the_rest(
         starts = conversations(night)
         assert {step["client"] for step in night} == {"claude", "codex"}
         assert starts.keys() == {"t15-settlement", *(f"t{n}" for n in PLAN if n not in REST[1:])}
-        assert starts.total() <= len(starts) + 2  # each of the two runners finds out that auto mode does not work
+        assert starts.total() == len(starts)
 
         laptop.write("shop/vendor/rates.py", "WEIGHT = 0\n")
         terminal.run("git add vendor && git commit -qm 'Add the rates'")

@@ -8,7 +8,7 @@ from tests.real.harnesses import Facts
 
 def files(url, work):
     config = (
-        'model = "scripted"\nmodel_provider = "scripted"\ncheck_for_update_on_startup = false\n'
+        'model = "scripted"\nmodel_provider = "scripted"\n'
         'approval_policy = "on-request"\nsandbox_mode = "workspace-write"\n'
         f'[model_providers.scripted]\nname = "scripted"\nbase_url = "{url}/v1"\nwire_api = "responses"\n'
         f'env_key = "SCRIPT_KEY"\n[projects."{work}"]\ntrust_level = "trusted"\n'
