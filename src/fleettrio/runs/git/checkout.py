@@ -16,6 +16,7 @@ import os
 import re
 import shutil
 import stat
+import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -49,6 +50,8 @@ __all__ = ("Checkout", "DamagedCheckout", "Snapshot", "begin_merge")
 
 _SHA1_DIGITS = 40
 _SPARED_PART = 4
+_TICK_S = 0.011
+"""File times advance in steps of up to 10 ms, and what is written after the record must be newer than that."""
 _MISSING = "The working directory has been deleted or replaced, so none of your work can be found."
 
 
@@ -143,6 +146,7 @@ class Checkout:
             if self._is_usable(start):
                 sync_files([self._index])
                 write_durably(self._record, _encoded(start))
+                time.sleep(_TICK_S)
 
     def snapshot(self, message: str) -> Snapshot:
         """Store the agent's work durably. This changes nothing in the checkout, except to make files readable."""
@@ -172,6 +176,7 @@ class Checkout:
     def checking(self) -> Iterator[None]:
         """Record the ignored files that are written during the block as the check's, and earlier ones as set-up's."""
         os.utime(self._record)
+        time.sleep(_TICK_S)
         yield
         with self._locked() as git:
             if self._is_usable(start := self._load()):
