@@ -265,7 +265,7 @@ class RandomNight:
         (cwd / "CHANGES").write_text("".join(f"{line}\n" for line in (*lines, *[name] * (outcome == "changelog"))))
         return {name, *loads}
 
-    def _agent(self, _socket, _token, _name, _profile, cwd, _options):
+    def _agent(self, _socket, _token, _name, _profile, cwd):
         prompts = {}
 
         def send(text, key):

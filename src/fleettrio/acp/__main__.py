@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import os
 import signal
 import sys
@@ -10,7 +11,6 @@ import trio
 
 from fleettrio.acp.adapter import run_adapter
 from fleettrio.acp.connection import Failure
-from fleettrio.acp.headless.main import run_client
 from fleettrio.acp.lines import emit
 from fleettrio.errors import first_of
 from fleettrio.integrations.acp.command import SESSION_VARIABLE, AcpCommand
@@ -21,8 +21,9 @@ __all__ = ("main",)
 def main() -> None:
     """Serve until the program fails. Then report why, and end it together with its children."""
     command = AcpCommand.from_words(sys.argv[1:])
+    run = importlib.import_module(f"fleettrio.acp.headless.{command.argv[0]}").run if command.permit else run_adapter
     try:
-        trio.run(run_client if command.permit else run_adapter, command, os.environ.pop(SESSION_VARIABLE, ""))
+        trio.run(run, command, os.environ.pop(SESSION_VARIABLE, ""))
     except* Failure as failures:
         failure = first_of(failures)
         assert isinstance(failure, Failure)

@@ -1,6 +1,7 @@
 """A delegate and its agents, on a daemon in the test's process."""
 
 import concurrent.futures
+import functools
 import itertools
 import json
 import os
@@ -156,7 +157,8 @@ def test_a_key_keeps_its_answer_through_restarts_of_the_daemon_and_the_agent(hos
     host.kill()
     host.up()
     agent = delegate.start("shell")
-    for step in (agent.start, agent.end, agent.end, agent.start):
+    start = functools.partial(agent.start, Permit())
+    for step in (start, agent.end, agent.end, start):
         step()
         assert outcome(agent, task, "key").answer.strip() == "ran"
     delegate.enrol()

@@ -44,7 +44,7 @@ def test_a_checkout_that_cannot_be_saved_is_set_aside(night):
 def test_an_agent_that_never_starts_for_one_task_fails_only_that(night, monkeypatch):
     run = night("touch a", tasks=2)
 
-    def start(_agent):
+    def start(_agent, _permit):
         if run.store.task(1).state == "working":
             raise AgentError("timeout", "it did not start")
 

@@ -8,12 +8,13 @@ import uuid
 
 import trio
 
-from fleettrio.acp.adapter import Spawner
+from fleettrio.acp.adapter import Spawner, run_driver
 from fleettrio.acp.connection import AgentError, Connection, Json, as_object, objects
 from fleettrio.acp.headless.driver import Driver, no_login
 from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import record
 from fleettrio.acp.sdk_records import SdkRecords
+from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.allowed import DECIDE, covers, denial
 from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.claude.launch import PROJECT_SETTINGS, permit, unapproved_servers
@@ -27,7 +28,7 @@ from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.transports.base import Turn
 from fleettrio.transports.text.stream_dialects import STREAM_JSON, encode_line
 
-__all__ = ("Claude", "Control", "claude_arguments")
+__all__ = ("claude_arguments", "run")
 
 _OPTIONS = (
     *("-p", "--input-format=stream-json", "--output-format=stream-json", "--verbose", "--include-partial-messages"),
@@ -42,6 +43,13 @@ _RIGHTS = {
 _WINDOWS = {"five_hour": "5h", "seven_day": "7d"}
 _REST = "rest"
 """The total of the tokens that no message shows, such as those of a compaction."""
+
+
+async def run(command: AcpCommand, saved: str) -> None:
+    supervisor = Supervisor(command)
+    conversation = saved or str(uuid.uuid4())
+    argv = [*command.argv, *claude_arguments(supervisor.session, conversation, is_new=not saved)]
+    await run_driver(argv, saved, lambda agent, spawn: Claude(agent, supervisor, spawn, conversation), Control)
 
 
 def claude_arguments(session: Unattended, conversation: str, *, is_new: bool) -> tuple[str, ...]:

@@ -11,18 +11,19 @@ from pathlib import Path
 
 from fleettrio import __version__
 from fleettrio._util.answers import shorten
-from fleettrio.acp.adapter import Spawner
+from fleettrio.acp.adapter import Spawner, run_driver
 from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
 from fleettrio.acp.headless.driver import Driver, no_login
 from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import record
 from fleettrio.core.model.outage import Outage
+from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import outage_in_retry
 from fleettrio.integrations.harnesses.allowed import DECIDE, covers, denial
 from fleettrio.integrations.harnesses.codex.launch import thread_options
 from fleettrio.integrations.harnesses.outages import classify
 
-__all__ = ("Codex",)
+__all__ = ("run",)
 
 _SHELL = re.compile(r"(/usr|/usr/local|/opt/homebrew)?/bin/(ba|da|z)?sh")
 _AFTER_SUBAGENTS = "Your subagents have finished. Complete the task, and give your answer for all of it."
@@ -31,6 +32,11 @@ _NO_SANDBOX = (
     "`sysctl kernel.apparmor_restrict_unprivileged_userns=0`), or add --skip-permissions to go without a sandbox"
 )
 _MAX_SUMMARY = 200
+
+
+async def run(command: AcpCommand, saved: str) -> None:
+    argv = [*command.argv, "app-server"]
+    await run_driver(argv, saved, lambda agent, spawn: Codex(agent, Supervisor(command), spawn), Connection)
 
 
 class Codex(Driver):

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import functools
+import os
 import secrets
 import time
 from pathlib import Path
 
-from fleettrio.acp.adapter import RETRYING_S, Adapter
+import msgspec
+
+from fleettrio.acp.adapter import RETRYING_S, Adapter, run_adapter
 from fleettrio.acp.approvals import Request, title_of
 from fleettrio.acp.connection import Failure, Json, as_object, objects
 from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import emit
 from fleettrio.acp.session import Session
 from fleettrio.errors import ConfigError
+from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.allowed import covers, denial, is_inside
 from fleettrio.integrations.harnesses.dialect import Fields
 from fleettrio.integrations.harnesses.opencode.dialect import outage_in_error
@@ -21,10 +25,15 @@ from fleettrio.integrations.harnesses.opencode.launch import CONTINUE_ON_DENIAL,
 from fleettrio.integrations.harnesses.opencode.providers import model_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("OpenCode", "opencode_environment")
+__all__ = ("run",)
 
 
-def opencode_environment(session: Unattended) -> dict[str, str]:
+async def run(command: AcpCommand, saved: str) -> None:
+    os.environ.update(_environment(Supervisor(command).session))
+    await run_adapter(msgspec.structs.replace(command, argv=(*command.argv, "acp")), saved, OpenCode)
+
+
+def _environment(session: Unattended) -> dict[str, str]:
     """Return the further variables. The password keeps other users from its server. Raises `Failure`."""
     model = {"model": session.permit.model} if session.permit.model else model_settings(session.env, session.cwd)
     settings = {"plugin": [Path(__file__).with_suffix(".js").as_uri()], **CONTINUE_ON_DENIAL, **model}

@@ -11,8 +11,7 @@ from fleettrio.core.model.rows import Spawnable
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import DEFAULT_HARNESSES, HARNESSES
-from fleettrio.integrations.harnesses.headless import HEADLESS_SINCE
-from fleettrio.integrations.harnesses.opencode.providers import has_provider
+from fleettrio.integrations.harnesses.headless import HEADLESS_SINCE, would_use_free_model
 from fleettrio.runs.model.records import RunError
 from fleettrio.schema.runs import RunProfile
 from fleettrio.transports.conversations import at_spawn
@@ -77,14 +76,16 @@ class Profiles:
             raise RunError("config", f"the host cannot start agents: {self._problem}")
         known = [profile.name for profile in self._all()]
         usable = [profile.name for profile in self._all() if profile.runs or self._config.clients.builtin_profiles]
+        unchosen = [name for name in usable if self.is_builtin(name) and would_use_free_model(name, self._env)]
         if not names:
-            names = [name for name in DEFAULT_HARNESSES if name in usable and self._is_default(name)]
+            names = [name for name in DEFAULT_HARNESSES if name in usable and name not in unchosen]
             names *= min(2, self.get(names[0]).max) if len(names) == 1 else 1
         hint = f"choose with --with from: {', '.join(usable)}" if usable else "install a client there, or add a profile"
         if not names:
             text = f"the host has none of {', '.join(DEFAULT_HARNESSES)} for runs"
-            unused = "the host's opencode has neither a login nor a configured model, so it would use a free one"
-            raise RunError("no-such-profile", unused if "opencode" in usable else text, hint)
+            if unchosen:
+                text = f"the host's {unchosen[0]} has neither a login nor a configured model, and would use a free one"
+            raise RunError("no-such-profile", text, hint)
         for name in names:
             if name not in known:
                 raise RunError("no-such-profile", f"the host has no profile or installed client {name!r}", hint)
@@ -99,10 +100,6 @@ class Profiles:
         is_builtin = self.is_builtin(profile.name)
         is_headless = is_builtin and profile.name in HEADLESS_SINCE
         return RunProfile(profile.name, is_builtin, bool(profile.sandbox), profile.runtime == "process", is_headless)
-
-    def _is_default(self, name: str) -> bool:
-        """An opencode for which its user has chosen no provider would send the project to a free model."""
-        return name != "opencode" or not self.is_builtin(name) or has_provider(self._env)
 
     def is_builtin(self, name: str) -> bool:
         return name in self._builtin

@@ -4,12 +4,20 @@ from __future__ import annotations
 
 import re
 import subprocess
+from collections.abc import Mapping
 
-__all__ = ("HEADLESS_SINCE", "too_old")
+from fleettrio.integrations.harnesses.opencode.providers import has_provider
+
+__all__ = ("HEADLESS_SINCE", "too_old", "would_use_free_model")
 
 HEADLESS_SINCE = {"claude": "2.1.332", "codex": "0.171.0", "opencode": "1.18.33"}
 """The oldest tested version of each. An older one runs in its terminal."""
 _VERSION_S = 30.0
+
+
+def would_use_free_model(client: str, env: Mapping[str, str]) -> bool:
+    """Return whether a client would send the project to a provider that its user has not chosen."""
+    return client == "opencode" and not has_provider(env)
 
 
 def too_old(client: str) -> str:
