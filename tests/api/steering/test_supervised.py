@@ -128,6 +128,8 @@ def test_its_requests_get_only_its_runners_responses_and_never_hang(fleet, run, 
 
 def test_only_managing_operators_can_control_it(fleet, run):
     box, laptop, guest = fleet
+    settle(fleet)
+    wait_until("earlier turns have ended", lambda: call(box, "peek", agent="a@box").status == "idle")
     for host, token in ((box, run.others["box"]), (laptop, run.others["laptop"]), (guest, None)):
         for target in ("a@box", "runner@box"):
             assert call(host, "pause", token, target=target).hosts[-1].state == "failed"
