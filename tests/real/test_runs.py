@@ -171,7 +171,7 @@ def test_a_client_edits_and_checks_and_gets_more_only_if_permissions_are_skipped
             code, report = review(desk)
         (task,) = report["tasks"]
         steps = model_steps(desk)
-        assert (code, task["state"], task["attempts"], task["answer"]) == (0, "passed", 1, "Replied.")
+        assert (code, task["state"], task["attempts"]) == (0, "passed", 1)
         assert ["Ran 2 tests" in steps[2]["input"], "Ran 1 test" in steps[3]["input"]] == [True, True]
         files = {"shop/t1.py", "new.txt", "unused.txt", "pyproject.toml", "uv.lock"}
         assert set(changed(desk, report["base"], task["branch"])) == files
@@ -247,9 +247,10 @@ def conversations(steps):
 SPECIAL = [
     *("commit", "commit", "server", "server", "repair", "boast", "die", "permission", "permission", "question"),
     *("question", "conflict", "conflict", "heavy", "heavy", "nothing", "crash", "limit", "hang"),
+    *("reply", "reply"),
 ]
 """Two in a row usually reach both clients."""
-NIGHT = [*SPECIAL, *["plain", "commit", "server"] * 7]
+NIGHT = [*SPECIAL, *["plain", "commit", "server"] * 7][:40]
 ENDINGS = {"boast": ("check-failed", ""), "hang": ("failed", "idle-timeout"), "nothing": ("no-change", "")}
 
 
@@ -265,10 +266,16 @@ def test_a_night_on_another_host_ends_with_a_main_that_passes():
         assert_true_states(laptop, report)
         assert_conversations(model_steps(box))
         for kind, task in zip(NIGHT, report["tasks"], strict=True):
-            assert kind == "die" or figures(task["usage"]) == tokens_of(box, task["n"]), task  # it missed a response
+            assert_answer_and_tokens(box, kind, task)
         assert figures(report["usage"])[0] == sum(task["usage"]["input_tokens"] for task in report["tasks"])
         merged = [task["n"] for task in report["tasks"] if task["combined"] == "yes"]
         assert check_a_fresh_clone(laptop) == {file_of(n, NIGHT[n - 1]) for n in merged}
+
+
+def assert_answer_and_tokens(box, kind, task, *, has_usage=True):
+    assert (task["answer"] == "Replied.", task["usage"] is not None) == (kind == "reply", has_usage), task
+    if has_usage and kind not in ("die", "reply"):  # those clients may end before their last response
+        assert figures(task["usage"]) == tokens_of(box, task["n"]), task
 
 
 def assert_true_states(laptop, report):
@@ -294,7 +301,7 @@ def assert_conversations(steps):
     assert set(repeated) <= {"limit", "die", "hang"}
 
 
-SHORT_NIGHT = ["plain", "repair", "permission", "server", "limit", "crash", "commit"]
+SHORT_NIGHT = ["plain", "repair", "permission", "server", "limit", "crash", "commit", "reply"]
 
 
 @pytest.mark.parametrize("team", ["opencode", pytest.param("terminal", marks=pytest.mark.clients("claude", "codex"))])
@@ -310,11 +317,11 @@ def test_a_short_night_passes_with_opencode_and_in_terminals(team):
         assert check_a_fresh_clone(laptop) == {file_of(n, kind) for n, kind in enumerate(SHORT_NIGHT, 1)}
         for kind, task in zip(SHORT_NIGHT, report["tasks"], strict=True):
             assert (task["state"], task["attempts"], len(task["denied"])) == ("passed", 1, kind == "permission"), task
-            assert task["usage"] is None if is_terminal else figures(task["usage"]) == tokens_of(box, task["n"])
+            assert_answer_and_tokens(box, kind, task, has_usage=not is_terminal)
         steps = model_steps(box)
         assert {step["client"] for step in steps} == {*clients}
         # Auto mode is found not to work only once, although the runner restarts.
-        assert conversations([step for step in steps if step["job"] != "t5"]).total() <= 6 + is_terminal
+        assert conversations([step for step in steps if step["job"] != "t5"]).total() <= 7 + is_terminal
 
 
 NO_NAMESPACES = """unshare -Ur sh -c 'echo 0 > /proc/sys/user/max_user_namespaces
@@ -341,6 +348,17 @@ def test_a_client_that_cannot_work_is_left_out_before_run_returns(case):
             print(terminal.run(f"{RUN} --new --with {client} || test $? = 3"))
             if cause == "sandbox":
                 terminal.run(f"{RUN} --new --with codex --skip-permissions --wait")
+
+
+@pytest.mark.clients("opencode")
+def test_opencode_is_left_out_if_it_would_replace_the_chosen_model():
+    with network("desk") as net:
+        desk = without_tmux(net, "desk")
+        install_clients(desk, ["opencode"])
+        with project_terminal(desk, [item(1, "plain")], desk) as terminal:
+            assert "scripted/n" in terminal.run(f"{RUN} --with opencode --model opencode=scripted/n || test $? = 3")
+            assert model_steps(desk) == []
+            terminal.run(f"{RUN} --with opencode --model opencode=scripted/m --wait")
 
 
 @pytest.mark.clients("claude", "codex")
@@ -401,14 +419,17 @@ def test_a_lost_login_stalls_the_run_until_it_is_back_and_peek_shows_the_work(cl
 
 
 @pytest.mark.clients("claude")
-def test_the_answer_waits_for_a_background_command():
+def test_the_answer_waits_for_a_background_command_until_the_idle_timeout():
     with network("desk") as net:
         desk = without_tmux(net, "desk")
         install_clients(desk, ["claude"])
-        with project_terminal(desk, [item(1, "background")], desk) as terminal:
-            terminal.run(f"{RUN} --with claude --skip-permissions --wait")
-            _, report = review(desk)
-            (task,) = report["tasks"]
+        with project_terminal(desk, [item(1, "background"), item(2, "endless")], desk) as terminal:
+            terminal.run(f"{RUN} --with claude:2 --skip-permissions --idle-timeout 20s --attempts 1")
+            wait_finished(desk, 120)
+            _, report = review(desk, "2")
+            task, endless = report["tasks"]
+            assert (endless["reason"], "background" in report["history"][0]["detail"]) == ("idle-timeout", True)
+            assert desk.processes(SERVER) == []
             assert (task["state"], task["answer"].partition("\n")[0]) == ("passed", "All tests pass.")
             assert figures(task["usage"]) == tokens_of(desk, 1)
 

@@ -134,6 +134,8 @@ class _Answered(NamedTuple):
 class Adapter:
     """Translates between the daemon and one process of an ACP program."""
 
+    _records_prompts = True
+
     def __init__(self, agent: Connection, command: AcpCommand, nursery: trio.Nursery) -> None:
         self._agent, self._command, self._nursery = agent, command, nursery
         self._approvals = Approvals(command, nursery)
@@ -210,7 +212,7 @@ class Adapter:
         self._calls.clear()
         emit("began", interruptible=True)  # some programs send no update until the model answers
         emit("session", id=session.id)  # one without a prompt may not be restorable
-        record(text)
+        record(text if self._records_prompts else "[turn began]")
         task_status.started()
         outage = None
         reason = "error"

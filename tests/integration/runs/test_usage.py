@@ -1,5 +1,6 @@
 """What a run's agents may do, and what they have used."""
 
+import re
 import shlex
 
 import msgspec
@@ -53,7 +54,7 @@ def test_a_denial_is_masked_and_leads_to_the_option_that_allows_it(night):
     view = views.page(run.store, "box", 1, 2**20)
     view.agents[0].about = "Claude Code"
     assert ("s3cr3t" in view.tasks[0].denied[0], view.tasks[0].usage) == (False, None)
-    assert shlex.split(remedy_for_denials(view.tasks, view).partition(" --")[2]) == ["allow", "ruff check"]
+    assert re.findall(r"--allow ('.*?'|\w+)", remedy_for_denials(view.tasks, view)) == ["make", "'ruff check'"]
 
 
 def test_a_reserve_holds_one_profile_until_its_window_resets_or_the_option_changes(night, monkeypatch):
@@ -100,7 +101,13 @@ def test_a_task_that_never_reaches_its_agent_uses_no_attempt(night):
 
 def test_an_option_that_would_have_no_effect_is_refused(night):
     run = night()
-    for extra in ({"allow": ["a | b"]}, {"models": {"codex": "m"}}, {"models": {"claude": "--x"}}, {"terminal": True}):
+    for extra in (
+        {"allow": ["a | b"]},
+        {"allow": ["a *"]},
+        {"models": {"codex": "m"}},
+        {"models": {"claude": "--x"}},
+        {"terminal": True},
+    ):
         with pytest.raises(RunError):
             run.update(extra=extra)
         assert run.store.run().extra == type(run.store.run().extra)(settle=False)

@@ -18,6 +18,7 @@ PERMIT = Permit(commands=("a && b",), prefixes=("make test", "uv add"))
         "mv a sub/b",
         "rm -rf build 'a b'",
         "git mv a b",
+        "rm sub/old*.txt",
     ],
 )
 def test_a_permit_covers_its_commands_and_the_files_of_the_worktree(command, tmp_path):
@@ -40,6 +41,9 @@ def test_a_permit_covers_its_commands_and_the_files_of_the_worktree(command, tmp
             "rm .*/x",
             "mv -t/tmp a",
             "mv a {..,b}/x",
+            "rm */x",
+            "rm -r .*",
+            "mv * a",
             "rm",
         ),
     ],
@@ -56,7 +60,8 @@ def test_a_permit_covers_nothing_else(command, tmp_path):
         ("cd sub && uv run mypy src 2>&1 | tail -5", ["uv run mypy"]),
         ("python -m pytest tests/a.py", ["python -m pytest"]),
         ("make test; curl https://example.org", ["curl"]),
-        ("rm ../x; echo $(id)", []),
+        ("git commit -m work && python3.11 tool.py x", ["git commit", "python3.11 tool.py"]),
+        ("rm ../x; echo $(id); python -c pass; uv run --with x y; uv run bash", []),
     ],
 )
 def test_a_denied_command_leads_to_the_prefixes_that_it_lacks(command, prefixes):

@@ -10,7 +10,7 @@ from fleettrio.daemon.runtime.permissions import Request
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.claude.launch import unapproved_servers
 from fleettrio.integrations.harnesses.headless import too_old
-from fleettrio.integrations.harnesses.opencode.providers import has_provider, model_settings
+from fleettrio.integrations.harnesses.opencode.providers import has_provider, model_problem, model_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.transports.harness import load_harness
 
@@ -81,6 +81,21 @@ def test_opencode_uses_no_free_model_unless_it_was_chosen(tmp_path, file, conten
     (tmp_path / file).write_text(json.dumps(content))
     env = {"HOME": str(tmp_path)}
     assert (has_provider(env), model_settings(env, tmp_path)) == (is_default, settings)
+
+
+@pytest.mark.parametrize(
+    ("selected", "given", "is_refused"),
+    [
+        ("a/b", "", False),
+        ("a/c", "", False),
+        ("opencode/free", "", True),
+        ("a/b", "a/c", True),
+        ("opencode/x", "opencode/x", False),
+    ],
+)
+def test_opencode_may_not_replace_a_given_model_or_fall_back_to_a_free_one(tmp_path, selected, given, is_refused):
+    (tmp_path / "opencode.json").write_text('{"model": "a/b"}')
+    assert bool(model_problem(selected, given, {"HOME": str(tmp_path)}, tmp_path)) == is_refused
 
 
 @pytest.mark.parametrize(("printed", "is_old"), [("2.1.99 (Claude Code)", True), ("2.10.0", False), ("", False)])

@@ -15,7 +15,7 @@ from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import record
 from fleettrio.acp.sdk_records import SdkRecords
 from fleettrio.integrations.acp.command import AcpCommand
-from fleettrio.integrations.harnesses.allowed import DECIDE, covers, denial
+from fleettrio.integrations.harnesses.allowed import BY_CLIENT, DECIDE, covers, denial
 from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.claude.launch import PROJECT_SETTINGS, permit, unapproved_servers
 from fleettrio.integrations.harnesses.final_message import FinalMessage
@@ -180,7 +180,8 @@ class Claude(Driver):
             case {"subtype": "permission_denied", "decision_reason_code": "auto_mode_no_check_in_session"}:
                 self._spawn(self._leave_automatic_mode)
             case {"type": "system", "subtype": "permission_denied"}:
-                self._supervisor.deny(str(event.get("tool_name")), self._inputs.get(event.get("tool_use_id"), {}))
+                given = self._inputs.get(event.get("tool_use_id"), {})
+                self._supervisor.deny(f"{event.get('tool_name')} {BY_CLIENT}", given)
 
     async def _leave_automatic_mode(self) -> None:
         """The provider cannot review requests, so auto mode would deny them all."""

@@ -66,7 +66,7 @@ class Driver(abc.ABC):
                     self._has_responded = False
                     emit("began", interruptible=True)
                     emit("session", id=self.session)
-                    record(text)
+                    record("[turn began]")  # `peek` shows the task itself
                     await self._begin(text)
                 case {"type": "interrupt"} if self._in_turn:
                     self._spawn(self._interrupt)

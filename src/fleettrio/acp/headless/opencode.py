@@ -22,7 +22,7 @@ from fleettrio.integrations.harnesses.allowed import covers, denial, is_inside
 from fleettrio.integrations.harnesses.dialect import Fields
 from fleettrio.integrations.harnesses.opencode.dialect import outage_in_error
 from fleettrio.integrations.harnesses.opencode.launch import CONTINUE_ON_DENIAL, with_config
-from fleettrio.integrations.harnesses.opencode.providers import model_settings
+from fleettrio.integrations.harnesses.opencode.providers import model_problem, model_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 
 __all__ = ("run",)
@@ -47,6 +47,7 @@ def _environment(session: Unattended) -> dict[str, str]:
 class OpenCode(Adapter):
     """Decides requests by the permit, and takes the plugin's notifications."""
 
+    _records_prompts = False
     _retrying_since = (-1, 0.0)
     """The number of responses before the retries, and the time of the first."""
 
@@ -55,6 +56,9 @@ class OpenCode(Adapter):
         return Supervisor(self._command)
 
     async def _on_open(self, session: Session) -> None:
+        place = self._supervisor.session
+        if problem := model_problem(session.model, place.permit.model, place.env, place.cwd):
+            raise Failure(problem)
         rights = "do what its settings allow, without a sandbox"
         self._supervisor.introduce(f"opencode {session.version}", session.model, rights)
 
@@ -84,8 +88,8 @@ class OpenCode(Adapter):
         is_allowed = self._supervisor.permit.everything or self._is_covered(request.call)
         if not is_allowed:
             given = as_object(request.call.get("rawInput"))
-            details = {"command": given["command"]} if "command" in given else {}
-            self._supervisor.deny("bash" if details else title_of(request.call), details)
+            details: Json = {name: given[name] for name in ("command", "filepath", "filePath") if name in given}
+            self._supervisor.deny("bash" if "command" in details else f"access to {title_of(request.call)}", details)
         request.close(request.option(allow=is_allowed))
         request.is_withdrawn = True  # the journal reports a denial, so the answer stays as it is
 

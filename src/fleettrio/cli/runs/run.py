@@ -25,6 +25,7 @@ from fleettrio.cli.runs.view import as_document
 from fleettrio.deploy.downloads.tmux import ensure_tmux
 from fleettrio.runs.laptop.plan_file import Place, place_of, run_name
 from fleettrio.runs.laptop.sending import RunPlan, send_run
+from fleettrio.runs.model.rights import check_allowed
 from fleettrio.schema.runs import RunOptions
 
 __all__ = ("run",)
@@ -196,6 +197,7 @@ def run(
     """
     if name and name != run_name(name):
         raise click.UsageError(f"--name must be fit for a branch name, such as {run_name(name)}")
+    check_allowed(filter(None, allow))
     is_file = file != "-" and Path(file).is_file()
     data = load(file)
     place = place_of(Path(file), Path()) if is_file else Place()

@@ -150,6 +150,8 @@ def _describe(
         parts = [f"{counted(len(numbers), 'task')} {verb}" for verb, numbers in changes.items() if numbers]
         unchanged = "no task was added" if started.cancelled else "it has these tasks already"
         yield f"run {started.name} on {host}: {', '.join(parts) or unchanged}"
+        if plan.extra.keys() & {"allow", "models", "reserve"}:
+            yield "the options that you gave apply from each task's next attempt or follow-up"
         if view.summary.state == "finished":
             if not plan.rerun_failed and (numbers := _unsuccessful(view)):
                 yield f"these tasks have failed or are blocked: {numbers}; add --rerun-failed to run them again"

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import format_time
-from fleettrio.integrations.harnesses.allowed import missing_prefixes
+from fleettrio.integrations.harnesses.allowed import BY_CLIENT, missing_prefixes
 from fleettrio.schema.runs import RunTask, RunView, Usage
 from fleettrio.schema.spawns import Permit
 
@@ -43,10 +43,12 @@ def describe_use(view: RunView) -> Iterator[str]:
 def remedy_for_denials(tasks: list[RunTask], view: RunView) -> str:
     """Name the options that would have allowed the commands that were denied most often, or return ""."""
     permit = Permit(prefixes=[view.options.check, *view.extra.allow])
-    commands = (command for task in tasks for text in task.denied for command in _COMMAND.findall(text))
+    denied = (text for task in tasks for text in task.denied if BY_CLIENT not in text)
+    commands = (command for text in denied for command in _COMMAND.findall(text))
     counts = Counter(prefix for command in commands for prefix in missing_prefixes(command, permit))
     prefixes = [prefix for prefix, _ in counts.most_common(_MAX_OPTIONS) if prefix == one_line(prefix, 80)]
     if not (prefixes and any(agent.about for agent in view.agents)):
         return ""
-    options = " ".join(f"--allow {shlex.quote(prefix)}" for prefix in prefixes)
-    return f"to allow commands that were denied, if you trust them: run with {options}"
+    options = " ".join(f"--allow {shlex.quote(one_line(prefix, 300))}" for prefix in (*view.extra.allow, *prefixes))
+    again = "; --again then continues a task with them" * any(task.combined != "yes" for task in tasks if task.denied)
+    return f"if you trust the denied commands, repeat `fleettrio run` with {options}{again}"

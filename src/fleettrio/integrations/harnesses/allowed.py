@@ -9,17 +9,28 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
-__all__ = ("DECIDE", "covers", "denial", "describe_commands", "is_inside", "missing_prefixes", "simple_words")
+__all__ = (
+    "BY_CLIENT",
+    "DECIDE",
+    "covers",
+    "denial",
+    "describe_commands",
+    "is_inside",
+    "missing_prefixes",
+    "simple_words",
+)
 
+BY_CLIENT = "(denied by the client's own rules)"
+"""Marks a denial that no permit could have prevented."""
 DECIDE = "Nobody can answer now. Decide by yourself, and state your assumption in your final message."
 _QUOTED = r"""'[^']*'|"(?:[^"$`\\]|\\[^\n])*"|\\[^\n]"""
 _SIMPLE = re.compile(rf"""(?:{_QUOTED}|[^;&|<>()$`'"\\#\n\r])++""")
 """No operator, redirection, substitution or comment. A comment could hide a quote, and so a further line."""
 _PART = re.compile(rf"""(?:{_QUOTED}|\d?>&\d|[^;&|\n])++""")
-_EXPANDED = re.compile(r"[*?\[{~]")
+_EXPANDED = re.compile(r"[\[{~]|[*?].*/|(^|/)\.[^/]*[*?]")
+"""A path that the shell could turn into one elsewhere. Wildcards may only select the visible files of one folder."""
 _FILE_COMMANDS = (["mv"], ["rm"], ["git", "mv"], ["git", "rm"])
-_RUNNERS = ("run", "exec", "-m")
-"""The words after which the real command follows."""
+_INTERPRETER = re.compile(r"python[\d.]*|(ba|z)?sh|node|npx|uvx|perl|ruby|env|sudo|xargs")
 _HARMLESS = ("cd", "echo", "grep", "head", "tail")
 """What models put around a command, and what is not worth an option."""
 
@@ -49,8 +60,8 @@ def covers(permit: Commands, command: object, cwd: Path, worktree: Path) -> bool
         return True
     operands = next((words[len(start) :] for start in _FILE_COMMANDS if _starts_with(words, start)), [])
     paths = [word for word in operands if not re.fullmatch(r"-[dfnqrRv]+|--", word)]
-    if not paths or _EXPANDED.search(command):
-        return False
+    if not paths or any(map(_EXPANDED.search, paths)) or ("mv" in words[:2] and re.search(r"[*?]", command)):
+        return False  # a file's name could become an option of `mv`
     return all(not path.startswith(("-", "=")) and is_inside(cwd / path, worktree) for path in paths)
 
 
@@ -87,15 +98,19 @@ def missing_prefixes(command: str, permit: Commands) -> list[str]:
         if not words or words[0] in _HARMLESS or [words[0]] in _FILE_COMMANDS:
             continue
         if not any(_starts_with(words, simple_words(each)) for each in permit.prefixes):
-            prefixes.append(shlex.join(words[: _prefix_length(words)]))
-    return prefixes
+            prefixes.append(shlex.join(_prefix(words)))
+    return [*filter(None, prefixes)]
 
 
-def _prefix_length(words: list[str]) -> int:
-    length = 1
-    for word in words[1:4]:
-        is_due = length == 1 or words[length - 1] in _RUNNERS or word in _RUNNERS
-        if not (is_due and re.fullmatch(r"[a-z][\w:-]*|-m|[\w./-]+\.sh", word)):
-            break
-        length += 1
-    return length
+def _prefix(words: list[str], *, is_inner: bool = False) -> list[str]:
+    """Return the program with its subcommand or script, or nothing if that would allow any code."""
+    match words:
+        case [program, "run" | "exec" as verb, *rest] if rest:
+            inner = _prefix(rest, is_inner=True)
+            return inner and [program, verb, *inner]
+        case [program, *rest] if _INTERPRETER.fullmatch(os.path.basename(program)):
+            named = rest[:2] if rest[:1] == ["-m"] else rest[:1]
+            return [program, *named] if named and not named[-1].startswith("-") else []
+        case [program, subcommand, *_] if not is_inner and re.fullmatch(r"[a-z][\w:-]*", subcommand):
+            return [program, subcommand]
+    return [] if words[0].startswith("-") else words[:1]

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from fleettrio.errors import USAGE
 from fleettrio.integrations.harnesses.allowed import simple_words
 from fleettrio.runs.model.records import Run, RunError
 from fleettrio.schema.runs import Window
 from fleettrio.schema.spawns import Permit
 
-__all__ = ("check_rights", "permit_of", "reserved_window")
+__all__ = ("check_allowed", "check_rights", "permit_of", "reserved_window")
 
 
 def permit_of(run: Run, profile: str, journal: str = "") -> Permit:
@@ -24,12 +26,17 @@ def permit_of(run: Run, profile: str, journal: str = "") -> Permit:
     )
 
 
+def check_allowed(commands: Iterable[str]) -> None:
+    """Refuse a value of `--allow` that would match nothing."""
+    for command in commands:
+        if not simple_words(command) or "*" in command:
+            hint = "give a program and any leading arguments, such as 'uv add', without *, ;, &, |, $ or a redirection"
+            raise RunError("usage", f"--allow {command[:100]!r} is not the start of one simple command", hint, USAGE)
+
+
 def check_rights(run: Run) -> None:
     """Refuse an option that would have no effect."""
-    for command in run.extra.allow:
-        if not simple_words(command):
-            hint = "give a program and any leading arguments, without ;, &, |, $ or a redirection"
-            raise RunError("usage", f"--allow {command[:100]!r} is not one simple command", hint, USAGE)
+    check_allowed(run.extra.allow)
     if unknown := sorted(run.extra.models.keys() - run.builtin):
         text = f"--model names {unknown[0][:100]!r}, which is not a built-in profile of this run"
         hint = f"choose from: {', '.join(run.builtin)}" if run.builtin else "set the model in the profile's command"

@@ -268,6 +268,8 @@ class Agent:
             progress.failure = "mode-change"
             progress.detail = "its client's automatic mode does not work with this provider"
             return
+        elif peeked.task and not peeked.turn:
+            progress.detail = "its turn has ended, but a background command or a subagent is still running"
         with contextlib.suppress(AgentError):  # the dialog has closed meanwhile, or the next call tries again
             progress.denied += self._refuse(None if outage else peeked.dialog)
 

@@ -10,7 +10,7 @@ from fleettrio.integrations.edits.plans import home_of
 from fleettrio.integrations.harnesses.opencode.launch import RESUME
 from fleettrio.integrations.harnesses.requirements import find_setting, read_settings
 
-__all__ = ("has_provider", "model_settings")
+__all__ = ("has_provider", "model_problem", "model_settings")
 
 _FREE_PROVIDER = "opencode"
 
@@ -25,14 +25,31 @@ def model_settings(env: Mapping[str, str], cwd: Path) -> dict[str, Any]:
     """Return the settings that select the model which its terminal would. `opencode acp` prefers a free one."""
     if _setting("model", env, cwd):
         return {}
-    state = Path(env.get("XDG_STATE_HOME") or home_of(env) / ".local/state")
-    match read_settings(state / "opencode/model.json"):
-        case {"recent": [{"providerID": str(provider), "modelID": str(model)}, *_]}:
-            return {"model": f"{provider}/{model}"}
+    if model := _recent_model(env):
+        return {"model": model}
     if _FREE_PROVIDER in _logins(env) or not has_provider(env):
         return {}
     disabled = _setting("disabled_providers", env, cwd)
     return {"disabled_providers": [*(disabled if isinstance(disabled, list) else ()), _FREE_PROVIDER]}
+
+
+def model_problem(selected: str, given: str, env: Mapping[str, str], cwd: Path) -> str:
+    """Say why opencode must not work with the model that it has `selected`. It replaces one that it does not know."""
+    wanted = given or str(_setting("model", env, cwd) or _recent_model(env))
+    is_free = selected.startswith(f"{_FREE_PROVIDER}/") and _FREE_PROVIDER not in _logins(env)
+    if wanted and (given or is_free) and not f"{selected}/".startswith(f"{wanted}/"):
+        return (
+            f"opencode lacks the model {wanted}, and would use {selected}; choose one of `opencode models` with --model"
+        )
+    return ""
+
+
+def _recent_model(env: Mapping[str, str]) -> str:
+    state = Path(env.get("XDG_STATE_HOME") or home_of(env) / ".local/state")
+    match read_settings(state / "opencode/model.json"):
+        case {"recent": [{"providerID": str(provider), "modelID": str(model)}, *_]}:
+            return f"{provider}/{model}"
+    return ""
 
 
 def _setting(key: str, env: Mapping[str, str], cwd: Path) -> object:
