@@ -59,6 +59,7 @@ def steps(kind, name, attempt):
         "endless": [write, ("background", SERVER)],
         "login": [write, ("wait", "peeked"), ("login",), write] if attempt == 1 else [write],
         "permission": [forbidden, write],
+        "insist": [forbidden, forbidden, write],
         "question": [("ask",), write],
         "server": [("shell", "sh serve.sh"), write],
         "conflict": [("write", "shop/shared.py", f"WEIGHT = 0  # {name}\n")],

@@ -359,6 +359,24 @@ def test_opencode_is_left_out_if_it_would_replace_the_chosen_model():
             assert "scripted/n" in terminal.run(f"{RUN} --with opencode --model opencode=scripted/n || test $? = 3")
             assert model_steps(desk) == []
             terminal.run(f"{RUN} --with opencode --model opencode=scripted/m --wait")
+            desk.sh("echo {} > .config/opencode/opencode.json; rm -rf .local/state/opencode")
+            for option in ("", "--with opencode"):
+                print(terminal.run(f"{RUN} --new {option} && false || test $? = 3"))
+
+
+@pytest.mark.clients("claude")
+def test_claude_leaves_an_auto_mode_that_does_not_work_without_starting_again():
+    with network("desk") as net:
+        desk = without_tmux(net, "desk")
+        install_clients(desk, ["claude"])
+        desk.sh("""echo '{"permissions": {"defaultMode": "auto"}}' > .claude/settings.json""")
+        with project_terminal(desk, [item(1, "insist")], desk) as terminal:
+            terminal.run(f"{RUN} --with claude --wait")
+            _, report = review(desk)
+            (task,) = report["tasks"]
+            assert "auto mode" in report["agents"][0]["about"]
+            assert (task["state"], len(task["denied"]), task["kept"]) == ("passed", 1, [])
+            assert conversations(model_steps(desk)) == {"t1": 1}
 
 
 @pytest.mark.clients("claude", "codex")

@@ -12,7 +12,7 @@ from fleettrio.integrations.harnesses.journal import Entry
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import views
 from fleettrio.runs.model.records import RunError, now_ms
-from fleettrio.runs.runner import attempts
+from fleettrio.runs.runner import attempts, trials
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import Usage, Window
 from tests.support.nights import DONE, Night
@@ -91,6 +91,13 @@ def test_each_start_gets_the_present_rights_and_the_prompt_names_them(night):
     ]
     assert ["uv add" in prompt and "true; true" in prompt for prompt in run.prompts] == [False, True]
     assert [ref.rpartition("/")[2].partition("-")[0] for ref in run.task().kept] == ["restarted"]
+
+
+def test_a_client_that_is_too_old_works_in_its_terminal_and_the_start_says_so(night, monkeypatch):
+    run = night(("touch a", DONE), profiles=("claude", "codex"))
+    monkeypatch.setattr(trials, "too_old", lambda client: "OLD" * (client == "claude"))
+    assert ["OLD" in agent.about for agent in run.finish().agents] == [True, False]
+    assert [bool(permit.journal) for permit in run.permits[:2]] == [False, True]
 
 
 def test_a_task_that_never_reaches_its_agent_uses_no_attempt(night):

@@ -70,7 +70,7 @@ def test_only_its_user_can_approve_a_projects_mcp_servers(tmp_path, file, settin
 @pytest.mark.parametrize(
     ("file", "content", "is_default", "settings"),
     [
-        ("unrelated.json", {}, False, {}),
+        ("unrelated.json", {}, False, {"disabled_providers": ["opencode"]}),
         (".config/opencode/opencode.json", {"model": "a/b"}, True, {}),
         (".local/share/opencode/auth.json", {"anthropic": {}}, True, {"disabled_providers": ["opencode"]}),
         (".local/share/opencode/auth.json", {"opencode": {}}, True, {}),

@@ -85,6 +85,7 @@ class Profiles:
             text = f"the host has none of {', '.join(DEFAULT_HARNESSES)} for runs"
             if unchosen:
                 text = f"the host's {unchosen[0]} has neither a login nor a configured model, and would use a free one"
+                hint = f"log in to {unchosen[0]} there, or install another client"
             raise RunError("no-such-profile", text, hint)
         for name in names:
             if name not in known:

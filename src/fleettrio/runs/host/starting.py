@@ -81,7 +81,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         done_before=earlier_work.done,
         dropped_before=earlier_work.dropped,
     )
-    check_rights(run)
+    check_rights(run, request.extra)
     started = _create(runs_dir, source, without(request, run), run)
     if earlier_work.done:
         started.continues = found[0].run.name

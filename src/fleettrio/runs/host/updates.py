@@ -51,7 +51,7 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         kept = {name: value for name, value in msgspec.structs.asdict(run.options).items() if name in unchanged}
         run.options = msgspec.structs.replace(request.options, **kept)
         run.extra = extra_options(run.extra, request)
-        check_rights(run)
+        check_rights(run, request.extra)
         run.source = request.source or run.source
         store.forget_verdicts()
         blocked = store.numbers("blocked")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from fleettrio.errors import USAGE
 from fleettrio.integrations.harnesses.allowed import simple_words
@@ -34,17 +34,17 @@ def check_allowed(commands: Iterable[str]) -> None:
             raise RunError("usage", f"--allow {command[:100]!r} is not the start of one simple command", hint, USAGE)
 
 
-def check_rights(run: Run) -> None:
-    """Refuse an option that would have no effect."""
+def check_rights(run: Run, given: Mapping[str, object]) -> None:
+    """Refuse one of the `given` options, which the run already has, if it would have no effect."""
     check_allowed(run.extra.allow)
     if unknown := sorted(run.extra.models.keys() - run.builtin):
         text = f"--model names {unknown[0][:100]!r}, which is not a built-in profile of this run"
         hint = f"choose from: {', '.join(run.builtin)}" if run.builtin else "set the model in the profile's command"
         raise RunError("usage", text, hint, USAGE)
-    given = {"--allow": run.extra.allow and not run.builtin, "--reserve": run.extra.reserve and not run.headless}
-    if option := next((name for name, is_useless in given.items() if is_useless), ""):
-        text = f"{option} applies to none of this run's agents"
-        hint = "omit it; it needs a built-in profile" + " that works without a terminal" * (option == "--reserve")
+    profiles = {"allow": run.builtin, "reserve": run.headless}
+    if option := next((name for name in profiles if given.get(name) and not profiles[name]), ""):
+        text = f"--{option} applies to none of this run's agents"
+        hint = "omit it; it needs a built-in profile" + " that works without a terminal" * (option == "reserve")
         raise RunError("usage", text, hint, USAGE)
 
 

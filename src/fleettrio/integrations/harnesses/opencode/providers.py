@@ -13,6 +13,7 @@ from fleettrio.integrations.harnesses.requirements import find_setting, read_set
 __all__ = ("has_provider", "model_problem", "model_settings")
 
 _FREE_PROVIDER = "opencode"
+_NO_MODEL = "unknown/unknown"
 
 
 def has_provider(env: Mapping[str, str]) -> bool:
@@ -27,7 +28,7 @@ def model_settings(env: Mapping[str, str], cwd: Path) -> dict[str, Any]:
         return {}
     if model := _recent_model(env):
         return {"model": model}
-    if _FREE_PROVIDER in _logins(env) or not has_provider(env):
+    if _FREE_PROVIDER in _logins(env):
         return {}
     disabled = _setting("disabled_providers", env, cwd)
     return {"disabled_providers": [*(disabled if isinstance(disabled, list) else ()), _FREE_PROVIDER]}
@@ -37,7 +38,10 @@ def model_problem(selected: str, given: str, env: Mapping[str, str], cwd: Path) 
     """Say why opencode must not work with the model that it has `selected`. It replaces one that it does not know."""
     wanted = given or str(_setting("model", env, cwd) or _recent_model(env))
     is_free = selected.startswith(f"{_FREE_PROVIDER}/") and _FREE_PROVIDER not in _logins(env)
-    if wanted and (given or is_free) and not f"{selected}/".startswith(f"{wanted}/"):
+    is_fallback = is_free or selected == _NO_MODEL
+    if is_fallback and not wanted:
+        return "opencode is not logged in; run `opencode auth login` on its host, or choose a model with --model"
+    if wanted and (given or is_fallback) and not f"{selected}/".startswith(f"{wanted}/"):
         return (
             f"opencode lacks the model {wanted}, and would use {selected}; choose one of `opencode models` with --model"
         )
@@ -59,4 +63,4 @@ def _setting(key: str, env: Mapping[str, str], cwd: Path) -> object:
 def _logins(env: Mapping[str, str]) -> list[str]:
     data = Path(env.get("XDG_DATA_HOME") or home_of(env) / ".local/share")
     logins = read_settings(data / "opencode/auth.json")
-    return [*logins] if isinstance(logins, dict) else []
+    return [*(logins if isinstance(logins, dict) else ()), *[_FREE_PROVIDER] * ("OPENCODE_API_KEY" in env)]
