@@ -181,6 +181,7 @@ def test_a_client_edits_and_checks_and_gets_more_only_if_permissions_are_skipped
         assert ["forbidden-t1" in text for text in task["denied"]] == [True] * (not is_allowed)
         assert [QUESTION in text for text in task["questions"]] == [True] * (steps[7]["action"] == "ask")
         assert {step["fleet_tools"] for step in steps} == {2}
+        assert len(steps) == 9 or mode == "terminal"  # a denial does not end the turn
         if mode == "terminal":
             assert task["usage"] is report["usage"] is None
         else:
@@ -376,7 +377,7 @@ def test_claude_leaves_an_auto_mode_that_does_not_work_without_starting_again():
             (task,) = report["tasks"]
             assert "auto mode" in report["agents"][0]["about"]
             assert (task["state"], len(task["denied"]), task["kept"]) == ("passed", 1, [])
-            assert conversations(model_steps(desk)) == {"t1": 1}
+            assert ["now off" in step["input"] for step in model_steps(desk)] == [False] * 4 + [True]
 
 
 @pytest.mark.clients("claude", "codex")

@@ -40,6 +40,7 @@ _RIGHTS = {
     "auto": "do what auto mode approves",
     "bypassPermissions": "do anything that your account can",
 }
+_AFTER_AUTO = "Auto mode is now off. Do what it blocked, and then give your answer for the whole task."
 _WINDOWS = {"five_hour": "5h", "seven_day": "7d"}
 _REST = "rest"
 """The total of the tokens that no message shows, such as those of a compaction."""
@@ -101,6 +102,8 @@ class Claude(Driver):
         """The latest message of the agent and of each subagent."""
         self._inputs: dict[object, Json] = {}
         """The input of each running tool call."""
+        self._has_left_auto = False
+        """Whether that happened in this turn, after Claude Code had told the model to give up what was blocked."""
 
     async def _open(self, saved: str) -> str:
         hello = await self._agent.call("initialize")
@@ -128,10 +131,12 @@ class Claude(Driver):
 
     async def _prompt(self, text: str) -> None:
         self._errors = StreamErrors()
+        self._has_left_auto = False
         message = {"role": "user", "content": [{"type": "text", "text": text}]}
         await self._agent.send(method="user", params={"message": message, "uuid": str(uuid.uuid4())})
 
     async def _interrupt(self) -> None:
+        self._has_left_auto = False
         await self._ask("interrupt")
 
     def handle(self, message: Json) -> None:
@@ -178,6 +183,7 @@ class Claude(Driver):
                 code = str(event.get("error"))
                 self._on_retry(classify(code, code=code, status=count(event.get("error_status"))))
             case {"subtype": "permission_denied", "decision_reason_code": "auto_mode_no_check_in_session"}:
+                self._has_left_auto = True
                 self._spawn(self._leave_automatic_mode)
             case {"type": "system", "subtype": "permission_denied"}:
                 given = self._inputs.get(event.get("tool_use_id"), {})
@@ -216,7 +222,9 @@ class Claude(Driver):
         turn = STREAM_JSON.decode(result)
         assert isinstance(turn, Turn)
         words = (turn.words or b"").decode()
-        if turn.how == "done":
+        if self._has_left_auto:
+            self._spawn(lambda: self._begin(_AFTER_AUTO))
+        elif turn.how == "done":
             self._finish(self._final.whole(words) or words, "", None)
         else:
             self._finish("", turn.detail or "the turn failed", self._errors.outage(result, turn.detail))
