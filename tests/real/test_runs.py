@@ -325,8 +325,8 @@ def test_a_short_night_passes_with_opencode_and_in_terminals(team):
         assert conversations([step for step in steps if step["job"] != "t5"]).total() <= 7 + is_terminal
 
 
-NO_NAMESPACES = """unshare -Ur sh -c 'echo 0 > /proc/sys/user/max_user_namespaces
-exec setpriv --bounding-set=-all --inh-caps=-all "$@"' -"""
+NO_NAMESPACES = """unshare --map-current-user --keep-caps sh -c 'echo 0 > /proc/sys/user/max_user_namespaces
+exec setpriv --bounding-set=-all --inh-caps=-all --ambient-caps=-all "$@"' -"""
 
 
 @pytest.mark.parametrize("case", ["codex-sandbox", "codex-login", "claude-login"])
