@@ -93,6 +93,7 @@ def test_the_default_scenario_passes(run_here):
     assert code == 0, output
 
 
+@pytest.mark.release
 def test_every_story_passes_and_nothing_is_left_behind(run_here, temp_dir):
     code, output = run_here("--scenario", "all")
     lines = output.splitlines()
