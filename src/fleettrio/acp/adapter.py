@@ -19,7 +19,7 @@ import trio
 from fleettrio._util.answers import MAX_BODY_BYTES, OUTPUT_LIMIT, fit_answer, omission, shorten
 from fleettrio.acp.answer import Answer, text_of
 from fleettrio.acp.approvals import Approvals, Request, title_of
-from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object
+from fleettrio.acp.connection import METHOD_NOT_FOUND, AgentError, Connection, Failure, Json, as_object
 from fleettrio.acp.lines import LineReader, emit, record
 from fleettrio.acp.sdk_records import SdkRecords
 from fleettrio.acp.session import LOG_IN, Session, open_session
@@ -282,8 +282,7 @@ class Adapter:
             case "session/request_permission" if "id" in message:
                 self._on_permission_request(message["id"], params)
             case _ if "id" in message:
-                error = {"code": -32601, "message": "Method not found"}
-                self._nursery.start_soon(lambda: self._agent.send(id=message["id"], error=error))
+                self._nursery.start_soon(lambda: self._agent.send(id=message["id"], error=METHOD_NOT_FOUND))
             case "session/update" if session:  # until it is open, updates replay its history
                 self._on_update(session, params)
             case "_claude/sdkMessage" if self._is_own(params):

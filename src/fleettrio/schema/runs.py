@@ -297,7 +297,7 @@ class ShowRun(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class RunAgent(msgspec.Struct):
-    """One of a run's agents. It is started anew for each attempt."""
+    """One of a run's agents. It is restarted for each attempt."""
 
     name: str
     profile: str

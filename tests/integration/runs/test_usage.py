@@ -1,4 +1,4 @@
-"""What a run's agents may do, and what they have used."""
+"""The permissions, tokens and quota of a run's agents."""
 
 import re
 import shlex

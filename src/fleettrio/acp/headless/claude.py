@@ -15,7 +15,7 @@ from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import record
 from fleettrio.acp.sdk_records import SdkRecords
 from fleettrio.integrations.acp.command import AcpCommand
-from fleettrio.integrations.harnesses.allowed import BY_CLIENT, DECIDE, covers, denial
+from fleettrio.integrations.harnesses.allowed import ALL_RIGHTS, BY_CLIENT, DECIDE, covers, denial
 from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.claude.launch import PROJECT_SETTINGS, permit, unapproved_servers
 from fleettrio.integrations.harnesses.final_message import FinalMessage
@@ -38,7 +38,7 @@ _EDITS = "acceptEdits"
 _RIGHTS = {
     _EDITS: "edit its checkout",
     "auto": "do what auto mode approves",
-    "bypassPermissions": "do anything that your account can",
+    "bypassPermissions": ALL_RIGHTS,
 }
 _AFTER_AUTO = "Auto mode is now off. Do what it blocked, and then give your answer for the whole task."
 _WINDOWS = {"five_hour": "5h", "seven_day": "7d"}

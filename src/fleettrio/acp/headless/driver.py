@@ -1,4 +1,4 @@
-"""What the drivers of Claude Code and Codex share: the daemon's lines, and the course of a turn."""
+"""The base of the drivers of Claude Code and Codex: the line protocol with the daemon, and the state of a turn."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import os
 import trio
 
 from fleettrio.acp.adapter import ACTIVE_S, RETRYING_S, Spawner, emit_result
-from fleettrio.acp.connection import AgentError, Connection, Failure, Json
+from fleettrio.acp.connection import METHOD_NOT_FOUND, AgentError, Connection, Failure, Json
 from fleettrio.acp.headless.supervisor import Supervisor
 from fleettrio.acp.lines import LineReader, emit, record
 from fleettrio.core.model.outage import LOGIN, Outage
@@ -86,7 +86,7 @@ class Driver(abc.ABC):
         self._spawn(lambda: self._agent.send(id=request["id"], **response))
 
     def _refuse_unknown(self, request: Json) -> None:
-        self._respond(request, error={"code": -32601, "message": "Method not found"})
+        self._respond(request, error=METHOD_NOT_FOUND)
 
     def _on_output(self) -> None:
         """Tell the daemon that a model works."""

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from fleettrio.acp.lines import record
 from fleettrio.integrations.acp.command import AcpCommand
+from fleettrio.integrations.harnesses.allowed import ALL_RIGHTS
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.journal import Entry, append_entry
 from fleettrio.integrations.harnesses.unattended import Unattended
@@ -29,7 +30,7 @@ class Supervisor:
 
     def introduce(self, program: str, model: str, rights: str, *notes: str) -> None:
         """Record what the trial of an agent prints."""
-        rights = "do anything that your account can" if self.permit.everything else rights
+        rights = ALL_RIGHTS if self.permit.everything else rights
         self._append(Entry(about="; ".join((f"{program}, model {model or 'unknown'}", f"may {rights}", *notes))))
 
     def deny(self, tool: str, arguments: Mapping[str, object]) -> None:
@@ -38,7 +39,7 @@ class Supervisor:
         self._append(Entry(denied=text))
 
     def decline(self, question: str) -> None:
-        """Record a question that the model is told to decide by itself."""
+        """Record a question that the model must decide by itself."""
         record(f"[question] {question}")
         self._append(Entry(question=question))
 

@@ -10,8 +10,10 @@ from pathlib import Path
 from typing import Protocol
 
 __all__ = (
+    "ALL_RIGHTS",
     "BY_CLIENT",
     "DECIDE",
+    "FILE_COMMANDS",
     "covers",
     "denial",
     "describe_commands",
@@ -20,19 +22,21 @@ __all__ = (
     "simple_words",
 )
 
+ALL_RIGHTS = "do anything that your account can"
 BY_CLIENT = "(denied by the client's own rules)"
 """Marks a denial that no permit could have prevented."""
 DECIDE = "Nobody can answer now. Decide by yourself, and state your assumption in your final message."
+FILE_COMMANDS = (["mv"], ["rm"], ["git", "mv"], ["git", "rm"])
+"""The commands that every permit covers for paths in the worktree."""
 _QUOTED = r"""'[^']*'|"(?:[^"$`\\]|\\[^\n])*"|\\[^\n]"""
 _SIMPLE = re.compile(rf"""(?:{_QUOTED}|[^;&|<>()$`'"\\#\n\r])++""")
 """No operator, redirection, substitution or comment. A comment could hide a quote, and so a further line."""
 _PART = re.compile(rf"""(?:{_QUOTED}|\d?>&\d|[^;&|\n])++""")
 _EXPANDED = re.compile(r"[\[{~]|[*?].*/|(^|/)\.[^/]*[*?]")
 """A path that the shell could turn into one elsewhere. Wildcards may only select the visible files of one folder."""
-_FILE_COMMANDS = (["mv"], ["rm"], ["git", "mv"], ["git", "rm"])
 _INTERPRETER = re.compile(r"python[\d.]*|(ba|z)?sh|node|npx|uvx|perl|ruby|env|sudo|xargs")
 _HARMLESS = ("cd", "echo", "grep", "head", "tail")
-"""What models put around a command, and what is not worth an option."""
+"""Programs that models wrap around a command, and for which no `--allow` is suggested."""
 
 
 class Commands(Protocol):
@@ -56,9 +60,9 @@ def covers(permit: Commands, command: object, cwd: Path, worktree: Path) -> bool
     if not isinstance(command, str) or not is_inside(cwd, worktree):
         return False
     words = simple_words(command)
-    if command in permit.commands or any(_starts_with(words, simple_words(each)) for each in permit.prefixes):
+    if command in permit.commands or _has_prefix(permit, words):
         return True
-    operands = next((words[len(start) :] for start in _FILE_COMMANDS if _starts_with(words, start)), [])
+    operands = next((words[len(start) :] for start in FILE_COMMANDS if _starts_with(words, start)), [])
     paths = [word for word in operands if not re.fullmatch(r"-[dfnqrRv]+|--", word)]
     if not paths or any(map(_EXPANDED.search, paths)) or ("mv" in words[:2] and re.search(r"[*?]", command)):
         return False  # a file's name could become an option of `mv`
@@ -70,6 +74,10 @@ def is_inside(path: Path, worktree: Path) -> bool:
     real = Path(os.path.realpath(path))
     top = os.path.realpath(worktree)
     return real.is_relative_to(top) and ".git" not in real.relative_to(top).parts
+
+
+def _has_prefix(permit: Commands, words: list[str]) -> bool:
+    return any(_starts_with(words, simple_words(each)) for each in permit.prefixes)
 
 
 def _starts_with(words: list[str], prefix: list[str]) -> bool:
@@ -95,9 +103,9 @@ def missing_prefixes(command: str, permit: Commands) -> list[str]:
     prefixes = []
     for part in _PART.findall(command):
         words = simple_words(part)
-        if not words or words[0] in _HARMLESS or [words[0]] in _FILE_COMMANDS:
+        if not words or words[0] in _HARMLESS or [words[0]] in FILE_COMMANDS:
             continue
-        if not any(_starts_with(words, simple_words(each)) for each in permit.prefixes):
+        if not _has_prefix(permit, words):
             prefixes.append(shlex.join(_prefix(words)))
     return [*filter(None, prefixes)]
 

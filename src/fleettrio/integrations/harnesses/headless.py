@@ -6,6 +6,7 @@ import re
 import subprocess
 from collections.abc import Mapping
 
+from fleettrio._util.versions import predates
 from fleettrio.integrations.harnesses.opencode.providers import has_provider
 
 __all__ = ("HEADLESS_SINCE", "too_old", "would_use_free_model")
@@ -24,8 +25,7 @@ def too_old(client: str) -> str:
     """Say why a client needs its terminal, or return "". This can take seconds."""
     version = _installed_version(client)
     needed = HEADLESS_SINCE[client]
-    is_older = bool(version) and [*map(int, version.split("."))] < [*map(int, needed.split("."))]
-    return f"{client} {version} is older than {needed}, and so works in a terminal" * is_older
+    return f"{client} {version} is older than {needed}, and so works in a terminal" * predates(version, needed)
 
 
 def _installed_version(client: str) -> str:

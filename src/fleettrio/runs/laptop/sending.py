@@ -35,7 +35,7 @@ from fleettrio.schema.runs import (
 __all__ = ("RunPlan", "send_run", "start_run")
 
 _IMPLIED: tuple[object, ...] = (("settle", False), ("terminal", True), ("reserve", 0), ("allow", []))
-"""What a host does that lacks the option."""
+"""The values that match the behaviour of a host without the option."""
 
 
 class RunPlan(msgspec.Struct, kw_only=True):

@@ -1,4 +1,4 @@
-"""What a run's built-in profiles may do, and how much of their subscriptions they may use."""
+"""The permissions and quota reserves of a run's built-in profiles."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which of a run's agents can take a task. A new runner learns this anew. Threads share it."""
+"""Which of a run's agents can take a task. A new runner learns this again. Threads share it."""
 
 from __future__ import annotations
 

@@ -36,9 +36,9 @@ POLL_S = 0.25
 RETRY_S = 5.0
 MAX_TRIES = 3
 STALL_S = 60.0
-"""How long no task must make progress for a run to stall, and how long one must for the stall to end."""
+"""The time without progress after which a run stalls, and the time with progress after which the stall ends."""
 LASTING_S = 5.0
-"""The first of those, if the obstacle needs a person or is known to last longer."""
+"""The time after which a run stalls if the obstacle needs a person, or is known to outlast `STALL_S`."""
 
 
 class Runner:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 
 from fleettrio._util.answers import shorten
+from fleettrio.integrations.harnesses.allowed import ALL_RIGHTS
 from fleettrio.integrations.harnesses.headless import too_old
 from fleettrio.integrations.harnesses.journal import read_entries
 from fleettrio.runs.host.store import RunStore
@@ -16,7 +17,7 @@ from fleettrio.runs.runner.journals import journal_of
 __all__ = ("try_agents",)
 
 QUESTION_S = 600.0
-"""How long a first-run question waits for the operator."""
+"""The timeout for the operator's answer to a first-run question."""
 _POLL_S = 0.25
 _MAX_TEXT = 2_000
 
@@ -67,7 +68,7 @@ def _about(store: RunStore, slot: Slot, outdated: str) -> str:
         return next((entry.about for entry in entries if entry.about), "")
     client = outdated or f"{slot.profile} works in a terminal"
     model = run.extra.models.get(slot.profile, "as it is set")
-    rights = "do anything that your account can" if run.options.skip_permissions else "edit its checkout"
+    rights = ALL_RIGHTS if run.options.skip_permissions else "edit its checkout"
     return f"{client}, model {model}; may {rights}"
 
 

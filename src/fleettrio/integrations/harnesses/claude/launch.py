@@ -8,6 +8,7 @@ import uuid
 from collections.abc import Mapping
 
 from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses.allowed import FILE_COMMANDS
 from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.claude.sessions import is_saved
 from fleettrio.integrations.harnesses.launch import UUID, Launch, option_value
@@ -48,7 +49,7 @@ RESUME = Resume(
 _MANAGED = ("/etc/claude-code/managed-settings.json", "/Library/Application Support/ClaudeCode/managed-settings.json")
 PROJECT_SETTINGS = (".claude/settings.json", ".claude/settings.local.json")
 _SETTINGS = ("$CLAUDE_CONFIG_DIR/settings.json|$HOME/.claude/settings.json", *PROJECT_SETTINGS, *_MANAGED)
-_FILE_COMMANDS = ("mv", "rm", "git mv", "git rm")
+_FILE_COMMANDS = tuple(map(" ".join, FILE_COMMANDS))
 """Claude Code still asks if one of their paths is outside the worktree."""
 REQUIREMENTS = Requirements(
     options=("--bare", "--safe-mode"),
