@@ -92,8 +92,6 @@ class Broker(ModelBroker):
             if not (routed and is_accepted) and (header := member.headers.get("fleet")):
                 self._world.history.record_fault("rejected", decode_envelope(header).msg_id)
         if routed and is_accepted and faults.fires("duplicate"):
-            for header in filter(None, (member.headers.get("fleet") for member in members)):
-                self._world.history.record_fault("duplicate", decode_envelope(header).msg_id)
             self._world.after(self._world.rng.choice(DUPLICATE_DELAYS_S), self._duplicate(message))
         return routed, is_accepted
 

@@ -92,7 +92,7 @@ def find_violations(history: History, exempt: Exemptions | None = None) -> list[
         problems = [
             *_check_one_outcome(message, statuses, was_delivered, history, exempt),
             *_check_no_false_failure(message, statuses, injections, pulls),
-            *_check_failure_is_final(message, statuses, [*injections, *pulls], history, exempt),
+            *_check_failure_is_final(message, statuses, [*injections, *pulls]),
         ]
         if not exempt.apply("progress", revoked_host=exemption):
             problems += _check_not_refused(message, statuses, history, exempt)
@@ -294,16 +294,9 @@ def _check_no_false_failure(
 
 
 def _check_failure_is_final(
-    message: Message,
-    statuses: list[Status],
-    deliveries: list[Injection | PulledMessage],
-    history: History,
-    exempt: Exemptions,
+    message: Message, statuses: list[Status], deliveries: list[Injection | PulledMessage]
 ) -> list[str]:
-    """Check that a message that was ever shown as undelivered is delivered only if its sender then retried it.
-
-    A refusal is exempt if a change of key explains it, and the broker has made a duplicate that can arrive later.
-    """
+    """Check that a message that was ever shown as undelivered is delivered only if its sender then retried it."""
     if not deliveries:
         return []
     delivered_at = min(delivery.at for delivery in deliveries)
@@ -313,12 +306,6 @@ def _check_failure_is_final(
         if status.state in NOT_DELIVERED
         and not any(status.position < position and at <= delivered_at for at, position in message.retries)
     ]
-    is_refused = any(status.reason.startswith("refused") for status in failures)
-    if is_refused and exempt.apply(
-        "failure is final",
-        duplicate=message.key in history.explained_refusals and history.had_fault("duplicate", message.msg_id),
-    ):
-        failures = [status for status in failures if not status.reason.startswith("refused")]
     return [f"{message.name} was reported as {s.state} ({s.reason}) while a copy could still arrive" for s in failures]
 
 
@@ -326,7 +313,7 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
     """Check that messages accepted at the first attempt arrive in order, per sender, recipient, kind and `when`.
 
     Deliveries marked `repeat` are ignored, because the earlier offer determined their position. So are refused
-    messages: a duplicate from the broker may be accepted later, and the sender knows that the original failed. A
+    messages: another copy may be accepted later, and the sender knows that the original failed. A
     queued message that the broker refused is sent again later, and pool tasks, fresh tasks, scheduled sends and awaited
     replies have no order.
     """

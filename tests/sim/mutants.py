@@ -217,15 +217,14 @@ def _only(*features: str) -> Callable[[int], Run]:
 
 
 def _replayed_after_a_refusal(seed: int) -> Run:
-    """Refuse a message for a missing key, and replay it once the key is back, as `dlq retry` does."""
+    """Refuse a message for a missing key, and retry its dead letter once the key is back."""
 
     async def script(pair: Pair) -> None:
         pair.world.history.has_missing_key = True
         pair.beta.process.opener.set_seeds([seed_of("another key")])
         await pair.send(CLIENT)
         pair.beta.process.opener.set_seeds([seed_of(pair.beta.name)])
-        pair.world.history.record_retry(pair.message)
-        await pair.replay()
+        await pair.retry_dead_letter()
 
     return run_script(script, Tier.C, seed)
 

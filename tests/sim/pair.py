@@ -2,10 +2,12 @@
 
 import sqlite3
 
+import msgspec
 import trio
 
 from fleettrio.core.model.requests import CancelRequested
 from fleettrio.core.model.topology import MSG
+from fleettrio.core.receipts.refused_copies import RETRY_MARK
 from tests.sim.host import Host
 from tests.sim.run import DISCOVERY_S, NAMES, run_world, start_workload
 from tests.sim.world import World
@@ -39,6 +41,13 @@ class Pair:
 
     async def replay(self):
         self.world.broker.put(self._published[0])
+        await self.wait(30)
+
+    async def retry_dead_letter(self):
+        """Republish the message as `dlq retry` does."""
+        letter = self._published[0]
+        self.world.history.record_retry(self.message)
+        self.world.broker.put(msgspec.structs.replace(letter, headers={**letter.headers, "dead": RETRY_MARK}))
         await self.wait(30)
 
     async def cancel(self):

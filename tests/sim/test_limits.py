@@ -1,4 +1,4 @@
-"""The limits in docs/guarantees.md that make an outcome false or repeat a message. Each still keeps tier A."""
+"""The cases in docs/guarantees.md that make an outcome false or repeat a message. Each still keeps tier A."""
 
 from tests.sim.pair import AGENT, CLIENT, run_script
 from tests.sim.tasks.losses import disconnect, restore_store
@@ -23,16 +23,6 @@ async def test_a_replay_revises_the_failure_of_a_message_that_a_rebuild_lost(pai
         host.is_partitioned = False
     await pair.wait(60)
     assert (pair.status, pair.deliveries) == (("failed", "broker-rebuilt"), 0)
-    await pair.replay()
-    assert (pair.status, pair.deliveries) == (("drained", ""), 1)
-
-
-@limit
-async def test_a_replay_revises_a_refusal_whose_cause_has_passed(pair):
-    pair.beta.clock.set_skew(-90_000)
-    await pair.send(CLIENT)
-    assert (pair.status, pair.deliveries) == (("failed", "refused: future at beta"), 0)
-    pair.beta.clock.set_skew(0)
     await pair.replay()
     assert (pair.status, pair.deliveries) == (("drained", ""), 1)
 

@@ -189,6 +189,7 @@ def test_a_dead_letter_stays_encrypted_and_can_be_retried(fleet, tap, reader):
     wait_state(alpha, msg_id, "drained")
     sent, dead, retried = tap.published(msg_id=msg_id)
     assert sent.body == dead.body == retried.body
+    assert retried.headers.dead == "retried"
     assert text.encode() not in tap.readable()
 
 

@@ -9,8 +9,8 @@ Invariants:
    known epoch, at most once a second, and continues above it.
 3. A roster request from an untrusted host is not answered. This host repeats its public announcement instead: the other
    host needs names to send to, or it would never discover that the trust is one-way.
-4. The delivery is then rejected to the dead-letter queue. A refusal leaves no ledger row, so the same bytes are
-   accepted once trust is fixed, unless the broker redelivers them by itself (`core.receipts.refused_copies`).
+4. The delivery is then rejected to the dead-letter queue. A refusal leaves no ledger row, so a retry is accepted once
+   the cause is fixed. A mere duplicate is refused again (`core.receipts.refused_copies`).
 5. An authentic message that predates this store may have been delivered before the store was restored or the machine
    replaced. Whatever the refusal, it is reported as `unconfirmed(ledger-lost)`, as in the answer to a QUERY.
 """
@@ -21,6 +21,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 
 from fleettrio._util.answers import shorten
+from fleettrio._util.versions import predates
 from fleettrio.core.fleet.epochs import STALE_EPOCH
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -35,14 +36,14 @@ from fleettrio.core.model.rows import Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.model.topology import InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.receipts.incoming import TRUST_REASONS
-from fleettrio.core.receipts.refused_copies import RefusedCopies, RefusedCopy
+from fleettrio.core.receipts.refused_copies import FLEET_FILE_REASONS, RETRY_MARK, RefusedCopies, RefusedCopy
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.core.state.receipt_queue import MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Leaf, MsgId, Now, Seconds, Tag, TraceId, WallMs
 from fleettrio.wire.bodies import MAX_OUTCOMES, Failed, Outcome, OutcomeEntry
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
-from fleettrio.wire.signing import Refusal
+from fleettrio.wire.signing import Parsed, Refusal
 
 __all__ = ("Refusals",)
 
@@ -76,7 +77,7 @@ class Refusals:
         on_oversize: Callable[[Envelope, Now], list[Action]] = lambda *_: [],
         stored_copies: tuple[str, ...] = (),
     ) -> None:
-        self.copies = RefusedCopies(stored_copies)
+        self._copies = RefusedCopies(stored_copies)
         self._predates_store = predates_store
         self._on_refused_response = on_refused_response
         self._on_untrusted_request = on_untrusted_request
@@ -113,25 +114,39 @@ class Refusals:
             alarm=True,
         )
         actions: list[Action] = [note, *self._update_peer(refusal, now)]
-        if isinstance(owner, InboxQueue):
-            actions += self.copies.record(refusal, owner.gid, now)
+        # Name the inbox that received it, so that a misrouted copy cannot fail the original message.
+        gid = owner.gid if isinstance(owner, InboxQueue) else self._me.gid
+        if self._roster is not None:
+            actions += self._copies.record(refusal, gid, now)
         is_untrusted = envelope is not None and envelope.kind == Kind.ROSTER_ASK and refusal.reason in TRUST_REASONS
         if is_untrusted and self._on_untrusted_request:
             self._on_untrusted_request(now)
         if envelope is not None and (envelope.kind in RECEIPT_KINDS or envelope.kind == Kind.REPLY):
             self._on_refused_response(envelope.host, now)
         if envelope is not None and refusal.leaf is not None and self._should_report(tag, refusal, envelope):
-            # Name the inbox that received it, so that a misrouted copy cannot fail the original message.
-            gid = owner.gid if isinstance(owner, InboxQueue) else self._me.gid
             if refusal.reason == STALE_EPOCH:
                 gid = envelope.sender
             actions += self._report(tag, refusal, envelope, gid, refusal.leaf, now)
         return [*actions, Ack(tag) if isinstance(owner, RosterQueue) else Reject(tag)]
 
     def report_again(self, host: HostId, keys: Iterable[Key], now: Now) -> list[Action]:
-        """Repeat the remembered refusals of these messages from `host`."""
-        copies = [copy for key in keys if (copy := self.copies.get(key)) and copy.host == host]
+        """Repeat the refusals of these messages from `host` that were due to differing fleet files."""
+        known = filter(None, map(self._copies.get, keys))
+        copies = [copy for copy in known if copy.host == host and copy.reason in FLEET_FILE_REASONS]
         return self._report_batches(host, [self._entry(*copy.key, copy, copy.leaf, copy.at) for copy in copies], now)
+
+    def standing_refusal(self, key: Key, item: Parsed, tag: Tag, *, is_redelivered: bool) -> Refusal | None:
+        """Return the refusal that this very copy got before, unless an operator may have retried the copy."""
+        copy = self._copies.get(key)
+        if copy is None or copy.leaf != item.leaf or (not is_redelivered and self._may_be_retry(item, tag)):
+            return None
+        return Refusal.of(item.envelope, item.leaf, copy.reason, copy.detail, signature_good=True)
+
+    def _may_be_retry(self, item: Parsed, tag: Tag) -> bool:
+        """Return whether a copy is marked as a retry, or may come from the bridge or a release that marks none."""
+        peers = self._roster.peers.values() if self._roster else ()
+        has_earlier_release = any(predates(peer.version, "0.6") for peer in peers)
+        return item.headers.dead == RETRY_MARK or tag.epoch == BRIDGE_EPOCH or has_earlier_release
 
     def _update_peer(self, refusal: Refusal, now: Now) -> list[Action]:
         """Record what the refusal reveals about the peer: missing trust or clock skew."""

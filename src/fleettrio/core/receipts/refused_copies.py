@@ -1,12 +1,14 @@
-"""Remember the copies that this host refused while its fleet file and the sender's may have differed.
+"""Remember the copies that this host refused, so that a sender's `failed` stays true.
 
-The report of such a refusal is easily lost: the sender may not trust this host's key yet, or the report waits in a
-backlog when the connection ends. The sender would then wait for the message until it expires.
+The cause of a refusal can pass, as a wrong clock or an outdated fleet file does, and a broker or a relay can then bring
+the same copy again.
 
 Invariants:
-1. A refusal is stored before it is reported, and is reported again when a QUERY finds the message `absent`.
-2. A redelivery of that copy is refused again, because its sender may have been told that it failed.
-3. Only sealed copies are remembered. Each has its own wire leaf, so the refusal cannot be applied to a retry.
+1. A refusal is stored before it is reported. That copy is refused again, unless an operator has retried it.
+2. While fleet files differ, a report is easily lost: the sender may not trust this host's key yet, or the report waits
+   in a backlog when the connection ends. Such a refusal is reported again when a QUERY finds the message `absent`.
+3. A refusal is not remembered if it could hit a valid copy with the same leaf: the original of an altered copy, or the
+   sender's retry of an unsealed one. Each sealed copy has its own wire leaf.
 4. Anyone can cause refusals, so the newest replaces the oldest of `MAX_COPIES`.
 """
 
@@ -18,17 +20,20 @@ from collections.abc import Mapping
 import msgspec
 
 from fleettrio.core.model.actions import Action, RecordSetting
-from fleettrio.core.model.kinds import QUERYABLE_KINDS
+from fleettrio.core.model.kinds import QUERYABLE_KINDS, RETRYABLE_KINDS
 from fleettrio.core.model.rows import Key
+from fleettrio.core.state.outcomes import may_be_altered
 from fleettrio.ids import Gid, HostId, Leaf, Now, WallMs
 from fleettrio.wire.signing import Refusal
 
-__all__ = ("FLEET_FILE_REASONS", "MAX_COPIES", "RefusedCopies", "RefusedCopy", "stored_copies")
+__all__ = ("FLEET_FILE_REASONS", "MAX_COPIES", "RETRY_MARK", "RefusedCopies", "RefusedCopy", "stored_copies")
 
 MAX_COPIES = 1_024
 _SETTING_PREFIX = "refused-copy."
 FLEET_FILE_REASONS = ("unknown-host", "key-generation", "revoked", "not-authorised", "undecryptable")
 """The refusals that end once both hosts have the same fleet file."""
+RETRY_MARK = "retried"
+"""The unsigned `dead` header with which `dlq retry` republishes a dead letter, since release 0.6.0."""
 
 
 class RefusedCopy(msgspec.Struct, frozen=True):
@@ -63,11 +68,12 @@ class RefusedCopies:
         return self._copies.get(key)
 
     def record(self, refusal: Refusal, gid: Gid, now: Now) -> list[Action]:
-        """Remember a refusal in the inbox of `gid`, if it is of this kind."""
+        """Remember a refusal of a message for `gid`, if its sender follows the outcome."""
         envelope, leaf = refusal.envelope, refusal.leaf
-        if envelope is None or leaf is None or envelope.sealed is None:
+        if envelope is None or leaf is None or envelope.kind not in QUERYABLE_KINDS:
             return []
-        if envelope.kind not in QUERYABLE_KINDS or refusal.reason not in FLEET_FILE_REASONS:
+        retry_has_same_leaf = envelope.sealed is None and envelope.kind in RETRYABLE_KINDS
+        if retry_has_same_leaf or may_be_altered(refusal.reason, refusal.detail):
             return []
         self._number += 1
         key = envelope.msg_id, gid

@@ -56,6 +56,7 @@ __all__ = (
     "is_open",
     "is_refusal",
     "is_stored_failure",
+    "may_be_altered",
     "no_reply_reason",
     "other_copy_changes",
     "receipt_changes",
@@ -253,7 +254,7 @@ def _copy_failed_changes(row: SentRow, new: SentState, receipt: Receipt, said_by
     if row.said_by in (Source.PEER, said_by) or is_ledger_lost(row) or is_refusal(row):
         return {}
     is_permanent = said_by is Source.PEER and refusal_reason(receipt.reason) in _PERMANENT_REFUSALS
-    has_other_copy = row.has_other_copy or (_may_be_altered(receipt) and row.kind != Kind.ASK)
+    has_other_copy = row.has_other_copy or (may_be_altered(receipt.reason, receipt.detail) and row.kind != Kind.ASK)
     if not has_other_copy or (is_permanent and is_open(row)):
         return _receipt_fields(row, new, receipt, said_by)
     if row.state is SentState.ACCEPTED or not is_open(row):  # the latest copy has yet to be sent
@@ -261,9 +262,9 @@ def _copy_failed_changes(row: SentRow, new: SentState, receipt: Receipt, said_by
     return other_copy_changes(SentState.UNKNOWN, receipt.reason, receipt.detail) | {"has_other_copy": True}
 
 
-def _may_be_altered(receipt: Receipt) -> bool:
+def may_be_altered(reason: str, detail: str) -> bool:
     """Return whether a copy was refused for a part that its leaf does not cover, so that the original may pass."""
-    return refusal_reason(receipt.reason) in _SIGNATURE_REFUSALS or receipt.detail == SENT_WITH_CC
+    return refusal_reason(reason) in _SIGNATURE_REFUSALS or detail == SENT_WITH_CC
 
 
 def _later_receipt_changes(row: SentRow, new: SentState, receipt: Receipt) -> dict[str, Any] | AppendJournal:

@@ -37,7 +37,8 @@ def three_hosts() -> tuple[World, Host, Host, Host]:
 def test_answer_to_unknown_question_is_refused() -> None:
     _world, alpha, beta, _ = three_hosts()
     parsed = signed_answer(alpha, "lead", beta.gid("worker"), alpha.new_id())
-    assert summarise(beta.receive(parsed)) == ["load", "note refused not-party", "publish FAILED alpha", "reject"]
+    actions = summarise(beta.receive(parsed))
+    assert actions == ["load", "note refused not-party", "setting refused-copy", "publish FAILED alpha", "reject"]
 
 
 def test_answer_from_third_host_is_refused() -> None:

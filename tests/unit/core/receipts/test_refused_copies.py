@@ -1,4 +1,4 @@
-"""A sender learns of a refusal whose report was lost while the hosts' fleet files differed."""
+"""A refusal stands against duplicates, and its sender learns of it even if the first report was lost."""
 
 from __future__ import annotations
 
@@ -11,15 +11,19 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import RetryRequested
 from fleettrio.core.receipts import refused_copies
 from fleettrio.core.receipts.reconcile import REFUSED_DELAY_S
+from fleettrio.core.receipts.refused_copies import RETRY_MARK
 from fleettrio.daemon.broker.port import RawDelivery
 from fleettrio.daemon.runtime.tasks.consume import Consumer
-from fleettrio.ids import Tag
+from fleettrio.ids import BRIDGE_EPOCH, Tag
+from fleettrio.testing.broker_model.message import encode_table
 from fleettrio.wire.envelope import RECEIPT_KINDS, Kind
 from fleettrio.wire.fleet import HostKey
+from fleettrio.wire.headers import read_header_table, table_for
 from fleettrio.wire.sealing import SEALED_KINDS, Opener
 from fleettrio.wire.signing import Signer
 from tests.support.core.builders import FLEET, fleet_of, pair, seed_of
 from tests.support.core.messages import signed_query
+from tests.support.core.spawning import hosts, signed_spawn
 
 replace = msgspec.structs.replace
 UNKNOWN_HOST = "failed(refused: unknown-host at beta)"
@@ -135,43 +139,83 @@ def test_only_the_latest_refusals_are_stored(monkeypatch):
     assert states == ["confirmed", UNKNOWN_HOST, UNKNOWN_HOST]
 
 
-@pytest.mark.parametrize(
-    ("is_retry", "is_redelivered", "is_accepted"),
-    [(False, True, False), (False, False, True), (True, True, True)],
-    ids=["redelivery", "dlq-retry", "redelivered-retry"],
-)
-async def test_only_a_redelivery_of_the_refused_copy_is_refused_again(is_retry, is_redelivered, is_accepted):
-    world, alpha, beta, copy = refused_before_a_crash()
-    msg_id = copy.envelope.msg_id
-    assert query(world, alpha, beta, msg_id) == UNKNOWN_HOST
-    if is_retry:
-        alpha.run(RetryRequested(alpha.call(), alpha.sent(msg_id), b"do it"))
-        copy = sealed_copy(alpha)
+async def consume(host, copy, *, is_redelivered=False, epoch=1, **headers):
+    """Pass a copy through the daemon's consumer, with these changes to its header table."""
 
     async def lookup_inbox(keys):
-        return [beta.ledger.get(key) for key in keys]
+        return [host.ledger.get(key) for key in keys]
 
     async def handle(*events):
-        beta.run(*events)
+        host.run(*events)
 
     realm = SimpleNamespace(
-        gateway=beta.gateway,
-        clock=SimpleNamespace(now=lambda: beta.clock.now),
+        gateway=host.gateway,
+        clock=SimpleNamespace(now=lambda: host.clock.now),
         store=SimpleNamespace(lookup_inbox=lookup_inbox),
         may_consume=True,
+        is_control_request=host.gateway.is_control_request,
         readiness_events=lambda _: [],
         handle=handle,
     )
+    table = table_for(copy.header, copy.sig, copy.proof) | headers
     raw = RawDelivery(
-        tag=Tag(1, 1, 99),
+        tag=Tag(epoch, 1, 99),
         queue="inbox",
         exchange="",
         routing_key="",
         redelivered=is_redelivered,
-        headers=copy.headers,
+        headers=read_header_table(encode_table(table)),
         body=copy.body,
     )
-    await Consumer(realm, lambda _: beta.owner(copy.envelope), beta.verifier, 2**18).handle_batch([raw])
+    await Consumer(realm, lambda _: host.owner(copy.envelope), host.verifier, 2**18).handle_batch([raw])
+
+
+@pytest.mark.parametrize(
+    ("version", "arrival", "is_accepted"),
+    [
+        pytest.param("0.6.0", {}, False, id="duplicate"),
+        pytest.param("0.6.0", {"dead": RETRY_MARK}, True, id="dlq-retry"),
+        pytest.param("0.6.0", {"dead": RETRY_MARK, "is_redelivered": True}, False, id="redelivered-dlq-retry"),
+        pytest.param("0.6.0", {"epoch": BRIDGE_EPOCH}, True, id="bridge"),
+        pytest.param("0.5.0", {}, True, id="earlier-dlq-retry"),
+        pytest.param("0.5.0", {"is_redelivered": True}, False, id="redelivery"),
+    ],
+)
+async def test_a_refused_copy_is_refused_again_unless_it_may_be_a_retry(version, arrival, is_accepted):
+    world, alpha, beta, copy = refused_before_a_crash()
+    assert query(world, alpha, beta, copy.envelope.msg_id) == UNKNOWN_HOST
+    peers = beta.gateway.roster.peers
+    peers["alpha"] = replace(peers["alpha"], version=version)
+    await consume(beta, copy, **arrival)
     assert bool(beta.deliveries) is is_accepted
     assert beta.gateway.refusal_counts == ({} if is_accepted else {"unknown-host": 1})
-    assert not beta.gateway.roster.peers["alpha"].we_refuse
+    assert not peers["alpha"].we_refuse
+
+
+async def test_the_senders_retry_is_accepted_even_if_it_is_redelivered():
+    world, alpha, beta, copy = refused_before_a_crash()
+    msg_id = copy.envelope.msg_id
+    assert query(world, alpha, beta, msg_id) == UNKNOWN_HOST
+    alpha.run(RetryRequested(alpha.call(), alpha.sent(msg_id), b"do it"))
+    await consume(beta, sealed_copy(alpha), is_redelivered=True)
+    assert beta.deliveries
+
+
+@pytest.mark.parametrize("change", [{"sig": bytes(64)}, {"CC": ["other"]}], ids=["signature", "cc"])
+async def test_the_refusal_of_an_altered_copy_does_not_block_the_original(change):
+    _, alpha, beta = pair()
+    alpha.send("worker@beta")
+    copy = sealed_copy(alpha)
+    await consume(beta, copy, **change)
+    assert not beta.deliveries
+    await consume(beta, copy)
+    assert beta.deliveries
+
+
+async def test_a_refused_control_request_does_not_run_once_it_is_granted():
+    _, alpha, beta = hosts("stop")
+    request = signed_spawn(alpha, beta)
+    await consume(beta, request)
+    beta.trust(fleet_of(("alpha", "beta"), rev=2, grants={"alpha": ["spawn:coder"]}))
+    await consume(beta, request, is_redelivered=True)
+    assert beta.gateway.refusal_counts == {"not-authorised": 2}

@@ -23,6 +23,7 @@ from fleettrio.core.model.envelopes import EXPIRY_SLACK_MS, exchange_for
 from fleettrio.core.model.kinds import is_persistent
 from fleettrio.core.model.requests import RepublishRequested
 from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_DEAD_LETTERS
+from fleettrio.core.receipts.refused_copies import RETRY_MARK
 from fleettrio.daemon.api.admin.doctor import reporter_permission_error
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.auth.callers import Caller
@@ -128,9 +129,8 @@ class DeadLetterMethods:
                 raise CallError(EXPIRED, "expired", text, f"ask {sender} to send it again")
             exchange, persistent = exchange_for(envelope.kind), is_persistent(envelope.kind)
             ttl_ms = envelope.expires_at - now + EXPIRY_SLACK_MS
-            event = RepublishRequested(
-                NEW_CALL, exchange, envelope.to, persistent, ttl_ms, forwarding_headers(raw), raw.body
-            )
+            headers = forwarding_headers(raw, {"dead": RETRY_MARK})
+            event = RepublishRequested(NEW_CALL, exchange, envelope.to, persistent, ttl_ms, headers, raw.body)
             result = await realm.request(event, object)
             if result != CONFIRMED:
                 text = f"the broker did not accept {short_id(envelope.msg_id)}: {result}"
@@ -228,7 +228,7 @@ class DeadLetterMethods:
         return parsed if isinstance(parsed, Parsed) else None
 
     def _sender(self, envelope: Envelope, realm: Realm) -> str:
-        """Return the sender's display address: an agent of this fleet, or another fleet's lead."""
+        """Return the sender's display address: an agent of this fleet, or another fleet's contact."""
         if realm is self._leads:
             return self._gateway.leads.address(envelope.host)
         return self._gateway.roster.address(envelope.sender, envelope.host)

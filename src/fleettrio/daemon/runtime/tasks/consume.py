@@ -261,7 +261,7 @@ class Consumer:
                     events.append(DuplicateArrived(raw.tag, request))
                 case Refusal():
                     events.append(RefusedArrival(raw.tag, owner, result))
-                case _ if raw.redelivered and (refusal := self._earlier_refusal(owner, item)):
+                case _ if refusal := self._standing_refusal(raw, owner, item):
                     events.append(RefusedArrival(raw.tag, owner, refusal))
                 case _ if len(result.body) > self._body_limit and item.envelope.kind not in _FIXED_LIMIT_KINDS:
                     # The exact size is not for an unencrypted refusal.
@@ -274,13 +274,11 @@ class Consumer:
                     events.append(Arrived(raw.tag, owner, result, row))
         return events
 
-    def _earlier_refusal(self, owner: QueueOwner, item: Parsed) -> Refusal | None:
-        """Return the refusal that this very copy got before, if it is remembered (`core.receipts.refused_copies`)."""
-        key, outer = self._ledger_key(owner, item), item.envelope
-        copy = self._realm.gateway.components.refusals.copies.get(key) if key else None
-        if copy is None or copy.leaf != item.leaf:
-            return None
-        return Refusal(copy.reason, copy.detail, outer, item.leaf, True, outer.host, outer.trace_id)
+    def _standing_refusal(self, raw: RawDelivery, owner: QueueOwner, item: Parsed) -> Refusal | None:
+        """Return an earlier refusal of this very copy that still applies (`core.receipts.refused_copies`)."""
+        key = self._ledger_key(owner, item)
+        refusals = self._realm.gateway.components.refusals
+        return refusals.standing_refusal(key, item, raw.tag, is_redelivered=raw.redelivered) if key else None
 
     async def _known(self, parsed: list[_ParsedDelivery]) -> list[InboxRow | None]:
         """Fetch each delivery's stored row, if it has one, in a single query."""

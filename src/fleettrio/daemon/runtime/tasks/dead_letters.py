@@ -108,7 +108,7 @@ async def _process(letter: RawDelivery, broker: BrokerSession, realm: Realm, ver
                 return False
     failpoint("D1-reported")
     why = f"{unverified or (death.reason if death else 'unknown')} {death.queue if death else '-'}"
-    headers = _archive_headers(letter, {"dead": f"{why} {realm.clock.now().wall} {realm.gateway.settings.me.host}"})
+    headers = forwarding_headers(letter, {"dead": f"{why} {realm.clock.now().wall} {realm.gateway.settings.me.host}"})
     event = RepublishRequested(NEW_CALL, OPS, REPORTED_KEY, True, RETENTION_MS, headers, letter.body)
     result = await realm.request(event, object)
     if result != CONFIRMED:
@@ -155,23 +155,20 @@ async def _is_known(report: Report, death: Death, realm: Realm) -> bool:
     return any(line.what == REPORTED and line.gid == report.gid and line.at >= death.at for line in lines)
 
 
-def _archive_headers(letter: RawDelivery, hints: Mapping[str, str]) -> Mapping[str, bytes | str]:
-    """Return the headers for the archived copy of a dead letter.
+def forwarding_headers(letter: RawDelivery, hints: Mapping[str, str]) -> Mapping[str, bytes | str]:
+    """Return the headers for republishing a dead letter: the signed ones verbatim, plus unsigned hints.
 
     The hints are dropped if they do not fit beside the signed headers. If the signed headers alone exceed the limit,
     the letter was never a valid message, and only the hints are kept with the body.
     """
     for attempt in (hints, None):
         with contextlib.suppress(MalformedEnvelope):
-            return forwarding_headers(letter, attempt)
+            return _table_of(letter, attempt)
     return hints
 
 
-def forwarding_headers(letter: RawDelivery, hints: Mapping[str, str] | None = None) -> dict[str, bytes | str]:
-    """Return the headers for republishing a dead letter: the signed ones verbatim, plus human-readable hints.
-
-    Raise `MalformedEnvelope` if they exceed the size limit.
-    """
+def _table_of(letter: RawDelivery, hints: Mapping[str, str] | None) -> dict[str, bytes | str]:
+    """Return the signed headers with `hints`. Raise `MalformedEnvelope` if they exceed the size limit."""
     headers = letter.headers
     table = table_for(
         headers.fleet or b"", headers.sig or b"", headers.proof or b"", hop=headers.hop or b"", hints=hints
