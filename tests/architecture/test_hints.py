@@ -31,7 +31,9 @@ OTHER_OPTIONS = {"--acp"}
 """Options of other programs that a hint names without their command."""
 ABOUT_OTHER_PROGRAMS = ("integrations/", "transports/harness/", "testing/", "bench/")
 """Here, options and tables may be those of a client or a tool."""
-NAMES_SOMETHING = re.compile(r"fleettrio|--|\[|fleet_|docs/")
+NOT_INSTALLED = re.compile(r"(?<![\w/])(?:docs|how-to|reference|examples)/[\w/-]+|\b(?:README|CHANGES|CONTRIBUTING)\b")
+"""The files that only a clone has."""
+NAMES_SOMETHING = re.compile(rf"fleettrio|--|\[|fleet_|{NOT_INSTALLED.pattern}")
 
 
 def strings(tree):
@@ -124,6 +126,8 @@ def page_problems(text):
 
 def problems(text, file, is_shown):
     found = [*command_problems(text), *argument_problems(text), *tool_problems(text), *page_problems(text)]
+    if is_shown:
+        found += [f"an installation lacks {name}" for name in NOT_INSTALLED.findall(text)]
     if is_shown and not file.startswith(ABOUT_OTHER_PROGRAMS):
         found += [*bare_option_problems(text, file), *setting_problems(text)]
     return found
@@ -148,6 +152,11 @@ def test_operator_commands_exist():
     assert not [*command_problems("\n".join(f"fleettrio {each}" for each in OPERATOR_COMMANDS.split(",")))]
 
 
+def test_a_docstring_may_cite_only_a_page_that_exists():
+    pages = ("architecture.md", "design.md", "architecture.md#no-heading")
+    assert [len(problems(f"see docs/{page}", "cli/stop.py", is_shown=False)) for page in pages] == [0, 1, 1]
+
+
 @pytest.mark.parametrize(
     ("good", "bad", "source"),
     [
@@ -170,8 +179,8 @@ def test_operator_commands_exist():
         ("broker", "rabbit", '"correct it in [{0}]"'),
         ("fleet_poll", "fleet_pull", '"call {0} first"'),
         ("id", "message", "'fleet_read({0}=\"1\")'"),
-        ("architecture.md", "design.md", '"see docs/{0}"'),
-        ("", "#no-heading", '"see docs/architecture.md{0}"'),
+        ("`fleettrio send --help`", "docs/architecture.md", '"see {0}"'),
+        ("with pipx", "as the README says", '"install it {0}"'),
     ],
 )
 def test_a_planted_bad_hint_is_found(good, bad, source):

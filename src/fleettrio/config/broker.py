@@ -90,12 +90,12 @@ class BrokerSection(msgspec.Struct, frozen=True):
 
 
 class CoordinatorSection(BrokerSection, frozen=True):
-    """`[coordinator]`: a virtual host that the leads of several fleets share. It has its own login."""
+    """`[coordinator]`: a virtual host that the contacts of several fleets share. It has its own login."""
 
     coord_id: str = ""
-    """The name by which other leads address this host's lead. The coordinator's fleet file binds it to this host."""
+    """The name by which other fleets address this host's contact. The coordinator's fleet file binds it to the host."""
     lead: str = "lead"
-    """The name of the local agent that acts as the lead."""
+    """The name of the local agent that acts as the contact."""
 
 
 def coordinator_problems(coordinator: CoordinatorSection, *, given: bool) -> list[str]:

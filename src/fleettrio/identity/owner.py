@@ -74,8 +74,8 @@ def add_host(
 ) -> Fleet:
     """Add a host or update its grants, and sign the next revision. Raise `ConfigError` without the owner key.
 
-    In a coordinator's fleet, `coord_id` names the lead on that host. None keeps the current name. With `own`, both that
-    host and this one also get `OWN_GRANTS`. With `replace`, a key of a higher series replaces the listed ones.
+    In a coordinator's fleet, `coord_id` names the contact on that host. None keeps the current name. With `own`, both
+    that host and this one also get `OWN_GRANTS`. With `replace`, a key of a higher series replaces the listed ones.
     """
     with revising(paths, now) as (fleet, sign):
         known = fleet.hosts.get(added.host)
@@ -103,7 +103,7 @@ def add_host(
         paired = fleet.host_of_lead(entry.coord_id)
         if paired not in (None, added.host):
             raise ConfigError(
-                [f"coordId {coord_id!r} already belongs to the lead on {paired}"], hint="fleettrio host list"
+                [f"coordId {coord_id!r} already belongs to the contact on {paired}"], hint="fleettrio host list"
             )
         revoked = fleet.revoked | entry.replaced_keys()
         changed = msgspec.structs.replace(fleet, hosts={**fleet.hosts, added.host: entry}, revoked=revoked)

@@ -87,19 +87,19 @@ class HostView(msgspec.Struct, kw_only=True):
 
 
 class LeadView(msgspec.Struct, kw_only=True):
-    """This fleet's lead, the agent that represents it to other fleets, and its coordinator connection."""
+    """This fleet's contact, the agent that represents it to other fleets, and its coordinator connection."""
 
     coord_id: str
-    """The id by which other leads address this one."""
+    """The id by which other contacts address this one."""
     lead: str
-    """The name of the local agent that acts as lead."""
+    """The name of the local agent that acts as contact."""
     broker: str
     """State of the connection to the coordinator's broker, with the same values as `Status.broker`."""
     detail: str
     mailbox: str
-    """`open`, or the reason that the lead's queue is not being consumed."""
+    """`open`, or the reason that the contact's queue is not being consumed."""
     others: list[str]
-    """The ids of the other leads."""
+    """The ids of the other contacts."""
     encryption: dict[str, str] = {}
     """For each of `others`, a value as in `HostView.encryption`."""
 

@@ -117,10 +117,10 @@ class Broadcast(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class Coord(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """Send a coordination message to another fleet's lead through the coordinator."""
+    """Send a coordination message to another fleet's contact through the coordinator."""
 
     coord_id: Line
-    """The id of the receiving lead."""
+    """The id of the receiving contact."""
     body: bytes
     expires_s: float | None = None
     """Seconds until an undelivered message expires; null selects the default."""

@@ -90,7 +90,8 @@ def _own_requirements() -> list[str]:
         return importlib.metadata.requires("fleettrio") or []
     except importlib.metadata.PackageNotFoundError:
         message = f"fleettrio runs from {_PACKAGE} without being installed, so its dependencies are unknown"
-        raise ConnectError("not-installed", message, "install it as the README says") from None
+        hint = "install it with `uv tool install .` or `pipx install .` in its source folder"
+        raise ConnectError("not-installed", message, hint) from None
 
 
 def _add_own_files(packages: Path, python: Python, needs: Iterable[str]) -> None:

@@ -65,7 +65,8 @@ def _check(where: str, machine: Machine, missing: list[str]) -> None:
     if platform.problem:
         message = f"`connect` cannot install fleettrio on {where} ({platform}): {platform.problem}"
         hint = (
-            f"install it there yourself, as the README says (some dependencies may need Rust and C compilers), {_AGAIN}"
+            "install it there yourself, with `uv tool install .` in a copy of its source "
+            f"(some dependencies may need Rust and C compilers), {_AGAIN}"
         )
         raise ConnectError("unsupported-platform", message, hint)
     # conda-forge does not build for musl, and its programs for macOS are signed while they are relocated.

@@ -96,7 +96,7 @@ class FleetHost(msgspec.Struct, frozen=True):
     not_after: WallMs = WallMs(0)
     """The expiry time of this entry, or 0 for none. Each change of its grants raises it, which orders the changes."""
     coord_id: str = ""
-    """In a coordinator's fleet, the name that addresses this host's lead agent. Empty if the host has no lead."""
+    """In a coordinator's fleet, the name that addresses this host's contact. Empty if the host has no contact."""
 
     @property
     def series(self) -> int:
@@ -158,12 +158,12 @@ class Fleet(msgspec.Struct, frozen=True):
         return frozenset(grant for grant, _, where in parts if where in ("", target_host))
 
     def coord_id(self, host: str) -> str:
-        """Return the name that addresses the lead agent on `host`, or an empty string if it has none."""
+        """Return the name that addresses the contact on `host`, or an empty string if it has none."""
         entry = self.hosts.get(HostId(host))
         return entry.coord_id if entry else ""
 
     def host_of_lead(self, coord_id: str) -> HostId | None:
-        """Return the host whose lead agent has this coordId, if any."""
+        """Return the host whose contact has this coordId, if any."""
         return next((host for host, entry in self.hosts.items() if coord_id and entry.coord_id == coord_id), None)
 
     def allows(self, host: str, kind: str) -> bool:

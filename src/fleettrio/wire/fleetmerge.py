@@ -43,7 +43,7 @@ def merge(fleets: Iterable[Fleet]) -> Fleet:
             if host not in fleet.hosts:
                 del hosts[host]
     leads = set[str]()
-    for host, entry in hosts.items():  # a lead id names one host
+    for host, entry in hosts.items():  # a contact id names one host
         if entry.coord_id in leads:
             hosts[host] = msgspec.structs.replace(entry, coord_id="")
         elif entry.coord_id:

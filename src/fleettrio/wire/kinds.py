@@ -23,7 +23,7 @@ __all__ = (
 class Kind(enum.StrEnum):
     """The type of a message, sent in the `kind` header field."""
 
-    # Messages: to an agent, or to a lead.
+    # Messages: to an agent, or to a contact.
     SEND = "SEND"
     REPLY = "REPLY"
     ASK = "ASK"

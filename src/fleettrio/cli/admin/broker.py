@@ -246,7 +246,7 @@ def check(user: str | None, password_file: str | None, as_json: bool) -> int:
 @click.argument("host_id", metavar="HOST")
 @click.option("--reporter", is_flag=True, help="Also allow reading dead letters, for a host that reports them.")
 @click.option(
-    "--coordinator", metavar="COORDID", help="Print this lead's permissions in the coordinator's virtual host."
+    "--coordinator", metavar="COORDID", help="Print this contact's permissions in the coordinator's virtual host."
 )
 @click.option("--relay", is_flag=True, help="Print the permissions of a relay on its own region's broker.")
 @click.option("--link", is_flag=True, help="Print the permissions of a relay on a neighbouring region's broker.")
@@ -273,7 +273,7 @@ def permissions(
     if not is_name(host_id):
         raise click.UsageError(f"invalid host id {host_id!r} ({NAME_RULE})")
     if coordinator is not None and not is_name(coordinator):
-        raise click.UsageError(f"invalid lead id {coordinator!r} for --coordinator ({NAME_RULE})")
+        raise click.UsageError(f"invalid contact id {coordinator!r} for --coordinator ({NAME_RULE})")
     if relay + link + bool(coordinator) > 1:
         raise click.UsageError("use only one of --coordinator, --relay and --link")
     if link and reporter:

@@ -76,7 +76,7 @@ def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) ->
         if _is_unidentified():
             hint = (
                 "use the operator's terminal; for cron or a timer, set FLEETTRIO_TOKEN to the contents of "
-                f"{resolve_paths(os.environ).token_file} (docs/how-to/backup.md has a script)"
+                f"{resolve_paths(os.environ).token_file}"
             )
             raise ConfigError(error.problems, hint=hint) from None
         raise
@@ -200,7 +200,8 @@ def _restore(paths: Paths, source: pathlib.Path, name: pathlib.Path) -> None:
     else:
         raise FleetTrioError(
             f"{name} holds only a store, and there is no host key in {paths.keys_dir}",
-            hint="first restore a backup that has the keys, or copy the keys folder back (docs/how-to/backup.md)",
+            hint="first restore a backup that has the keys, or copy back the host's keys folder, settings and fleet "
+            "file; `fleettrio config path` shows where they belong",
         )
     _print_outcome(paths, kept, is_in_doubt=True)
 

@@ -25,7 +25,10 @@ def check_available(command: str) -> None:
         return
     hint = f"run it on the daemon's host, without {SOCKET_VARIABLE}"
     if command in HARNESSES:
-        hint = f"run `{command}` itself, with `fleettrio mcp` as an MCP server; see docs/how-to/containers.md"
+        hint = (
+            f"run `{command}` itself, with `fleettrio mcp` as an MCP server "
+            f"that gets {SOCKET_VARIABLE} and FLEETTRIO_TOKEN"
+        )
     elif command == "setup":
         hint = f"to configure a client here, run it without {SOCKET_VARIABLE} and FLEETTRIO_TOKEN"
     raise FleetTrioError(f"`fleettrio {command}` is not available while {SOCKET_VARIABLE} is set", hint=hint)

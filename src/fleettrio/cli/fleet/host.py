@@ -129,7 +129,7 @@ def list_hosts(as_json: bool) -> None:
         if row.encryption in CANNOT_DECRYPT:
             click.echo(f"  encryption: {row.encryption} (see `fleettrio doctor`)")
         if row.coord_id:
-            click.echo(f"  lead id: {row.coord_id}")
+            click.echo(f"  contact id: {row.coord_id}")
     if any(row.needs_import for row in table.hosts):
         click.echo()
         updates.print_advice()
@@ -152,7 +152,7 @@ def list_hosts(as_json: bool) -> None:
     f"(default: {','.join(sorted(DEFAULT_GRANTS))}).",
 )
 @own_option
-@click.option("--coord-id", metavar="ID", help="Id of the host's lead, when adding it to a coordinator's fleet.")
+@click.option("--coord-id", metavar="ID", help="Id of the host's contact, when adding it to a coordinator's fleet.")
 @click.option("--replace", is_flag=True, help="List the key that the host got from `invite --replace` elsewhere.")
 @click.option("--yes", is_flag=True, help="Skip the prompt; you have already compared the fingerprint phrases.")
 def add(line: tuple[str, ...], grants: str | None, own: bool, coord_id: str | None, replace: bool, yes: bool) -> None:
@@ -164,7 +164,7 @@ def add(line: tuple[str, ...], grants: str | None, own: bool, coord_id: str | No
     config = load_config(os.environ)
     require_operator(config.paths)
     if coord_id and not is_name(coord_id):
-        raise click.UsageError(f"invalid lead id {coord_id!r} for --coord-id ({NAME_RULE})")
+        raise click.UsageError(f"invalid contact id {coord_id!r} for --coord-id ({NAME_RULE})")
     added = read_host_line(" ".join(line))
     click.echo(f"host {added.host}, key generation {added.gen}:")
     _show_key(added.key)
@@ -245,7 +245,7 @@ def export() -> None:
     epilog="\b\nExamples:\n  fleettrio host import fleet.cbor\n  fleettrio host import --coordinator leads.cbor",
 )
 @click.argument("file", type=click.File("rb"))
-@click.option("--coordinator", is_flag=True, help="Import the coordinator's fleet file, which connects leads.")
+@click.option("--coordinator", is_flag=True, help="Import the coordinator's fleet file, which connects contacts.")
 @click.option("--yes", is_flag=True, help="Skip the prompt; you have already compared the owner's fingerprint phrase.")
 def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
     """Install a signed fleet file.
@@ -350,7 +350,7 @@ def forget(host_id: str) -> None:
 
     This does not change whether HOST is trusted. It reappears when it is next online.
 
-    Also forgets that HOST, or a lead's host of that name, could decrypt. If it was rolled back to a release without
+    Also forgets that HOST, or a contact's host of that name, could decrypt. If it was rolled back to a release without
     encryption, messages are then sent to it unencrypted instead of failing, unless `[host] encryption` is "required".
     """
     with connect() as client:

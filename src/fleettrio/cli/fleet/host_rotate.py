@@ -123,7 +123,7 @@ def _show(status: RotationStatus) -> None:
     if status.coordinator_request:
         echo(f"waiting for the coordinator's owner to {change}. Run this on that owner's host:")
         click.echo(f"  fleettrio host rotate --accept {status.coordinator_request}")
-        echo("then run `fleettrio host import --coordinator FILE` on the other leads' hosts, and last on this one")
+        echo("then run `fleettrio host import --coordinator FILE` on the other contacts' hosts, and last on this one")
     if status.waiting_for:
         echo(f"waiting for these hosts to report generation {status.next_generation}: {' '.join(status.waiting_for)}")
         echo(

@@ -120,7 +120,7 @@ _INPUT_WAIT_S = 3.0
     metavar="KEY",
     help="Deliver only to the recipient that wins this claim (see `fleettrio claim`).",
 )
-@click.option("--coord", default="", metavar="COORDID", help="Send to another fleet's lead through the coordinator.")
+@click.option("--coord", default="", metavar="COORDID", help="Send to another fleet's contact through the coordinator.")
 @key_option
 @click.option(
     "--retry", default="", metavar="ID", help="Resend a failed message. Needs the body only if it was not kept."
@@ -132,7 +132,9 @@ _INPUT_WAIT_S = 3.0
 )
 @click.option("--literal", is_flag=True, help="With --each: send every non-empty line as it is.")
 @click.option("--rerun-failed", is_flag=True, help="Send again what failed or expired under the same key.")
-@click.option("--lines", is_flag=True, help="Send a message for each JSON line on standard input.")
+@click.option(
+    "--lines", is_flag=True, help='Send a message for each line of standard input, such as {"to": "w1", "text": "hi"}.'
+)
 @json_option
 def send(
     arguments: tuple[str, ...],
@@ -156,7 +158,7 @@ def send(
     The last argument is the body; `-`, or no body, reads it from standard input. Without --wait, read the reply later
     with `fleettrio wait ID`. Ctrl-C stops waiting, but cancels nothing. A DURATION is seconds, or 30s, 30m, 2h, 1d.
 
-    For tasks that change code, use `fleettrio run`. The formats of batches are in docs/reference/messaging.md#batches.
+    For tasks that change code, use `fleettrio run`.
     """
     has_files = check_attach_options(attach, attach_git, base, arguments[1:])
     if has_files and (lines or coord or retry):

@@ -32,6 +32,7 @@ __all__ = ("LineResult", "bad_line", "check_file", "parse_line", "send_lines")
 
 _EXAMPLE = '{"to": "worker@beta", "text": "please review"}'
 _OPTIONAL = frozenset(Send.__struct_fields__) - {"to", "body"}
+_HINT = f"expected a line such as {_EXAMPLE}, with any of these keys: {', '.join(sorted(_OPTIONAL - {'files'}))}"
 
 
 class LineResult(msgspec.Struct, omit_defaults=True):
@@ -137,7 +138,7 @@ def bad_line(problem: ValueError | CallFailed, *, is_text: bool = False) -> Sent
     """Return the result of a line that was refused here."""
     if isinstance(problem, CallFailed):
         return not_sent(problem, problem.reason)
-    hint = "" if is_text else f"expected a line such as {_EXAMPLE}; see docs/reference/messaging.md#batches"
+    hint = "" if is_text else _HINT
     return Sent(error=NotSent("bad-line", str(problem), hint, USAGE))
 
 

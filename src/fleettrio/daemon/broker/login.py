@@ -52,7 +52,7 @@ _TLS_FIXES = (
         (
             "reissue the certificates with the extensions that strict verification requires (Python 3.13 and newer):"
             " critical basicConstraints and keyUsage for the CA, and authorityKeyIdentifier for the broker;"
-            " docs/how-to/broker.md has the commands"
+            " `openssl x509 -req -extfile FILE` adds them"
         ),
     ),
 )

@@ -1,6 +1,6 @@
 """A broker session's view of the executor.
 
-A realm is one broker's trust domain: either this host's fleet, or the coordinator that the leads of several fleets
+A realm is one broker's trust domain: either this host's fleet, or the coordinator that the contacts of several fleets
 share. Sessions, their supervisor and their tasks use the same code for both. Events from the coordinator's session
 reach the core wrapped in `FromCoordinator`, and the core wraps actions for that session in `AtCoordinator`.
 """
@@ -115,7 +115,7 @@ class CoordinatorRealm(Requester):
         return self.gateway.leads.local_gid(gid)
 
     def readiness_events(self, gids: Iterable[Gid]) -> list[Event]:
-        """Return no events: the lead's delivery task checks readiness for coordination messages."""
+        """Return no events: the contact's delivery task checks readiness for coordination messages."""
         return []
 
     async def handle(self, *events: Event) -> None:

@@ -184,7 +184,9 @@ def _copy(
     owner = read_setting(source, BACKUP_SETTING)
     ids = recorded_ids(source)
     if owner not in (None, host) and not (ids and ids.fleet == solo):
-        hint = f"restore it on {owner}, or copy that host's keys and settings here first (docs/how-to/backup.md)"
+        hint = (
+            f"restore it on {owner}, or first copy that host's keys and settings, which `fleettrio config path` lists"
+        )
         raise StoreError(f"{path} is a backup of host {owner}, but this is {host}", reason="other-host", hint=hint)
     source.execute("VACUUM INTO ?", (str(draft.absolute()),))
     with contextlib.closing(sqlite3.connect(draft, isolation_level=None)) as copy:

@@ -108,7 +108,7 @@ def install_packages(
             if folder.is_dir() and any(folder.iterdir()):
                 return
             with _scratch(folder) as scratch:
-                install_wheels(scratch / "tool", [RATTLER], what="the installer py-rattler (26 MiB)", reporter=reporter)
+                install_wheels(scratch / "tool", [RATTLER], what="the installer py-rattler (18 MiB)", reporter=reporter)
                 _run_rattler(scratch, specs, target, final_prefix or str(folder), what, reporter)
                 finish(scratch / "prefix")
                 (scratch / "prefix").rename(folder)

@@ -355,7 +355,7 @@ def _describe_sender(facts: FrameInfo) -> str:
 def _footer(facts: FrameInfo, short: str) -> str:
     interface, whom = facts.interface, ""
     if facts.kind == "COORD":
-        lead, whom = one_line(facts.sender, NAME_LIMIT).removeprefix("lead."), " that lead"
+        lead, whom = one_line(facts.sender, NAME_LIMIT).removeprefix("lead."), " that contact"
         how = interface.phrase(f'fleet_send(coord="{lead}", text=...)', f"send --coord {lead} 'your answer'")
     elif facts.kind == "ASK":
         how = interface.phrase(f'fleet_answer(id="{short}", text=...)', f"answer {short} 'your answer'")

@@ -261,12 +261,13 @@ def test_lines_rejects_other_arguments(cli: Cli, daemon: FakeDaemon, extra: tupl
     assert daemon.params_of("send_many") == []
 
 
-def test_reference_lists_every_key_and_errors_refer_to_it(cli: Cli, daemon: FakeDaemon) -> None:
+def test_the_reference_and_the_hint_list_every_key(cli: Cli, daemon: FakeDaemon) -> None:
     page = (Path(__file__).parents[4] / "docs/reference/messaging.md").read_text("utf-8")
     words = set(re.findall(r"`(\w+)`", page.partition("\n## Batches")[2].partition("\n#")[0]))
-    assert {field.name for field in msgspec.structs.fields(schema.Send)} - {"files"} <= words
+    keys = {field.name for field in msgspec.structs.fields(schema.Send)} - {"files"}
+    assert keys <= words
     [bad] = parse_results(cli("send", "--lines", stdin=b'{"to": "a", "text": "x", "colour": "red"}').text)
-    assert "reference/messaging.md#batches" in bad["error"]["hint"]
+    assert keys - {"body"} <= set(re.findall(r"\w+", bad["error"]["hint"]))
 
 
 def test_rest_of_an_overlong_line_is_discarded_without_copying() -> None:

@@ -50,7 +50,7 @@ SAFE_FIX = "fix the cause that `fleettrio logs` shows, then run: fleettrio docto
 RESTART = "fleettrio config check, then fleettrio restart (agents keep running, messages stay queued)"
 SCREEN_FIX = (
     "close any menu in its pane; if the client was updated, submit one prompt there so that fleettrio can use the "
-    "client's own channel, and update fleettrio (docs/how-to/start-agents.md)"
+    "client's own channel, and update fleettrio"
 )
 CLONE_FIX = "stop the cloned host or give it its own host id, then run here: fleettrio doctor --fix clone"
 
@@ -82,7 +82,7 @@ def broker_status(link: BrokerLink, *, is_kept_off: bool = False, is_declaring: 
 def reporter_permission_error(gateway: Gateway, coordinator: bool) -> tuple[str, str]:
     """Return the error text for a login without reporter permissions, and the command that shows how to grant them."""
     option = f" --coordinator {gateway.leads.coord_id}" if coordinator else ""
-    text = f"this host's login may not read the dead letters of the {'leads' if coordinator else 'fleet'}"
+    text = f"this host's login may not read the dead letters of the {'contacts' if coordinator else 'fleet'}"
     return text, f"fleettrio broker permissions {gateway.settings.me.host}{option} --reporter"
 
 
@@ -122,7 +122,7 @@ class Diagnostics:
         leads = gateway.leads
         if leads.is_configured and not self._coordinator_problems() and not self._offline_fix:
             reporters = ", ".join(leads.reporters()) or "no host"
-            detail = f"this fleet's lead is {leads.coord_id}; dead letters are reported by {reporters}"
+            detail = f"this fleet's contact is {leads.coord_id}; dead letters are reported by {reporters}"
             checks.append(Check("coordinator", True, f"{broker_status(self._gateway.coordination.link)}; {detail}"))
         checks += [check for check in (*self._ssh_checks(), *self._route_checks()) if check.ok]
         checks += [check for check in self._connection_checks() if check.ok]
@@ -224,7 +224,7 @@ class Diagnostics:
     def link_fix(self) -> str:
         """Suggest a fix for an unusable broker connection. Return an empty string if it is up."""
         if self._gateway.link.is_standalone and not self._offline_fix:
-            fix = "configure a broker with `fleettrio init --broker URI`, or a bridge (docs/how-to/bridge.md)"
+            fix = "configure a broker with `fleettrio init --broker URI`, or a bridge with `fleettrio-bridge init`"
             return RESTART if self.out_of_date() else fix
         return self._offline_fix or next((check.fix for check in self._link_problems()), "")
 
@@ -265,7 +265,7 @@ class Diagnostics:
         return [problem] if problem else []
 
     def _coordinator_problems(self) -> list[Check]:
-        """Check the connection to the coordinator's broker, and the identity and mailbox of this fleet's lead."""
+        """Check the connection to the coordinator's broker, and the identity and mailbox of this fleet's contact."""
         leads, settings = self._gateway.leads, self._gateway.settings
         if settings.coordinator_error:
             fix = "fleettrio host import --coordinator FILE, then fleettrio restart"
@@ -447,5 +447,8 @@ def _sandbox(agents: list[Entity]) -> Check:
     names = ", ".join(sorted(agent.name for agent in agents)[:_MAX_NAMES_SHOWN]) + ", …" * (
         len(agents) > _MAX_NAMES_SHOWN
     )
-    detail = f"not sandboxed: {names}; they run as your user and could read this host's key (docs/how-to/team.md)"
+    detail = (
+        f"not sandboxed: {names}; they run as your user and could read this host's key "
+        "(to isolate an agent, spawn it from a profile that sets `sandbox`)"
+    )
     return Check("sandbox", ok=True, detail=detail)

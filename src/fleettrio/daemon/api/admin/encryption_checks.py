@@ -29,7 +29,7 @@ def encryption_checks(gateway: Gateway) -> list[Check]:
 
 
 def _peers(gateway: Gateway) -> Iterator[tuple[HostId, Encryption, bool]]:
-    """Yield each trusted host of the fleet and of the coordinator, its realm's record, and whether it is a lead's."""
+    """Yield each trusted host of the fleet and of the coordinator, its realm's record, and if it is a contact's."""
     fleet, leads = gateway.fleet, gateway.leads
     for host in sorted(fleet.hosts):
         if host != gateway.settings.me.host and fleet.trusts(host):

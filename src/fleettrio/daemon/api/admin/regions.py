@@ -32,7 +32,10 @@ T = TypeVar("T")
 _TIMEOUT_S = 10.0
 _OWN_RELAY = ("local", "unknown-host")
 """A relay that has just started or has failed does not know the caller. One in another region must, to respond."""
-_SET_UP = "a relay is a host with a [regions] section; see docs/how-to/regions.md"
+_SET_UP = (
+    "to make a host a relay, give it the report grant, set name in [regions], "
+    "add a [[regions.link]] for each neighbouring region, and run `fleettrio restart` there"
+)
 
 
 class RegionMethods:

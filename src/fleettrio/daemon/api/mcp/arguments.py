@@ -69,7 +69,7 @@ class SendArgs(_Args, kw_only=True):
     queue: Annotated[bool, Meta(description="if offline, send later")] = False
     key: Annotated[str, Meta(description="makes a retried call safe")] = ""
     rerun_failed: Annotated[bool, Meta(description="same key: resend what failed")] = False
-    coord: Annotated[str, Meta(description="instead of `to`: coordId of another fleet's lead")] = ""
+    coord: Annotated[str, Meta(description="instead of `to`: coordId of another fleet's contact")] = ""
     attach: Attach = []
     attach_git: AttachGit = False
     base: Base = ""

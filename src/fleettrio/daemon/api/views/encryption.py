@@ -49,7 +49,7 @@ def unencrypted_warning(row: SentRow, gateway: Gateway, members: Sequence[SentRo
 
 
 def old_release(host: HostId, gateway: Gateway, *, is_lead: bool = False) -> str:
-    """Say that `host` cannot decrypt, with the version that it announced. A lead's host announces none."""
+    """Say that `host` cannot decrypt, with the version that it announced. A contact's host announces none."""
     if is_lead:
         return f"{host}, the host of {gateway.leads.address(host)}, runs a release without encryption"
     peer = gateway.roster.peers.get(host)

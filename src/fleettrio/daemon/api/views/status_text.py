@@ -252,7 +252,7 @@ def _control_request(row: SentRow, _recipient: str) -> str:
 
 
 def _coordination(row: SentRow, recipient: str) -> str:
-    """Describe a message to another fleet's lead. Return an empty string if the general text applies.
+    """Describe a message to another fleet's contact. Return an empty string if the general text applies.
 
     That host is never queried. It sends receipts on its own, and resending the same bytes is harmless. No tool can
     resend under the same id, so the advice is always a command.

@@ -52,7 +52,7 @@ def is_from_foreign_operator(row: InboxRow, gateway: Gateway) -> bool:
 def operator_host_of(row: InboxRow, gateway: Gateway) -> HostId | None:
     """Return the host whose operator sent the message, in person or through a delegate, if any."""
     me = gateway.settings.me
-    if row.kind == Kind.COORD:  # a remote lead's host may share a name with ours
+    if row.kind == Kind.COORD:  # a remote contact's host may share a name with ours
         return None
     if row.from_host == me.host and (delegation := gateway.delegations.over(row.gid, row.sender)):
         return delegation.operator_host

@@ -89,7 +89,7 @@ class Inboxes:
         self._consumed.discard(queue)
 
     def name_of(self, gid: Gid) -> str:
-        """Return the name of a local entity's queue. In the coordinator's realm, that is the lead's mailbox."""
+        """Return the name of a local entity's queue. In the coordinator's realm, that is the contact's mailbox."""
         return self._mailboxes.get(gid) or inbox_name(self._host, gid)
 
     def put(self, owner: InboxQueue) -> None:
