@@ -1,4 +1,7 @@
-"""Run a program in a new session on fleettrio's own tmux server, in the foreground or background."""
+"""Run a program in a new session on fleettrio's own tmux server, in the foreground or background.
+
+A session on the user's server would inherit that server's environment, or need the agent's on a command line.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,7 @@ Invariants:
    it is never delivered or resent, but it does not count as damage.
 2. Once a message is being scrubbed, every later write of it is redacted before it reaches the disk.
 3. SQLite leaves old versions of rows in unused space and in the WAL, so scrubbing ends by rewriting the whole file.
+   `secure_delete` would instead slow down every commit, and miss what was freed before.
 """
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
