@@ -197,7 +197,7 @@ class Mailbox:
             return []
         self._synced_rev = self._roster.rev
         lead = self._leads.lead()
-        wanted = lead.gid if lead is not None and not self._ledger.is_full(lead.gid) else None
+        wanted = lead.gid if lead is not None and not self._ledger.is_paused(lead.gid) else None
         if wanted == self._consumed:
             return []
         before, self._consumed, self.state = self._consumed, wanted, ""

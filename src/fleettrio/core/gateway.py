@@ -395,7 +395,7 @@ class Gateway:
         self.outbox.session_opened(WallMs(event.broker_created_at))
         self.components.backlog.session_opened()
         self.inbox_state.clear()
-        inboxes = [OpenInbox(queue_owner(e)) for e in self.roster.entities.values() if not self.ledger.is_full(e.gid)]
+        inboxes = [OpenInbox(queue_owner(e)) for e in self.roster.entities.values() if not self.ledger.is_paused(e.gid)]
         inboxes.append(OpenInbox(InboxQueue(self.settings.me.gid)))  # for chunks, which a full inbox must not block
         self.undeclared_inboxes = {inbox.owner.gid for inbox in inboxes}
         presence = [*self.components.presence.session_opened(now), *self.components.peer_tracker.session_opened(now)]

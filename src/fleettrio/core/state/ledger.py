@@ -210,7 +210,11 @@ class Ledger:
 
     def is_full(self, gid: Gid) -> bool:
         """Return whether an inbox has reached its limit and has not yet drained below 80% of it."""
-        return gid in self._full or self._is_at_cap(self.queue(gid))
+        return self.is_paused(gid) or self._is_at_cap(self.queue(gid))
+
+    def is_paused(self, gid: Gid) -> bool:
+        """Return whether `check_full` has paused an inbox, and so will resume it. A question fills one without that."""
+        return gid in self._full
 
     # --- state transitions
 

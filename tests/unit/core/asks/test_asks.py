@@ -190,6 +190,17 @@ def test_question_to_unannounced_full_inbox_fails_at_recipient() -> None:
     assert (beta.sent_state(question), beta.sent(question).detail) == ("failed(no-waiter)", "backlog")
 
 
+def test_inbox_that_a_question_has_filled_is_consumed_after_a_reconnection() -> None:
+    world, alpha, beta = pair(limits=InboxLimits(messages=1))
+    time_out_poll(alpha, "lead", start_listening(alpha), "ear")
+    send_question(beta)
+    world.settle()
+    assert alpha.gateway.ledger.is_full(alpha.gid("lead"))
+    alpha.run(ev.SessionClosed(1, "reset"))
+    opened = [action.owner.gid for action in alpha.open() if isinstance(action, do.OpenInbox)]
+    assert alpha.gid("lead") in opened
+
+
 def test_first_answer_wins_and_second_is_too_late() -> None:
     world, alpha, beta = pair()
     call, question = open_question(world, alpha, beta)
