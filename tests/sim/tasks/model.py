@@ -394,7 +394,8 @@ class Model(Agent):
     def _may_hold(self, message, task):
         """Return whether a request may keep a task open. One that was being written may have joined its turn.
 
-        The daemon also counts a request of a turn whose first hook it has missed (P9).
+        The daemon also counts a request of a turn whose first hook it has missed, or that a `now` task began on a
+        screen, where it looks like the previous turn (P9).
         """
         request = self.requests.get(message.msg_id)
         if task in self.tasks_around(message.msg_id) or (request and task in request.turn.tasks):
@@ -402,4 +403,5 @@ class Model(Agent):
         turns = [turn for turn in self.turns if turn.began_at <= message.sent_at]
         if not turns or task.at > message.sent_at:
             return False
-        return self.client.lost_report(turns[-1].began_at, turns[-1].began_at)
+        is_unseen = self.style == SCREEN and any(one.row.when == "now" for one in turns[-1].tasks)
+        return is_unseen or self.client.lost_report(turns[-1].began_at, turns[-1].began_at)
