@@ -70,7 +70,7 @@ def test_an_editor_does_not_change_the_tasks(encoding, end):
         ("Tasks:\n  • A\n  •\u00a0B\n\t- b", ["A", "B"]),
         ("Front:\n- A\nBack:\n- B\n- \n- [ ]", ["A", "B"]),
         ("[ ] A\n[X] B\n-[x] C\n- ~~D~~\n- ✅ E\n- [x](url) F", ["A", "[x](url) F"]),
-        ("- Clean up, but do not\ndelete the scripts.\n```\n- x\n```\n- B", ["Clean up, but do not", "B"]),
+        ("- Clean up, but do not\ndelete it.\n```\n- x\n```\n- B", ["Clean up, but do not delete it.", "B"]),
         ("---\ntags:\n  - night\n---\n- A", ["A"]),
         ('[{"number": 1, "title": "A", "body": null},\n {"title": "B", "body": "- b"}]', ["A", "B"]),
         ('{"text": "A\\nmore"}\n\n{\n"text": "B"\n}', ["A", "B"]),
@@ -140,6 +140,26 @@ def test_equal_items_are_separate_tasks():
     both = keys("- A\n- A")
     assert len(set(both)) == 2
     assert keys("- [x] A\n- A") == both[1:]
+
+
+FULL = "Add a function that formats a rate with its unit, just as other"
+
+
+@pytest.mark.parametrize(
+    ("rest", "title"),
+    [
+        (f"{FULL}\n  functions do. It takes a number.", f"{FULL} functions do."),
+        ("Format rates like the\n  Python docs\n  After: 1", "Format rates like the Python docs"),
+        (f"{FULL}.\n  see the docs", f"{FULL}."),
+        (f"{FULL}\n  It takes a number.", FULL),
+        (f"{FULL}\n  - with a test", FULL),
+        (f"{FULL}\n  files: a.py", FULL),
+        (f"{FULL}\n\n  and so on", FULL),
+        ("Fix the parser\n  see the log", "Fix the parser"),
+    ],
+)
+def test_a_wrapped_title_is_whole(rest, title):
+    assert read(f"- A\n- {rest}").tasks[1].title == title
 
 
 def test_a_long_title_is_marked_and_survives_a_preview():

@@ -37,11 +37,14 @@ __all__ = (
     "read_layout",
     "read_line",
     "read_list",
+    "whole_title",
 )
 
 _LIST_FORM = 'start each task with "- ", as in "- Fix the parser.", and indent its other lines'
 JSON_FORM = 'give each task as {"text": "..."}, or as {"title": "...", "body": "..."}'
 _MAX_TITLE = 200
+_MAX_TITLE_LINES = 8
+_MIN_WRAP_COLUMN = 60
 _MAX_LINES = 250_000
 _BOX = r"(?:\[\s?[xX✓✔-]?\s?\](?![(\[])|[☐☑☒✅]\ufe0f?)"
 _ITEM = re.compile(rf" *(?:(?:[-*+•◦▪–—]|\(?\d{{1,9}}[.)])(?:\s+|$|(?={_BOX}))|(?={_BOX}))({_BOX})?\s*")
@@ -53,6 +56,9 @@ _FENCE = re.compile(r"`{3,}(?=[^`]*$)|~{3,}")
 _FRONT_MATTER = re.compile(r"\A---\n[a-z_-]+:.*\n(?:(?:[\w-]+:| ).*\n)*---\n")
 _SENTENCE_END = re.compile(r"[.!?。！？][\"'”’)`*]*$")
 _OPEN_END = re.compile(r"(?:[,\\，、]| (?:an|and|but|not|never|don['’]t|of|or|the|to|with|without|unless|except))$")
+_NEXT_SENTENCE = re.compile(r"(?<=\w\w[.!?]) (?=[A-Z])")
+_NEW_BLOCK = re.compile(rf"$|{_ITEM.pattern}|{_FENCE.pattern}|[#>|]|[*_]*(?:\w+ ){{0,2}}\w+[*_]*:[*_]*(?: |$)")
+"""The start of a line that cannot continue a sentence, such as `After: 1`."""
 _VERB = re.compile(
     r"(?:Add|Build|Bump|Change|Check|Clean|Convert|Create|Delete|Document|Drop|Explain|Find|Fix|Implement|Improve"
     r"|Investigate|List|Make|Merge|Move|Read|Refactor|Remove|Rename|Replace|Review|Rewrite|Run|Split|Summari[sz]e|Test"
@@ -190,8 +196,22 @@ def check_limits(item: Item, earlier: int, *, max_tasks: int = MAX_TASKS, max_te
 
 
 def as_title(text: str) -> str:
-    """Return the first line of `text`, at a length that suits a table."""
-    return shorten(" ".join(text.partition("\n")[0].split()), _MAX_TITLE)
+    """Return the title of `text`, at a length that suits a table."""
+    return shorten(whole_title(text), _MAX_TITLE)
+
+
+def whole_title(text: str) -> str:
+    """Return the first line of `text` and, if that was wrapped, the rest of its last sentence."""
+    above, *lines = (" ".join(line.split()) for line in text.split("\n", _MAX_TITLE_LINES)[:_MAX_TITLE_LINES])
+    parts = [above]
+    for line in lines:
+        is_full = len(above) + len(line.partition(" ")[0]) >= _MIN_WRAP_COLUMN
+        is_wrapped = _OPEN_END.search(above) or (is_full and not line[:1].isupper())
+        if _SENTENCE_END.search(above) or above.endswith(":") or not is_wrapped or _NEW_BLOCK.match(line):
+            break
+        above = _NEXT_SENTENCE.split(line, 1)[0]
+        parts.append(above)
+    return " ".join(parts)
 
 
 def is_json(source: str) -> bool:
