@@ -1,6 +1,8 @@
-"""Start, review and change runs. Each method is for an operator, and runs on the host that it names.
+"""Start, review and change runs. Each method runs on the host that it names.
 
-Another host requires the `manage` grant. Every call is safe to repeat. Long texts in results are cut, with a mark.
+Another host requires the `manage` grant. The methods are for the operator, but an agent may use `run.list`, `run.show`,
+`run.task` and `run.diff` for the project that its working directory is in. Every call is safe to repeat. Long texts in
+results are cut, with a mark.
 """
 
 from __future__ import annotations
@@ -390,6 +392,8 @@ class RunTask(msgspec.Struct, kw_only=True):
     """The combined tasks that change those files."""
     usage: Usage | None = None
     """The sum over all its attempts; null if its clients have reported none."""
+    cause: str = ""
+    """If it has failed or breaks the check, the start of its agent's explanation or the last line of the output."""
 
 
 class RunView(msgspec.Struct, kw_only=True):
@@ -460,6 +464,8 @@ class TaskDetail(msgspec.Struct, kw_only=True):
     """The answer of its last settlement, even one that failed."""
     merge_changes: str = ""
     """If it is `settled` or has `resolved` a conflict, what the agent changed in the merge, as a patch."""
+    answers: list[str] = []
+    """All that was answered to `text`, and then to each follow-up. An entry is empty if there is no answer."""
 
 
 class TaskDiff(msgspec.Struct):

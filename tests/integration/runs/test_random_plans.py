@@ -214,6 +214,14 @@ class Checker:
         for task in self.tasks.values():
             self.check_state(task)
             self.check_combined(task, self.tree(summary.combined.commit))
+        span = f"{self.night.base}..{summary.combined.commit or self.night.base}"
+        logged = self.repo.git("log", "--first-parent", "--format=%(trailers:key=Fleettrio-Task,valueonly)", span)
+        passed = [
+            n
+            for n, task in self.tasks.items()
+            if (task.state, task.combined) in (("passed", "yes"), ("unchecked", "yes"))
+        ]
+        assert sorted(logged.split()) == sorted(f"{summary.name}/{n}" for n in passed), "not one commit for each task"
         rest = [n for n, task in self.tasks.items() if task.state != "no-change" and task.combined not in DONE]
         assert (summary.exit_code == 0) == (not rest), f"the exit code is {summary.exit_code}, and the rest is {rest}"
         objects = self.repo.git("rev-list", "--objects", self.night.base, *views.refs(self.store).values())

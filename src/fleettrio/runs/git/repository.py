@@ -27,11 +27,11 @@ from fleettrio.runs.git.worktree_files import delete, files_below
 from fleettrio.schema.runs import GitRules, RunRequest
 from fleettrio.wire.causal import is_tree_path
 
-__all__ = ("Repository",)
+__all__ = ("CUT", "Repository")
 
 _REF = re.compile(r"refs/(heads|tags|remotes)/[^\0- \x7f]+")
 _OBJECT_FILE = re.compile(r"[0-9a-f]{2}/[0-9a-f]+|pack/\w+-[0-9a-f]+\.(pack|idx)")
-_CUT = "\n[the rest of the diff was cut]\n"
+CUT = "\n[the rest of the diff was cut]\n"
 
 
 class Repository:
@@ -87,15 +87,19 @@ class Repository:
         self._git.copy("diff-tree", "-p", "-M", origin, commit, into=patch, limit=limit)
         data = patch.getvalue().decode(errors="replace").encode()
         if len(data) > limit:
-            data = data[: max(0, limit - len(_CUT))] + _CUT.encode()[:limit]
+            data = data[: max(0, limit - len(CUT))] + CUT.encode()[:limit]
         return data.decode(errors="ignore")
 
     def merge(self, ours: str, theirs: str, message: str) -> str | None:
         """Return a commit that has both, or None if they conflict."""
         if self._git.contains(ours, theirs):
             return ours
-        tree, _ = self._merge_trees(ours, theirs)
+        tree = self.merged_tree(ours, theirs)
         return self.objects.commit(tree, [ours, theirs], message) if tree else None
+
+    def merged_tree(self, ours: str, theirs: str) -> str:
+        """Return the tree of a merge, or "" if there is a conflict."""
+        return self._merge_trees(ours, theirs)[0]
 
     def conflicts(self, ours: str, theirs: str) -> list[str]:
         """Return the files that conflict in a merge."""

@@ -7,11 +7,12 @@ from collections import Counter
 
 import msgspec
 
-from fleettrio._util.answers import shorten
+from fleettrio._util.answers import MAX_BODY_BYTES, cut_answer, shorten
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import DATABASE, RunStore, is_disk_full
 from fleettrio.runs.model import states
+from fleettrio.runs.model.answers import answers_of
 from fleettrio.runs.model.records import SUCCEEDED, UNSTARTED, Run, Task
 from fleettrio.schema.runs import AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail
 
@@ -19,6 +20,9 @@ __all__ = ("UNREADABLE", "bounded", "combined_branch", "detail", "page", "refs",
 
 UNREADABLE = "unreadable"
 _LISTED_ANSWER = 8_000
+_MIN_ANSWER_BYTES = 100
+_TOO_LONG = "the rest does not fit in one response"
+_MAX_CAUSE = 300
 _MERGE_BYTES = 16_384
 _MAX_ITEMS = 100
 _MORE = "… and more"
@@ -154,10 +158,11 @@ def _worst_blocker(store: RunStore) -> int:
     return max(sorted(counts), key=counts.__getitem__, default=0)
 
 
-def detail(store: RunStore, n: int) -> TaskDetail:
+def detail(store: RunStore, n: int, room: int = MAX_BODY_BYTES) -> TaskDetail:
+    """Return a task. Its answers share what its other fields leave of `room` bytes."""
     task = store.task(n)
     has_merge = (task.is_settled or task.resolved) and task.commit and task.unresolved
-    return TaskDetail(
+    found = TaskDetail(
         task=_row(store.run(), task),
         text=task.text,
         follow_ups=[*task.follow_ups.values()],
@@ -168,6 +173,18 @@ def detail(store: RunStore, n: int) -> TaskDetail:
         settlement=shorten(task.settlement, _LISTED_ANSWER),
         merge_changes=Repository(store.folder).diff(task.unresolved, task.commit, _MERGE_BYTES) if has_merge else "",
     )
+    answers = [answer.encode() for answer in answers_of(task)]
+    share = max(_MIN_ANSWER_BYTES, (room - len(msgspec.msgpack.encode(found))) // len(answers) - 16)
+    for answer in answers:
+        found.answers.append((answer if len(answer) <= share else cut_answer(answer, share, _TOO_LONG)).decode())
+    return found
+
+
+def _cause(task: Task) -> str:
+    if task.state not in ("failed", "check-failed") and task.combined != "breaks-check":
+        return ""
+    explanation = task.attempt.detail if task.history and task.state == "failed" else ""
+    return shorten(explanation or task.output.rstrip().rpartition("\n")[2], _MAX_CAUSE)
 
 
 def _reason(run: Run, task: Task) -> str:
@@ -213,6 +230,7 @@ def _row(run: Run, task: Task) -> RunTask:
         conflicts=task.conflicts if task.combined == "conflict" else [],
         conflicts_with=task.conflicts_with if task.combined == "conflict" else [],
         usage=task.usage,
+        cause=_cause(task),
     )
 
 

@@ -99,6 +99,10 @@ class Attempt(AttemptView, kw_only=True):
     """Whether later steps could make a failing check pass."""
     journal_read: int = 0
     """How many bytes of its agent's journal have been stored."""
+    answers: list[str] = msgspec.field(default_factory=list)
+    """One for each turn that was answered."""
+    follow_up_count: int = 0
+    """The number of follow-ups that the task had when the attempt began."""
 
 
 class Result(msgspec.Struct, kw_only=True):
@@ -189,6 +193,11 @@ class Task(Result, kw_only=True):
     questions: list[str] = []
     usage: Usage | None = None
 
+    def __post_init__(self) -> None:
+        if self.answer and self.history and not any(each.answers for each in self.history):  # as stored by 0.5.0
+            self.attempt.answers = [self.answer]
+            self.attempt.follow_up_count = max(0, len(self.follow_ups) - (self.state in UNSTARTED))
+
     @property
     def attempt(self) -> Attempt:
         return self.history[-1]
@@ -229,6 +238,7 @@ class Task(Result, kw_only=True):
         for attempt in self.history:
             attempt.findings.lines = ""
             attempt.first_answer = None
+            attempt.answers = []
             attempt.prompt = ""
             attempt.opening = ""
             attempt.detail = ""

@@ -124,6 +124,7 @@ def enter(task: Task, step: Step) -> None:
 
 def begin(task: Task, attempt: Attempt) -> None:
     attempt.is_settlement = task.is_settling
+    attempt.follow_up_count = len(task.follow_ups)
     task.history.append(attempt)
     task.answer = None
     task.output = ""
@@ -273,7 +274,8 @@ def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool) -
         task.state = "cancelled" if task.is_cancelled else "queued"
     task.reason = (rule.reason or attempt.outcome) if task.state == "failed" else ""
     if not attempt.is_counted:  # a long outage must not fill the record
-        earlier = (each for each in task.history[:-1] if (each.agent, each.outcome) != (attempt.agent, attempt.outcome))
+        same = (attempt.agent, attempt.outcome)
+        earlier = (each for each in task.history[:-1] if each.answers or (each.agent, each.outcome) != same)
         task.history = [*earlier, attempt]
 
 

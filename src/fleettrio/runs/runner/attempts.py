@@ -249,6 +249,7 @@ class Slot:
             return self._conclude(task.n, states.unanswered(task.attempt, progress.failure, boot_id()), progress.detail)
         with self._store.editing(task.n) as stored:
             stored.answer = shorten(self.worktree.checkout.mask(progress.answer), MAX_TEXT)
+            stored.attempt.answers.append(stored.answer)
             return states.enter(stored, "snapshot")
 
     def _watch_disk(self, task: Task) -> str:

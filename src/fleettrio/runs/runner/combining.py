@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import bisect
-from collections.abc import Iterable
 
 from fleettrio.runs.git.command import GitError
 from fleettrio.runs.git.repository import Repository
@@ -11,17 +10,14 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import combined_branch
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import SUCCEEDED, Run
+from fleettrio.runs.runner.combined_history import Chain, CombinedHistory
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 from fleettrio.schema.runs import Combined
 
-__all__ = ("combine", "merge_in_order", "parts_of")
+__all__ = ("combine", "parts_of")
 
 _TASKS_PER_CULPRIT = 8
 """With more culprits than this, checking each merge in turn costs less than bisecting."""
-
-
-_Chain = list[tuple[Node, str]]
-"""The merged tasks, each with the commit after its merge."""
 
 
 class _Outdated(Exception):
@@ -33,15 +29,6 @@ def parts_of(graph: Graph) -> list[Node]:
     return [*filter(graph.can_combine, graph)]
 
 
-def merge_in_order(repository: Repository, tip: str, parts: Iterable[Node]) -> _Chain:
-    chain = []
-    for part in parts:
-        if merged := repository.merge(tip, part.commit, f"Merge task {part.n}: {part.title}"):
-            tip = merged
-            chain.append((part, tip))
-    return chain
-
-
 def combine(store: RunStore, repository: Repository, workspace: Workspace, *, is_last: bool) -> None:
     """Store the combined branch and each task's part in it, unless the results change meanwhile.
 
@@ -51,8 +38,9 @@ def combine(store: RunStore, repository: Repository, workspace: Workspace, *, is
         run = store.run()
         parts = parts_of(store.graph())
     checks = _Checks(store, repository, workspace, run, is_last=is_last)
+    history = CombinedHistory(store, repository, parts, workspace.checkout.mask)
     try:
-        chain, breaking = _search(repository, run, parts, checks)
+        chain, breaking = _search(history, run, parts, checks)
         verdict = checks.fresh(chain[-1][1]) if chain and run.options.check else None
     except _Outdated:
         return
@@ -148,13 +136,13 @@ class _Checks:
         return self._store.run().revision != self._run.revision
 
 
-def _search(repository: Repository, run: Run, parts: list[Node], checks: _Checks) -> tuple[_Chain, dict[int, str]]:
+def _search(history: CombinedHistory, run: Run, parts: list[Node], checks: _Checks) -> tuple[Chain, dict[int, str]]:
     """Return the merges, and the output for each task that breaks the check."""
 
     def fails(link: tuple[Node, str]) -> bool:
         return not checks.passes(link[1])
 
-    chain = merge_in_order(repository, run.base, parts)
+    chain = history.extend([], parts)
     breaking: dict[int, str] = {}
     good = 0
     while run.options.check and good < len(chain):
@@ -171,11 +159,10 @@ def _search(repository: Repository, run: Run, parts: list[Node], checks: _Checks
             checks.forget()
             return chain, breaking
         breaking[suspect.n] = verdict.output
-        tip = chain[good - 1][1] if good else run.base
-        chain[good:] = merge_in_order(repository, tip, parts[parts.index(suspect) + 1 :])
+        chain = history.extend(chain[:good], parts[parts.index(suspect) + 1 :])
     if chain and run.options.check and not checks.fresh(chain[-1][1]).is_pass:  # a stored pass no longer holds
         checks.forget()
-        return _search(repository, run, parts, checks)
+        return _search(history, run, parts, checks)
     return chain, breaking
 
 

@@ -13,7 +13,8 @@ from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.prompts import Briefing, Predecessor
 from fleettrio.runs.model.records import SUCCEEDED, Earlier, Result, Task
-from fleettrio.runs.runner.combining import merge_in_order, parts_of
+from fleettrio.runs.runner.combined_history import Chain
+from fleettrio.runs.runner.combining import parts_of
 
 __all__ = ("Start", "find_start")
 
@@ -64,7 +65,7 @@ def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
         predecessors = [] if task.is_settling else [*map(_predecessor, map(store.task, graph.furthest(task.after)))]
     has_successors = bool(graph.descendants(task.n))
     is_step = bool(task.after) or has_successors
-    chain = merge_in_order(repository, run.base, _others(repository, run.base, graph, task, is_step=is_step))
+    chain = _merge_in_order(repository, run.base, _others(repository, run.base, graph, task, is_step=is_step))
     contains = dict(task.contains) if task.start else {}
     for n, result in sources.items():
         contains |= {**result.contains, n: result.commit}
@@ -119,6 +120,15 @@ def _others(repository: Repository, base: str, graph: Graph, task: Task, *, is_s
     return [
         part for part in parts if own.intersection(changed_files(repository.objects.git, base, part.commit))
     ] or parts
+
+
+def _merge_in_order(repository: Repository, tip: str, parts: list[Node]) -> Chain:
+    chain = []
+    for part in parts:
+        if merged := repository.merge(tip, part.commit, f"Merge task {part.n}: {part.title}"):
+            tip = merged
+            chain.append((part, tip))
+    return chain
 
 
 def _joined(repository: Repository, tips: list[str], message: str) -> list[str]:

@@ -1,0 +1,31 @@
+"""Put a task's answers in order, for its review and for its commit on the combined branch."""
+
+from __future__ import annotations
+
+from fleettrio.runs.model.records import Task
+
+__all__ = ("answers_of", "commit_body")
+
+_LATER_TURN = "\n\nAfter the run asked for a correction:\n"
+_LATER_ATTEMPT = "\n\nIn another attempt:\n"
+
+
+def answers_of(task: Task) -> list[str]:
+    """Return all that was answered to the task's text, and then to each follow-up. An entry can be empty."""
+    return [*map(_LATER_ATTEMPT.join, _by_request(task))]
+
+
+def commit_body(task: Task) -> str:
+    """Return the follow-ups and the answers, without those of attempts that were discarded."""
+    requests = ["", *(f"Follow-up: {text}" for text in task.follow_ups.values())]
+    pairs = zip(requests, _by_request(task), strict=True)
+    return "\n\n".join(text.strip() for request, answers in pairs for text in (request, *answers[-1:]) if text.strip())
+
+
+def _by_request(task: Task) -> list[list[str]]:
+    """Return the answer of each attempt, for the task's text and for each follow-up."""
+    found: list[list[str]] = [[] for _ in range(len(task.follow_ups) + 1)]
+    for attempt in task.history:
+        if attempt.answers and not attempt.is_settlement:
+            found[attempt.follow_up_count].append(_LATER_TURN.join(dict.fromkeys(attempt.answers)))
+    return found
