@@ -13,7 +13,7 @@ from fleettrio.dashboard.downloads import unavailable_files
 from fleettrio.dashboard.managed import Call, locate
 from fleettrio.dashboard.messages import format_bodies, format_body, read_source
 from fleettrio.dashboard.resending import read_task, resend
-from fleettrio.dashboard.runs import read_diff
+from fleettrio.dashboard.runs import change_task, read_diff
 from fleettrio.errors import FAILED
 from fleettrio.schema.asks import Answer
 from fleettrio.schema.attention import Dismiss, Dismissed
@@ -157,6 +157,8 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "approve": _approve,
         "deny": lambda client, action: agents.decide(client, "deny", action.target, action.shown),
         "stop": lambda client, action: agents.stop(client, action.target),
+        "follow-up": lambda client, action: change_task(client, action.target, "again", action.text, action.key),
+        "drop": lambda client, action: change_task(client, action.target, "drop"),
     },
 }
 """The handler for each HTTP method and name below `/api/`."""

@@ -1,17 +1,19 @@
-"""The queries about runs. The page names a run as `ID@HOST`, and one of its tasks as `ID@HOST/N`."""
+"""Read and change runs. The page names a run as `ID@HOST`, and one of its tasks as `ID@HOST/N`."""
 
 from __future__ import annotations
 
 import re
+from typing import Literal
 
 from msgspec.structs import replace
 
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import USAGE
 from fleettrio.schema.attention import Attention, ShowAttention
-from fleettrio.schema.runs import MAX_TASKS, ListRuns, OneTask, Runs, RunView, ShowRun
+from fleettrio.schema.base import Done
+from fleettrio.schema.runs import MAX_TASKS, ChangeTask, ListRuns, OneTask, Runs, RunView, ShowRun
 
-__all__ = ("read_diff", "read_run", "read_runs")
+__all__ = ("change_task", "read_diff", "read_run", "read_runs")
 
 
 def read_runs(client: Client) -> dict[str, object]:
@@ -33,11 +35,8 @@ def read_runs(client: Client) -> dict[str, object]:
 
 
 def read_run(client: Client, reference: str) -> dict[str, object]:
-    """Return a run with all its tasks, or with the details of the one that `reference` names."""
+    """Return a run with all its tasks, and the details of the one that `reference` may name."""
     named = _parse(reference)
-    if named.n:
-        run = client.call("run.show", ShowRun(named.host, named.run, 0))
-        return {"run": run, "run_task": client.call("run.task", named)}
     view: RunView = client.call("run.show", ShowRun(named.host, named.run))
     for _ in range(MAX_TASKS):  # another host's pages might never end
         if not view.next:
@@ -45,11 +44,21 @@ def read_run(client: Client, reference: str) -> dict[str, object]:
         page: RunView = client.call("run.show", ShowRun(named.host, named.run, view.next))
         view.tasks += page.tasks
         view.next = page.next
-    return {"run": replace(view, tasks=[replace(task, answer=None) for task in view.tasks])}
+    view.tasks = [replace(task, answer=None) for task in view.tasks]
+    return {"run": view, "run_task": client.call("run.task", named) if named.n else None}
 
 
 def read_diff(client: Client, reference: str) -> object:
     return client.call("run.diff", _parse(reference))
+
+
+def change_task(
+    client: Client, reference: str, action: Literal["again", "drop"], text: str = "", key: str = ""
+) -> Done:
+    """Follow up on a task or drop it, and say what has happened. An older host does not say that itself."""
+    named = _parse(reference)
+    done: Done = client.call("run.change", ChangeTask(named.host, named.run, named.n, action, text, key))
+    return Done(done.detail or f"task {named.n} {'is dropped' if action == 'drop' else 'continues'}")
 
 
 def _parse(reference: str) -> OneTask:

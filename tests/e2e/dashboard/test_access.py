@@ -97,6 +97,9 @@ INVALID_REQUESTS = [
     ("POST", "/api/upload?total=many", b"x", (409, "usage")),
     ("POST", "/api/upload", iter([b"no length"]), (409, "usage")),
     ("POST", "/api/pause", b'{"target": ""}', (409, "usage")),
+    ("GET", "/api/drop?target=gone@alpha/1", None, (404, "no-such-method")),
+    ("POST", "/api/drop", b'{"target": "1"}', (409, "usage")),
+    ("POST", "/api/follow-up", b'{"target": "gone@alpha/1", "text": "more"}', (409, "no-such-run")),
     ("POST", "/api/mark-read", b'{"target": "nothing"}', (409, "not-queued")),
 ]
 

@@ -267,12 +267,12 @@ def test_stop_asks_first_and_counts_the_messages_that_are_lost(fleet, page):
     visit(page, f"{name}@beta")
     expect(card(page, "queue").locator("li")).to_have_count(2)
     button(page, "confirm-stop").click()
-    expect(page.locator("#confirm-stop ul")).to_have_attribute("data-queued", "2")
+    expect(page.locator("#confirm ul")).to_have_attribute("data-queued", "2")
     page.keyboard.press("Enter")  # the focus is on the button that keeps the agent
-    expect(page.locator("#confirm-stop")).to_be_hidden()
+    expect(page.locator("#confirm")).to_be_hidden()
     assert view(fleet["alpha"], queued[0].msg_id).state != "failed"
     button(page, "confirm-stop").click()
-    page.click("#confirm-stop [data-action=stop]")
+    page.click("#confirm [data-action=stop]")
     expect_toast(page, "done")
     expect(card(page, "gone")).to_be_visible()
     expect(card(page, "history").locator(".badge[data-value=failed]")).to_be_visible()
@@ -284,10 +284,10 @@ def test_stop_spares_an_agent_that_has_taken_over_the_name(fleet, page):
     attach(fleet["alpha"], name)
     visit(page, f"{name}@alpha")
     button(page, "confirm-stop").click()
-    expect(page.locator("#confirm-stop")).to_be_visible()
+    expect(page.locator("#confirm")).to_be_visible()
     fleet["alpha"].ok("stop", name)
     token = attach(fleet["alpha"], name)
-    page.click("#confirm-stop [data-action=stop]")
+    page.click("#confirm [data-action=stop]")
     expect(page.locator("#toast [data-outcome]:not([data-outcome=pending])")).to_be_visible()
     send(fleet["alpha"], name, "still there")
     assert [message.body for message in take(fleet["alpha"], token)] == [b"still there"]
@@ -310,7 +310,7 @@ def test_missing_grants_are_explained_and_the_page_follows_a_new_one(fleet, open
         expect(card(page, "queue").locator("[data-reason=count-only]")).to_contain_text("1")
         expect(card(page, "history").locator("[data-message]")).to_have_attribute("data-message", queued.msg_id)
         button(page, "confirm-stop").click()
-        page.click("#confirm-stop [data-action=stop]")
+        page.click("#confirm [data-action=stop]")
         expect_toast(page, "failed")
 
         fleet["alpha"].ok("host", "grant", "beta", "peek")

@@ -3,18 +3,27 @@
 import pytest
 from playwright.sync_api import expect
 
-from fleettrio.runs.model.records import Task
+from fleettrio.runs.model.records import Attempt, Task, now_ms
+from fleettrio.schema.runs import Usage
 from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.attention import manage
 from tests.support.e2e.teams import new_project
 from tests.support.stored_runs import stored_run
 
 MARKUP = "<img src=x onerror=window.owned=1> **bold** " + "w" * 120
+PROFILE = """
+[[profile]]
+name = "scripted"
+command = ["true"]
+runtime = "process"
+cwd = "/"
+runs = true
+"""
 
 
 @pytest.fixture(scope="module")
 def fleet(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
+    with Fleet(broker, "alpha", "beta", more=PROFILE) as fleet:
         manage(fleet, "alpha", "beta")
         yield fleet
 
@@ -47,6 +56,9 @@ def test_plan_shows_its_order_and_leads_to_the_cause_of_a_failure(fleet, open_pa
         task.is_settled = True
         task.settlement = MARKUP
         task.unresolved = task.origin
+        task.usage = Usage(1_200, 34, (MARKUP,))
+        task.follow_ups = {"a": "unanswered", "b": "second"}
+        task.history.append(Attempt(agent="", started_at=now_ms(), answers=["last"], follow_up_count=2))
     steps = {
         2: {"state": "check-failed", "is_left_failing": True, "combined": "yes"},
         3: {"state": "passed", "combined": "conflict", "conflicts": [MARKUP], "conflicts_with": [1], "after": [2]},
@@ -66,9 +78,13 @@ def test_plan_shows_its_order_and_leads_to_the_cause_of_a_failure(fleet, open_pa
     assert page.locator("#detail img").count() == 0
     page.click(".tasks [data-key='4'] a")
     expect(page.locator("dt:text('Blocked by') + dd a")).to_have_attribute("href", f"#/run/{store.folder.name}@alpha/5")
+    expect(page.locator(".changes button")).to_have_attribute("data-action", "confirm-drop")
     page.click("dt:text('Builds on') + dd a >> nth=0")
     for part in ("settlement", "merge"):
         expect(page.locator(f"[data-key={part}] pre")).to_contain_text(MARKUP)
+    exchange = page.locator(":is([data-key^=answer], [data-key^=follow-up]) pre")
+    expect(exchange).to_have_text([MARKUP, "unanswered", "second", "last"])
+    expect(page.locator("dt:text('Tokens') + dd")).to_contain_text("1,200")
     assert page.locator("#detail img").count() == 0
 
 
@@ -85,6 +101,21 @@ def test_list_has_the_runs_of_both_hosts_and_names_one_that_is_offline(fleet, pa
         expect(page.locator(".tasks tbody tr")).to_have_count(1)
     finally:
         fleet["beta"].up()
+
+
+def test_task_of_a_managed_host_is_followed_up_and_dropped(fleet, page, tmp_path):
+    store = stored_run(fleet["beta"].paths, new_project(tmp_path), fetched_at=now_ms())
+    page.evaluate("hash => location.hash = hash", f"#/run/{store.folder.name}@beta/1")
+    page.click("[data-action=open-follow-up]")
+    page.fill("#compose textarea", MARKUP)
+    with page.expect_request("**/api/follow-up") as sent:
+        page.dblclick("#compose [name=send]")
+    expect(page.locator("#toast .card")).to_have_attribute("data-outcome", "changed")
+    assert store.task(1).follow_ups == {sent.value.post_data_json["key"]: MARKUP}
+    page.click("[data-action=confirm-drop]")
+    page.click("#confirm [data-action=drop]")
+    expect(page.locator("[data-action=confirm-drop]")).to_be_hidden()
+    assert (store.task(1).dropped_by, store.run().fetched_at) == ("review", 0)
 
 
 def test_link_to_no_run_says_so(page):

@@ -1,4 +1,4 @@
-// The dialog for a new message, a reply, an answer or a resent task. A draft is kept until it has been sent.
+// The dialog for a new message, a reply, an answer, a resent task or a follow-up. A draft is kept until it has been sent.
 
 import { get, post, upload } from "./api.js";
 import { h, patch } from "./dom.js";
@@ -24,12 +24,15 @@ const edit = (changes) => Object.assign(draft, changes, { key: crypto.randomUUID
 /**
  * Open the draft for the request `method`. `re` is the message that it responds to or repeats, as `ID` or `ID@HOST`,
  * and is shown in full. `item` is the attention item of a task that is resent.
+ *
+ * For a follow-up, `re` is a run's task, `quoted` is shown in its place, and `onSent` gets the result.
  */
-export async function compose({ method = "send", to = "", re = "", item = "", title = "New message" }) {
-  const [original, task] = await Promise.all([re && get("body", re), method === "resend" && get("task", re)]);
-  const id = `${method} ${re.split("@")[0]} ${item}`;
+export async function compose({ method = "send", to = "", re = "", item = "", title = "New message", quoted, onSent = showConversation }) {
+  const readOriginal = () => (method === "follow-up" ? quoted && { text: quoted, files: [] } : re && get("body", re));
+  const [original, task] = await Promise.all([readOriginal(), method === "resend" && get("task", re)]);
+  const id = `${method} ${re.replace(/@[^/]*/, "")} ${item}`;
   if (!drafts.has(id)) drafts.set(id, { id, method, re, item, to: task ? recipientOf(task, item) : "", text: "", files: [], key: crypto.randomUUID() });
-  draft = Object.assign(drafts.get(id), { title, original, task });
+  draft = Object.assign(drafts.get(id), { title, original, task, onSent });
   if (to && to !== draft.to) edit({ to });
   show();
 }
@@ -38,7 +41,7 @@ function show() {
   const { method, re, original, task } = draft;
   fields.to.value = draft.to;
   fields.text.value = draft.text;
-  fields.to.disabled = part("to").hidden = ["reply", "answer"].includes(method);
+  fields.to.disabled = part("to").hidden = !["send", "resend"].includes(method);
   fields.text.disabled = part("text").hidden = method === "resend";
   fields.attach.hidden = !["send", "reply"].includes(method) || !isHere(re);
   part("title").textContent = draft.title;
@@ -71,12 +74,16 @@ async function send(sent) {
   const files = [];
   for (const file of chosen) files.push({ handle: (await upload(file, total)).handle, name: file.name });
   const result = await post(method, { target: re || to.trim(), to: to.trim(), text, key, shown: item, files: files.length ? files : undefined });
-  if (result.messages.every((message) => ["failed", "expired"].includes(message.state))) {
+  if (result.messages?.every((message) => ["failed", "expired"].includes(message.state))) {
     sent.key = crypto.randomUUID();
     throw { reason: result.messages[0].reason, message: result.messages[0].sentence };
   }
   drafts.delete(sent.id);
   if (draft === sent) dialog.close();
+  sent.onSent(result);
+}
+
+function showConversation(result) {
   if (!state.agent) location.hash = conversationUrl(result.trace_id);
 }
 
@@ -99,6 +106,7 @@ form.addEventListener("submit", (event) => {
         show();
       }
       patch(part("error"), problemText(problem));
+      fields.text.focus();
     })
     .finally(() => setSending(false));
 });

@@ -2,7 +2,8 @@
 
 import { h, lazy } from "./dom.js";
 import { load, state } from "./state.js";
-import { age, agentLink, badge, count, empty, name, problemText, runUrl, time } from "./widgets.js";
+import { changeButtons, UNFINISHED } from "./task_changes.js";
+import { age, agentLink, badge, count, empty, name, problemText, ranges, runUrl, taskList, time } from "./widgets.js";
 
 const LEFT_OUT = new Map([
   ["breaks-check", "left out: it breaks the combined check"],
@@ -14,7 +15,6 @@ const NOTES = new Map([
   ["flaky", "passed only when the check was repeated"],
   ["left-failing", "left the check failing"],
 ]);
-const UNFINISHED = ["queued", "working", "checking"];
 const WAITS = new Map([
   ["earlier-task", ""],
   ["settling", "settling: an agent merges it with other tasks"],
@@ -23,6 +23,7 @@ const LINE_KINDS = [["diff --git ", "file"], ["@@", "hunk"], ["+", "added"], ["-
 
 const heading = (...content) => h("div", { class: "heading" }, content);
 const code = (text) => h("code", {}, name(text));
+const command = (text) => h("code", { class: "command" }, text.split(" ").map((word, index) => [index && " ", name(word)]));
 const verbatim = (text) => text && h("pre", { dir: "ltr", tabindex: 0 }, text);
 const card = (key, title, content) => content && h("article", { class: "card", "data-key": key }, h("div", { class: "title" }, h("h3", {}, title)), content);
 const facts = (rows) => h("dl", {}, Object.entries(rows).map(([label, value]) => value && [h("dt", {}, label), h("dd", {}, value)]));
@@ -32,23 +33,29 @@ const shellWord = (text) => (/^[\p{L}\p{N}_/-]+$/u.test(text) ? text : `'${text.
 /** A finished run is green only if `fleettrio review` would succeed. */
 const runBadge = (run) => badge(run.state !== "finished" ? run.state : run.exit_code ? "ended" : "done", run.state);
 
-/** Consecutive numbers are joined, as in "1–3, 7". */
-function ranges(numbers) {
-  const all = new Set(numbers);
-  const isInner = (n) => all.has(n - 1) && all.has(n + 1);
-  return [...all].sort((a, b) => a - b).filter((n) => !isInner(n)).map((n, index) => (!index ? n : all.has(n - 1) && all.has(n - 2) ? `–${n}` : `, ${n}`)).join("");
-}
-
-const taskList = (numbers) => `task${numbers.length === 1 ? "" : "s"} ${ranges(numbers)}`;
 const taskLink = (n, ...label) => h("a", { href: `${runUrl(state.runId)}/${n}` }, label);
 const taskLinks = (numbers) => numbers.length && numbers.map((n, index) => [index && ", ", taskLink(n, `task ${n}`)]);
 const isFixedLater = (task) => task.notes.includes("left-failing") && task.combined === "yes";
 
 /** Only a task that needs a look is red, so that the cause of a failure stands out from its consequences. */
-const taskBadge = (task) => badge(task.state === "blocked" || isFixedLater(task) ? "neutral" : task.state, task.state);
+const taskBadge = (task) => badge(task.state === "blocked" || task.combined === "dropped" || isFixedLater(task) ? "neutral" : task.state, task.state);
 
 const diffSize = ({ files, insertions, deletions }) =>
   files > 0 && [`${count(files, "file")} `, h("span", { class: "added" }, `+${insertions}`), " ", h("span", { class: "removed" }, `−${deletions}`)];
+
+const tokens = ({ input_tokens: input, output_tokens: output, models }) =>
+  [`${input.toLocaleString("en")} in, ${output.toLocaleString("en")} out `, models.length > 0 && h("span", { class: "hint" }, name(models.join(", ")))];
+
+/** Advise a merge only if the branch that was last fetched is final. Every change to a run resets `fetched_at`. */
+function nextSteps({ name: runName, state: runState, fetched_at: fetchedAt, combined }) {
+  const review = `fleettrio review --name ${shellWord(runName)}`;
+  const hint = (text) => h("div", { class: "hint" }, text);
+  if (runState === "refused") return null;
+  if (runState !== "finished") return [command(`${review} --wait`), hint("Do not merge yet. This waits for the run to finish, and fetches its branches.")];
+  if (!fetchedAt) return [command(review), hint("Run this before you merge: the latest results have not been fetched.")];
+  const canMerge = combined.branch && combined.check !== "failed" && !state.run_error;
+  return [command(review), canMerge && command(`git merge ${shellWord(combined.branch)}`)];
+}
 
 function conflict({ conflicts: files, conflicts_with: others }) {
   const place = files.length ? ` in ${files.slice(0, 3).join(", ")}${files.length > 3 ? " and more" : ""}` : "";
@@ -104,7 +111,6 @@ function overview({ summary: run, options, agents, detail, tasks, warnings, look
   const cause = tasks.find((task) => task.n === lookFirst);
   const blocked = tasks.filter((task) => task.blocked_by.includes(lookFirst)).map((task) => task.n);
   const settled = tasks.filter((task) => (task.settled || task.resolved.length) && task.combined === "yes").map((task) => task.n);
-  const canMerge = run.state === "finished" && branch && check !== "failed";
   return [
     h("article", { class: "card", "data-key": "summary" },
       facts({
@@ -115,9 +121,9 @@ function overview({ summary: run, options, agents, detail, tasks, warnings, look
         Agents: agents.length && agents.map((one) => h("div", {}, agentLink(`${one.name}@${run.host}`, one.name), " ", one.state !== "ready" && [badge(one.state), " ", name(one.detail)])),
         "Set-up": options.setup && code(options.setup),
         Check: options.check ? code(options.check) : "none",
-        Combined: branch && [code(branch), " ", badge(check ?? "unchecked")],
+        Combined: branch && [code(branch), " ", run.state === "finished" ? badge(check ?? "unchecked") : badge("neutral", "not final")],
         Settled: settled.length && `${taskList(settled)}: worth a look, because an agent has resolved the conflicts`,
-        Next: run.state !== "refused" && [h("div", {}, code(`fleettrio review --name ${shellWord(run.name)}`)), canMerge && code(`git merge ${shellWord(branch)}`)],
+        Next: nextSteps(run),
       }),
       warnings.map((warning) => problemText({ message: `Warning: ${warning}` })),
       verbatim(detail)),
@@ -142,7 +148,17 @@ function diff({ n, commit }) {
 const attempt = (one) =>
   h("div", {}, time(one.started_at), " ", name(one.agent), ": ", name(one.outcome || "working"), one.is_settlement ? " (settlement)" : !one.is_counted && " (not counted)", h("div", { class: "hint" }, name(one.detail)));
 
-const taskDetails = ({ task, text, follow_ups: followUps, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges }) => [
+/** Answer N is that to follow-up N, or for 0 to the task. An older host has only the last answer. */
+function exchange({ task, follow_ups: followUps, answers }) {
+  const known = answers.some(Boolean) ? answers : [...followUps.map(() => ""), task.answer];
+  const ofFollowUp = (text, index) => [
+    card(`follow-up-${index + 1}`, `Follow-up ${index + 1}`, verbatim(text)),
+    card(`answer-${index + 1}`, `Answer to follow-up ${index + 1}`, verbatim(known[index + 1])),
+  ];
+  return [card("answer", "Answer", verbatim(known[0])), followUps.map(ofFollowUp)];
+}
+
+const taskDetails = ({ task, text, follow_ups, answers, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges }) => [
   h("article", { class: "card", "data-key": "summary" }, facts({
     State: [taskBadge(task), " ", h("span", { class: "remarks" }, name(remarks(task)))],
     "Builds on": taskLinks(task.after),
@@ -150,12 +166,13 @@ const taskDetails = ({ task, text, follow_ups: followUps, history, output, files
     "Conflicts with": taskLinks(task.conflicts_with),
     Branch: task.branch && [code(task.branch), task.commit && [" at ", code(task.commit.slice(0, 8))]],
     Changes: diffSize(task.changes),
+    Tokens: task.usage && tokens(task.usage),
     Attempts: history.length && history.map(attempt),
     Kept: task.kept.length && task.kept.map((ref) => h("div", {}, code(ref))),
-  })),
+    Next: !state.run.summary.fetched_at && nextSteps(state.run.summary),
+  }), changeButtons(task)),
   card("text", "Task", verbatim(text)),
-  card("follow-ups", "Follow-ups", followUps.length && followUps.map(verbatim)),
-  card("answer", "Answer", verbatim(task.answer)),
+  exchange({ task, follow_ups, answers }),
   card("conflicts", "Files that conflict", verbatim(task.conflicts.join("\n"))),
   card("settlement", "Answer of the settlement", verbatim(settlement)),
   card("resolved", "Files whose conflicts the agent resolved", verbatim(task.resolved.join("\n"))),

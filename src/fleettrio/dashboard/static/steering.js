@@ -2,7 +2,8 @@
 
 import { handlers, report } from "./actions.js";
 import { post } from "./api.js";
-import { h, patch } from "./dom.js";
+import { confirm } from "./confirmation.js";
+import { h } from "./dom.js";
 import { changed, state } from "./state.js";
 import { button, count, name, problemText, withCode } from "./widgets.js";
 
@@ -82,27 +83,20 @@ for (const action of ["approve", "deny"]) {
 handlers.set("acknowledge", () => (displayed.request.isReplacement = false));
 handlers.set("accept-incomplete", () => (displayed.request.acceptsIncomplete = true));
 
-const confirmation = document.body.appendChild(h("dialog", { id: "confirm-stop", "aria-labelledby": "confirm-stop-title" }));
-
 handlers.set("confirm-stop", (gid) => {
   const agent = state.agents.find((one) => one.gid === gid);
   if (!agent) return;
   const known = state.peek?.queued ?? (agent.host === state.daemon.host ? agent.waiting : null);
-  patch(confirmation,
-    h("h2", { id: "confirm-stop-title" }, "Stop ", name(agent.address), "?"),
+  const consequences = [
     h("p", {}, "This cannot be undone."),
     h("ul", { "data-queued": known },
       h("li", {}, "The agent leaves the fleet. If fleettrio started it, its process ends and its current turn is lost."),
       h("li", {}, "Its inbox is deleted", known === 0 ? "." : known ? `, with ${count(known, "queued message")}.` : ", with any queued messages."),
       h("li", {}, "A git worktree that was created for it is removed, unless it holds anything that exists only there.")),
-    h("div", { class: "actions" },
-      h("button", { type: "button", name: "keep", autofocus: true }, "Keep it"),
-      // The gid ensures that an agent that has taken over the name is not stopped instead.
-      h("button", { type: "button", class: "danger", "data-action": "stop", "data-target": `${gid}@${agent.host}` }, "Stop agent")));
-  confirmation.showModal();
+  ];
+  // The gid ensures that an agent that has taken over the name is not stopped instead.
+  confirm(["Stop ", name(agent.address), "?"], consequences, "Stop agent", "stop", `${gid}@${agent.host}`);
 });
-confirmation.addEventListener("click", (event) => event.target.closest("button") && confirmation.close());
-window.addEventListener("hashchange", () => confirmation.close());
 
 handlers.set("stop", async (target) => {
   report("pending", "Stopping the agent…");

@@ -37,6 +37,15 @@ export function messageBadge({ state: value, reason, msg_id: id, gid }) {
 
 export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 
+/** Consecutive numbers are joined, as in "1–3, 7". */
+export function ranges(numbers) {
+  const all = new Set(numbers);
+  const isInner = (n) => all.has(n - 1) && all.has(n + 1);
+  return [...all].sort((a, b) => a - b).filter((n) => !isInner(n)).map((n, index) => (!index ? n : all.has(n - 1) && all.has(n - 2) ? `–${n}` : `, ${n}`)).join("");
+}
+
+export const taskList = (numbers) => `task${numbers.length === 1 ? "" : "s"} ${ranges(numbers)}`;
+
 export function size(bytes) {
   const power = Math.min(3, Math.floor(Math.log2(bytes || 1) / 10));
   return `${(bytes / 1024 ** power).toLocaleString("en", { maximumFractionDigits: 1 })}\u00a0${["B", "KiB", "MiB", "GiB"][power]}`;
@@ -106,7 +115,7 @@ export const empty = (text) => h("p", { class: "empty" }, text);
 /** Set the commands that the daemon puts in backticks as code. */
 export const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
 
-const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 /** Say why an agent is unavailable, until when, and what to do. It follows the agent's name. */
 export function outageText({ reason, text, until }) {
