@@ -1,7 +1,7 @@
-"""fleettrio: the gateway daemon that carries messages between AI coding agents, on one host and between hosts.
+"""fleettrio turns a plan into a checked git branch, with AI coding agents on one host or many.
 
-`connect` and `connect_async` return a client for the local daemon. Every hook and command imports this module, so the
-client is loaded on first use.
+The agents communicate over a message bus, which programs can use too: `connect` and `connect_async` return a client for
+the local daemon. Every hook and command imports this module, so the client is loaded on first use.
 """
 
 __version__ = "0.6.0"

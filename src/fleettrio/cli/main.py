@@ -141,10 +141,16 @@ class _LazyGroup(Group):
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 80},
 )
 @click.option("--commands", is_flag=True, help="List every command with its summary, and exit.")
+@click.option("--skill", is_flag=True, help="Print the instructions for your own agent, and exit.")
 @click.version_option(__version__, prog_name="fleettrio", message="%(prog)s %(version)s")
 @click.pass_context
-def cli(ctx: click.Context, commands: bool) -> int | None:
-    """Send messages between AI coding agents, on one host or many."""
+def cli(ctx: click.Context, commands: bool, skill: bool) -> int | None:
+    """Hand a plan to AI coding agents, and merge one branch that passes your check."""
+    if skill:
+        from fleettrio.integrations.skill import SKILL
+
+        click.echo(SKILL.read_text("utf-8"), nl=False)
+        ctx.exit()
     if commands:
         cli.format_commands(ctx, formatter := ctx.make_formatter())
         click.echo(formatter.getvalue(), nl=False)

@@ -475,8 +475,22 @@ def test_harness_docs_list_every_file_that_setup_writes(harness: str) -> None:
         assert f"`{piece.path}`" in text
 
 
-@pytest.mark.parametrize("page", ["src/fleettrio/integrations/harnesses/claude/SKILL.md", "docs/how-to/script.md"])
+@pytest.mark.parametrize("page", ["src/fleettrio/integrations/SKILL.md", "docs/how-to/script.md"])
 def test_agent_instructions_mention_only_existing_tools(page: str) -> None:
     named = set(re.findall(r"\bfleet_\w+", (ROOT / page).read_text("utf-8")))
     assert named
     assert named <= {tool.name for tool in TOOLS}
+
+
+def test_skill_is_printed_as_setup_installs_it_and_its_plan_is_read_as_intended(user: User, cli: Cli, tmp_path) -> None:
+    user.ok("setup", "claude", "--yes")
+    skill = cli("--skill").text
+    assert skill == (user.folder / ".claude/skills/fleet/SKILL.md").read_text("utf-8")
+    (example,) = re.findall(r"(?s)```markdown\n(.*?)```", skill)
+    (plan := tmp_path / "export.md").write_text(example)
+    result = cli("run", str(plan), "--dry-run", "--json")
+    assert (result.code, result.err) == (0, "")
+    tasks = json.loads(result.text)["tasks"]
+    assert [task["after"] for task in tasks] == [[], [], [1, 2]]
+    assert [task["title"] for task in tasks] == re.findall(r"(?m)^- (.*)", example)
+    assert all(example.splitlines()[0] in task["text"] for task in tasks)

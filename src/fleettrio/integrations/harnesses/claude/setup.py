@@ -13,10 +13,10 @@ from fleettrio.integrations.edits.json_edit import EditError, Entry, read_json
 from fleettrio.integrations.edits.plans import Plan, home_of, hook_entries
 from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.programs import MCP_NAME, Style
+from fleettrio.integrations.skill import SKILL
 
 __all__ = ("conflicts", "plan")
 
-_SKILL = Path(__file__).with_name("SKILL.md")
 _TOOLS = f"mcp__{MCP_NAME}"
 
 
@@ -33,7 +33,7 @@ def plan(env: Mapping[str, str], style: Style) -> Plan:
                 (folder if config_dir else home_of(env)) / ".claude.json",
                 (Entry(("mcpServers", MCP_NAME), configuration.mcp_entry(style)),),
             ),
-            FileEdit(folder / "skills" / "fleet" / "SKILL.md", _SKILL.read_bytes(), b"fleettrio"),
+            FileEdit(folder / "skills" / "fleet" / "SKILL.md", SKILL.read_bytes(), b"fleettrio"),
         ),
         "Claude Code sessions pick up the changes the next time they start.",
     )

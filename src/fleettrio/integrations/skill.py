@@ -1,0 +1,9 @@
+"""The skill that teaches a user's own agent to prepare runs and to exchange messages."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+__all__ = ("SKILL",)
+
+SKILL = Path(__file__).with_name("SKILL.md")
