@@ -12,33 +12,31 @@ from fleettrio.integrations.harnesses import HARNESSES
 __all__ = ("FIRST_COMMANDS", "HELP_SECTIONS", "help_text", "print_help")
 
 FIRST_COMMANDS = {
+    "run": "Turn a plan or a list of tasks into checked branches",
+    "review": "Fetch a run's branches, and show what needs a decision",
+    "connect": "Add a machine that you can reach with ssh",
+    "dashboard": "Watch and control the fleet in a web browser",
+    "doctor": "Diagnose problems and suggest fixes",
     **{harness: f"Start {title} as an agent" for harness, title in list(HARNESSES.items())[:1]},
     "list": "List the agents and hosts in the fleet",
     "send": "Send a message to one or more agents",
-    "inbox": "List or read your queued messages",
-    "status": "Show the daemon's status, and what needs you",
     "peek": "Show an agent's current task, queue, output and open dialog",
-    "dashboard": "Watch and control the fleet in a web browser",
-    "connect": "Add a machine that you can reach with ssh",
-    "run": "Turn a plan or a list of tasks into checked branches",
-    "review": "Fetch a run's branches, and show what needs a look",
-    "stop": "Stop agents and delete their inboxes",
-    "doctor": "Diagnose problems and suggest fixes",
 }
 """The commands that a new user needs, in the order of use, each with the first sentence of its own help."""
 HELP_SECTIONS = {
+    "Runs": "run review",
     "Messaging": "send reply wait broadcast ask answer inbox show files history trace cancel erase",
-    "Agents": f"{' '.join(HARNESSES)} acp run review spawn fetch relaunch peek interrupt approve deny stop attach "
-    "detach claim release token mcp",
+    "Agents": f"{' '.join(HARNESSES)} acp spawn fetch relaunch peek interrupt approve deny stop attach detach "
+    "claim release token mcp",
     "Fleet": "list ping pause resume connect disconnect invite join init host broker regions dlq",
     "Operations": "up down restart service status dashboard doctor logs metrics backup restore config setup notify "
     "prune demo bench uninstall",
 }
 """Every command under its heading, in display order."""
 _EXAMPLES = """Examples:
-  fleettrio claude --name lead
   fleettrio connect box
-  fleettrio send worker@box 'please review' --wait"""
+  fleettrio run plan.md --on box --check 'make test'
+  fleettrio review"""
 
 
 def print_help() -> None:
@@ -55,7 +53,7 @@ def help_text() -> str:
         return textwrap.fill(text, width, initial_indent=label, subsequent_indent=" " * len(label))
 
     def section(heading: str, rows: dict[str, str]) -> str:
-        return "\n".join([f"{heading}:", *(fill(text, f"  {name:10}  ") for name, text in rows.items())])
+        return "\n".join([f"{heading}:", *(fill(text, f"  {name:10}  ") for name, text in rows.items() if text)])
 
     others = {
         heading: ", ".join(name for name in names.split() if name not in FIRST_COMMANDS)
@@ -64,12 +62,15 @@ def help_text() -> str:
     paragraphs = (
         "Usage: fleettrio [--version] [COMMAND] [ARGS]...",
         fill(
-            "Send messages between AI coding agents, on one host or many. "
-            "Run without a command for an overview of agents, messages and problems."
+            "Hand a plan to AI coding agents, here or over ssh, and merge one branch that passes your check. "
+            "Agents can also message each other. Run without a command for an overview."
         ),
         section("Start here", FIRST_COMMANDS),
         section("Other commands", others),
         _EXAMPLES,
-        fill("For details, run `fleettrio help COMMAND` or `fleettrio --commands`."),
+        fill(
+            "For details, run `fleettrio help COMMAND` or `fleettrio --commands`. "
+            "To have your agent write the plan, tell it to read `fleettrio --skill`."
+        ),
     )
     return "\n\n".join(paragraphs) + "\n"

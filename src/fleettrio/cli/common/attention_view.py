@@ -30,11 +30,12 @@ def fetch_attention(client: Link) -> Attention | None:
 
 
 def print_runs(attention: Attention) -> None:
-    """Print a line for each unfinished run that is not among the items."""
+    """Print each unfinished run that is not among the items, with the command that shows it."""
     listed = {item.id for item in attention.items}
     if runs := [run for run in attention.runs if run.id not in listed]:
         for run in runs:
             echo(f"{run.text} in {run.preview}", indent="  ")
+            print(f"{_INDENT}{run.command}")
         print()
 
 

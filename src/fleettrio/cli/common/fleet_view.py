@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import time
 
+from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.attention_view import fetch_attention, print_attention, print_runs
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import advise, echo, format_time, print_table
+from fleettrio.client.errors import DaemonMissing
 from fleettrio.limits import CLOCK_WARN_MS
 from fleettrio.states import is_worth_a_peek, outage_advice, outage_text, rest_advice, rest_text
 
@@ -38,11 +41,15 @@ __all__ = (
 
 
 _MUTUAL, _NOT_SEEN, _REVOKED = "mutual", "not seen yet", "revoked"
+_FIRST_STEP = (
+    "in a git repository, `fleettrio run FILE --check CMD` hands a plan to agents, and `fleettrio review` shows the "
+    "result; both start the daemon"
+)
 
 
 def show_fleet(connect: Callable[..., Link]) -> int:
     """Print the fleet overview. Return 0 even if there are problems; `status --check` tests for those."""
-    with connect(warns=False) as client:
+    with _connect_or_introduce(connect) as client:
         activity: ActivitySummary = client.call("beside", {})
         status = fetch_status(client)
         attention = fetch_attention(client)
@@ -64,6 +71,16 @@ def show_fleet(connect: Callable[..., Link]) -> int:
     print_agent_hints(fleet.agents, status, items)
     print_problems(status, items or [])
     return 0
+
+
+def _connect_or_introduce(connect: Callable[..., Link]) -> Link:
+    """Connect to the daemon. A new user has none yet, so the error also names the first commands."""
+    try:
+        return connect(warns=False)
+    except DaemonMissing as error:
+        if not os.environ.get(SOCKET_VARIABLE):
+            error.hint = f"{_FIRST_STEP}. For the daemon alone, {error.hint}"
+        raise
 
 
 def _print_absence(activity: ActivitySummary) -> None:
@@ -106,7 +123,7 @@ def print_header(status: Status) -> None:
 
 
 def _unencrypted_peers(fleet: Fleet) -> list[str]:
-    """Name the hosts and leads that get plaintext. Those that get nothing are among the daemon's problems."""
+    """Name the hosts and contacts that get plaintext. Those that get nothing are among the daemon's problems."""
     if fleet.requires_encryption:
         return []
     hosts = [host for host in fleet.hosts if host.encryption == "unsupported"]
@@ -118,9 +135,9 @@ def _unencrypted_peers(fleet: Fleet) -> list[str]:
 
 
 def format_lead(lead: LeadView) -> str:
-    """Describe this fleet's lead and its connection to the coordinator."""
+    """Describe this fleet's contact and its connection to the coordinator."""
     broker = lead.broker + (f" ({one_line(lead.detail, 120)})" if lead.detail else "")
-    return f"lead: {lead.lead} (id {lead.coord_id}) · coordinator broker: {broker}"
+    return f"contact: {lead.lead} (id {lead.coord_id}) · coordinator broker: {broker}"
 
 
 def format_broker(status: Status, *, with_cause: bool = True) -> str:

@@ -173,7 +173,7 @@ class _Steps:
             profiles = next(each.profiles for each in client.call("list", Empty()).hosts if each.host == name)
         first = "in a git repository," if profiles else f"install Claude Code on {name}; then, in a git repository,"
         profile = one_line(profiles[0], 32) if profiles else DEFAULT_HARNESSES[0]
-        echo(f"next: {first} hand over a list of tasks with `fleettrio run tasks.md --on {name}`,")
+        echo(f"next: {first} hand over a plan with `fleettrio run FILE --on {name} --check CMD`,")
         echo(f"or start one agent with `fleettrio spawn {profile}@{name} --from-here`")
 
 

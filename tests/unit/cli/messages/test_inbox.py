@@ -13,7 +13,9 @@ from rich.cells import cell_len
 
 from fleettrio import schema
 from fleettrio.cli.common.fleet_view import format_trust
+from fleettrio.daemon.api.attention.wording import worded
 from fleettrio.daemon.api.server.listener import CallError
+from fleettrio.schema.attention import Attention, AttentionItem
 from tests.support.cli.canned import HOSTILE, MSG, TRACE, fleet, host, journal, message, status, view
 from tests.support.cli.fake_daemon import Cli, CliResult, FakeDaemon
 
@@ -155,6 +157,12 @@ def test_overview_shows_hosts_agents_and_problems(cli: Cli, daemon: FakeDaemon) 
         assert expected in shown
     assert "problem: beta refuses our messages" in shown
     assert "next: on beta: fleettrio host import fleet.cbor" in shown
+
+
+def test_overview_names_the_command_that_shows_an_unfinished_run(cli: Cli, daemon: FakeDaemon) -> None:
+    run = worded(AttentionItem(id="1", kind="run", host="beta", target="plan", state="running"), "beta", "alpha")
+    daemon.answers |= {"status": status(), "attention": Attention([], [run])}
+    assert "fleettrio review --name plan@beta" in cli().text
 
 
 def test_trust_is_mutual_only_after_host_is_seen(cli: Cli, daemon: FakeDaemon, snapshot) -> None:

@@ -417,11 +417,13 @@ def test_commands_suggest_up_when_daemon_is_not_running(cli: Cli, snapshot) -> N
         ["show", "1234"],
         ["list"],
         ["status"],
-        [],
     ):
         result = cli(*args)
         assert result.code == 7
         snapshot("no_daemon", result.err)
+    overview = cli()
+    assert overview.code == 7
+    snapshot("no_daemon_overview", overview.err)
 
 
 def test_token_from_environment_is_sent_in_hello(cli: Cli, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> None:

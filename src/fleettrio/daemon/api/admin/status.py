@@ -381,11 +381,14 @@ class StatusMethods:
         if outdated := next((link for link in (self._links.views() if self._links else ()) if link.is_outdated), None):
             return upgrade_advice(outdated)
         if len(fleet.agents) < 2:
-            step = "fleettrio claude --name NAME starts an agent (or codex, opencode; others: fleettrio attach)"
+            step = (
+                "`fleettrio run FILE --check CMD` hands a plan to agents, and `fleettrio review` shows the result; "
+                "`fleettrio claude --name NAME` starts one agent (or codex, opencode, attach)"
+            )
             is_alone = len(fleet.hosts) == 1 and (
                 self._config.is_standalone or files_of(self._config.paths).folder.exists()
             )
-            return f"{step}; fleettrio connect DEST adds a machine that you can reach with ssh" if is_alone else step
+            return f"{step}; `fleettrio connect DEST` adds a machine over ssh" if is_alone else step
         return ""
 
 
