@@ -80,7 +80,7 @@ TOPOLOGY_FIX = "create the shared exchanges and queues as an administrator: `fle
 OPERATOR_COMMANDS = (
     "acp,approve,backup,broker rebuild,connect,dashboard,deny,detach,disconnect,dlq,doctor --fix,down,files --prune,"
     "host add,host forget,host grant,host import,host remove,host revoke,host rotate,init,invite,join,notify --test,"
-    "pause --all,peek,prune,regions reload,relaunch,restart,restore,resume,review,run,service install,"
+    "pause --all,peek,prune,regions reload,relaunch,restart,restore,resume,run,service install,"
     "service uninstall,setup,status --dismiss,status --since,token,uninstall,up --with-broker"
 )
 """The beginnings of the commands that only the operator can run, separated by commas."""

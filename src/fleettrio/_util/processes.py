@@ -40,6 +40,7 @@ __all__ = (
     "boot_id",
     "control_groups_of",
     "descendants_of",
+    "directory_of",
     "environment_of",
     "group_members",
     "has_network_socket",
@@ -122,6 +123,11 @@ def arguments_of(pid: int) -> list[str]:
     while arguments and not arguments[-1]:  # a changed process title is padded with NUL bytes
         arguments.pop()
     return arguments
+
+
+def directory_of(pid: int) -> str:
+    """Return a process's working directory, or an empty string if it cannot be read."""
+    return _ask_psutil(pid, lambda process: process.cwd(), "")
 
 
 def environment_of(pid: int) -> dict[str, str]:

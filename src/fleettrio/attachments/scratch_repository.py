@@ -199,11 +199,12 @@ class ScratchRepository:
         command = ("update-index", "--add", "--replace", "-z", "--stdin")
         self._run(options, command, git_environment(str(self.tree)), data="".join(f"{path}\0" for path in paths))
 
-    def write_patch(self, old: str, new: str, output: IO[bytes]) -> None:
-        """Write the diff of two trees, from git's objects alone."""
+    def write_patch(self, old: str, new: str, output: IO[bytes], *, binary: bool = True) -> None:
+        """Write the diff of two trees, from git's objects alone. Without `binary`, it is only for reading."""
         # Given an index, git reads an unchanged worktree file in place of its blob, although a filter made them differ.
         env = {"GIT_INDEX_FILE": str(self._scratch / "no-index")}
-        self.git("diff-tree", "-p", "--binary", "--full-index", "-M", old, new, env=env, output=output)
+        options = ("--binary", "--full-index") if binary else ()
+        self.git("diff-tree", "-p", *options, "-M", old, new, env=env, output=output)
 
     def _owns_objects(self, common: Path) -> bool:
         """Return whether the git directory belongs to the worktree, and holds all of its objects itself."""

@@ -157,9 +157,15 @@ def prune(yes: bool, as_json: bool) -> int:
     kept. Messages in a removed inbox are rejected, and their senders are notified.
 
     Also lists this host's runs, and removes those that could not start, or have finished and were fetched.
+
+    In a project, also removes the branches of the runs that your current branch has merged. A branch that has other
+    work stays.
     """
+    from fleettrio.cli.runs.prune import merged_branches  # not at start-up: `stop` does not need it
+
     with connect() as client:
         pruned: Pruned = client.call("prune", Prune(yes), 300.0)
+    pruned.orphans += merged_branches(remove=yes)
     if as_json:
         print_json(pruned)
     for orphan in pruned.orphans if not as_json else ():

@@ -117,7 +117,7 @@ class Orphan(msgspec.Struct):
     """A resource left behind by an agent that no longer exists."""
 
     kind: str
-    """`pane`, `worktree`, `project`, `inbox` or `run`."""
+    """`pane`, `worktree`, `project`, `inbox` or `run`. The command adds `branch`."""
     what: str
     """The resource's name or path."""
     detail: str

@@ -4,9 +4,11 @@ import msgspec
 import pytest
 
 from fleettrio.client.connection import CallFailed
+from fleettrio.daemon.api.runs.readers import READING
 from fleettrio.schema import METHODS
 from tests.support.e2e.calls import attach, call
 from tests.support.in_process import InProcessFleet
+from tests.support.repositories import Repo
 
 OPERATOR_ONLY = {
     *("accept_clock", "copy_ended", "leave_safe", "forget_host", "rotate", "reload", "regions_reload", "down"),
@@ -14,7 +16,7 @@ OPERATOR_ONLY = {
     *("dlq_list", "dlq_show", "dlq_retry", "dlq_drop", "peek", "approve", "deny", "resume"),
     *("reload_link", "keep", "relaunch.on", "places", "files.prune"),
     *("attention", "dismiss", "report", "requests", "on_host"),
-    *(method for method in METHODS if method.startswith("run.")),
+    *(method for method in METHODS if method.startswith("run.") and method not in READING),
 }
 OPERATOR_ONLY_PARAMETERS = (
     ("attach", {"take": True}),
@@ -60,7 +62,8 @@ def reason_of(host, method, token, params):
     return ""
 
 
-def test_an_agent_is_refused_exactly_the_operators_methods(host):
+def test_an_agent_is_refused_exactly_the_operators_methods(host, monkeypatch, tmp_path):
+    monkeypatch.chdir(Repo.new(tmp_path / "shop", a="1").folder)
     token = attach(host, "agent")
     examples = {method: example(msgspec.inspect.type_info(params)) for method, (params, _) in METHODS.items()}
     examples |= {"resume": {"target": NAME}, "stop": {"target": "missing"}}
@@ -70,5 +73,5 @@ def test_an_agent_is_refused_exactly_the_operators_methods(host):
 
     for method, params in OPERATOR_ONLY_PARAMETERS:
         assert reason_of(host, method, token, params) == "not-a-person", method
-    for method in OPERATOR_ONLY:
+    for method in (*OPERATOR_ONLY, *READING):
         assert reason_of(host, method, "unknown", examples[method]) in ("not-a-person", "no-identity"), method

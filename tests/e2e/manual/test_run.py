@@ -12,7 +12,7 @@ PAGE = (ROOT / "docs/how-to/run.md").read_text("utf-8")
 PROJECT = """
 git config --global user.name Ann; git config --global user.email ann@example.org
 git init -q shop; cd shop; echo old > test_printer.py; printf '.env\n.venv\n' > .gitignore; echo KEY=1 > .env
-git add .; git commit -qm first
+git add .; git commit -qm first; git init -q --bare ../forge.git; git remote add origin ../forge.git
 """
 UV = """
 [ "$1" = sync ] && exec mkdir -p .venv
@@ -56,9 +56,11 @@ def test_the_guide_ends_with_merged_work():
     with laptop_and_box("laptop", install, "SetEnv FLEETTRIO_CLIENTS_TOOLS_WAIT_S=0") as machines:
         laptop, box = machines.values()
         box.write(".local/bin/fleettrio", (laptop.bin / "fleettrio").read_text(), 0o700)  # saves an installation
+        laptop.install("gh", 'cat > "$HOME/body.md"')
         laptop.sh(PROJECT)
         laptop.env["START"] = "shop"
         run_page(PAGE, machines)
+        assert "printer.py" in (laptop.home / "body.md").read_text()
         merged = {path.name: path.read_text() for path in laptop.home.glob("shop/*.py")}
         assert merged == {"parser.py": "parser\ncache\n", "printer.py": "new\n", "test_printer.py": "old\n"} | {
             f"{name}.py": "format\n" for name in ("format", "writer", "command")
@@ -67,5 +69,5 @@ def test_the_guide_ends_with_merged_work():
 
 def test_the_readme_shows_the_commands_and_output_of_the_guide():
     block = re.search(r"(?s)```text\n(\$ fleettrio .*?)```", (ROOT / "README.md").read_text("utf-8"))[1]
-    lines = [line.removeprefix("$ ").partition("#")[0].strip() for line in block.splitlines()]
+    lines = [line.removeprefix("$ ").partition("#")[0].rstrip() for line in block.splitlines()]
     assert [line for line in lines if f"\n{line}" not in PAGE] == []

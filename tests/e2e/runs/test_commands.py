@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import signal
 
 import pytest
@@ -11,6 +12,7 @@ from fleettrio.schema.runs import MAX_TASKS, ExtraOptions, ListRuns, RunOptions
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach
 from tests.support.e2e.teams import new_project, team_fleet
+from tests.support.repositories import Repo
 from tests.support.runs import PROFILE, await_run, changed, review, run, shown
 
 
@@ -107,10 +109,31 @@ def test_titles_answers_and_output_stay_text_and_the_printed_command_merges(flee
     table, task = (fleet["laptop"].ok("review", *number, cwd=repo.folder).text for number in ((), ("1",)))
     assert (table + task).replace("\n", "").isprintable()
     assert max(len(line) + line.count("漢") for line in table.splitlines()) <= 80
+    assert "\ndiff --git a/a b/a\n" in task
+    assert "git merge evil" in fleet["laptop"].ok("review", "--markdown", cwd=repo.folder).text
     [command] = re.findall(r"(?m)^[\w ]+: git (merge .*)$", table + task)
     base = repo.head
     repo.git(*command.split())
     assert changed(repo, base, "HEAD") == ["a"]
+    fleet["laptop"].cli("prune", "--yes", cwd=repo.folder)
+    assert repo.git("branch", "--format=%(refname:short)").split() == ["main", "run"]
+
+
+def test_an_agent_reads_the_runs_of_its_own_project_and_changes_nothing(fleet, repo, tmp_path):
+    laptop = fleet["laptop"]
+    assert run(laptop, repo, ["DO: touch a"], "--on", "box").code == 0
+    await_run(fleet["box"], repo)
+    other = Repo.new(tmp_path / "other", b="1")
+    shutil.copy(repo.folder / ".git/fleettrio-runs.json", other.folder / ".git")
+    refs = repo.git("for-each-ref")
+    for caller in ({"token": attach(laptop, "reader")}, {"token": "", "env": {"CLAUDECODE": "1"}}):
+        done = laptop.cli("review", "1", cwd=repo.folder, **caller)
+        assert (done.code, "\ndiff --git a/a b/a\n" in done.text) == (0, True), done.err
+        for arguments, project in ((("1", "--drop"), repo), ((), other)):
+            refused = laptop.cli("review", *arguments, cwd=project.folder, **caller)
+            assert (refused.code, refused.text) == (FAILED, "")
+    view = shown(fleet["box"], repo)
+    assert (repo.git("for-each-ref"), view.summary.fetched_at, view.tasks[0].combined) == (refs, 0, "yes")
 
 
 def test_a_dropped_task_is_in_no_branch_that_review_offers(fleet, repo):

@@ -39,6 +39,8 @@ def conflict_of(task: RunTask) -> str:
 
 def remarks_of(task: RunTask) -> Iterator[str]:
     """Yield the table's short form of each thing that deserves a look."""
+    if "left-failing" in task.notes:
+        yield "left-failing" + ", fixed later" * (task.combined == "yes")
     if task.blocked_by:
         yield f"blocked by {ranges(task.blocked_by, 20)}"
     if task.combined and task.combined != "yes" and task.reason != "contains-dropped":

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import io
+import os
 import re
-import secrets
 import sys
+from collections.abc import Sequence
 
 import click
 
@@ -15,30 +17,47 @@ from fleettrio.attachments.projects.packs import opened
 from fleettrio.attachments.projects.pieces import is_transient, persist
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.cli.common.options import json_option, not_blank
-from fleettrio.cli.common.output import note, print_json, warn
+from fleettrio.cli.common.output import WIDTH, note, print_json, warn
+from fleettrio.cli.common.pager import is_interactive, page
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.common.transfer import progress_bar
+from fleettrio.cli.runs.changes import change_tasks
+from fleettrio.cli.runs.markdown import MAX_LENGTH, as_markdown
 from fleettrio.cli.runs.run_report import print_run
 from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.task_report import print_task
 from fleettrio.cli.runs.view import as_document, status_of
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED
-from fleettrio.runs.laptop.fetching import Review, fetch_run, read_run
-from fleettrio.schema.base import Done
-from fleettrio.schema.runs import ChangeTask, Combined, OneTask, RunSummary, RunTask, RunView, TaskDetail
+from fleettrio.runs.laptop.diffs import diff_of
+from fleettrio.runs.laptop.fetching import Review, fetch_run, read_run, read_without_fetching
+from fleettrio.runs.laptop.merged import is_on_own_branch
+from fleettrio.schema.runs import MAX_TASKS, Combined, OneTask, RunSummary, RunTask, RunView, TaskDetail
 
 __all__ = ("review", "show_review")
+
+
+def _numbers(_context: click.Context, _parameter: click.Parameter, words: tuple[str, ...]) -> list[int]:
+    """Read numbers and ranges, as `review` prints them."""
+    numbers: list[int] = []
+    for word in ",".join(words).split(",") if words else ():
+        found = re.fullmatch(r"([0-9]{1,7})(?:-([0-9]{1,7}))?", word)
+        span = range(int(found[1]), int(found[2] or found[1]) + 1) if found else range(0)
+        if not 0 < len(span) <= MAX_TASKS or 0 in span:
+            raise click.BadParameter(f"{word!r} is not a task's number, or a range such as 2-5")
+        numbers += span
+    return [*dict.fromkeys(numbers)]
 
 
 @click.command(
     epilog="\b\nExamples:\n"
     "  fleettrio review\n"
-    "  fleettrio review 3\n"
+    "  fleettrio review 3 5-7\n"
     "  fleettrio review 3 --again 'Keep the old name as an alias.' --wait\n"
-    "  fleettrio review 5 --drop --name tasks-2",
+    "  fleettrio review 4 5 --drop --name tasks-2\n"
+    "  fleettrio review --markdown > night.md",
 )
-@click.argument("task", type=click.IntRange(1, 1_000_000), required=False)
+@click.argument("tasks", nargs=-1, metavar="[TASK]...", callback=_numbers)
 @click.option(
     "--name", metavar="RUN", callback=not_blank, help="NAME or NAME@HOST (default: the project's newest run)."
 )
@@ -46,72 +65,117 @@ __all__ = ("review", "show_review")
     "--again",
     metavar="TEXT",
     callback=not_blank,
-    help="Continue TASK with this instruction, in a new task if finished steps build on it.",
+    help="Continue each TASK with this instruction, in a new task if finished steps build on it.",
 )
 @click.option(
-    "--drop", is_flag=True, help="Leave TASK and what builds on it out of the combined branch, and cancel them."
+    "--drop", is_flag=True, help="Leave each TASK and what builds on it out of the combined branch, and cancel them."
 )
 @click.option("--wait", is_flag=True, help="Show progress until the run has finished.")
+@click.option(
+    "--markdown", is_flag=True, help="Print each task's answers, notes, usage and files, as a pull request's body."
+)
 @json_option
-def review(task: int | None, name: str, again: str, drop: bool, wait: bool, as_json: bool) -> int:
-    """Fetch a run's branches, and show what needs a look.
+def review(tasks: list[int], name: str, again: str, drop: bool, wait: bool, markdown: bool, as_json: bool) -> int:
+    """Fetch a run's branches, and show what needs a decision.
 
     Each task's work becomes the branch run/NAME/N-TITLE, and run/NAME/all combines those that succeeded. Your files
-    and other branches do not change. With a task's number, it prints that task's text, answer, attempts, check output
-    and changed files, and what a settlement changed.
+    and other branches do not change. With numbers or ranges, it shows those tasks' answers, attempts, check output and
+    diffs, through git's pager.
 
     In a plan, AFTER names the steps that each one builds on. A failure blocks the steps that build on it, and they
     start once it has succeeded. A task is marked `settled` if an agent has resolved its conflict with others.
 
+    An agent may read the review of the project that it works in. It fetches nothing, and cannot use --again or --drop.
+
     Exits with 6 if the run is unfinished, with 0 if all work is fetched and every task is combined, dropped or changed
     nothing, and otherwise with 3.
     """
-    if again and drop:
-        raise click.UsageError("--again cannot be combined with --drop")
-    if (again or drop) and not task:
+    is_change = bool(again or drop)
+    if (again and drop) or (markdown and as_json):
+        raise click.UsageError(f"{'--again and --drop' if again and drop else '--markdown and --json'} conflict")
+    if is_change and not tasks:
         raise click.UsageError("--again and --drop need a task's number, as in `fleettrio review 3 --drop`")
+    if as_json and len(tasks) > 1 and not is_change:
+        raise click.UsageError("--json shows one task at a time; without a number, it lists all")
     with contextlib.ExitStack() as stack:
         with opened(working_directory()) as repo:
-            session = stack.enter_context(contextlib.closing(Session()))
+            session = stack.enter_context(contextlib.closing(Session(only_reads=not is_change)))
             run = session.find(repo, name)
-        if task and (again or drop):
-            change = ChangeTask(run.host, run.id, task, "drop" if drop else "again", again, secrets.token_hex(16))
-            done: Done = persist(session.call, "run.change", change)
-            note(done.detail or f"task {task} {'is dropped' if drop else 'continues'}")
-            task = None
-        return show_review(session, run, task, name, wait=wait, as_json=as_json)
+        if is_change:
+            change_tasks(session, run, tasks, again)
+            tasks = []
+        return show_review(session, run, tasks, name, wait=wait, as_json=as_json, markdown=markdown)
 
 
 def show_review(
-    session: Session, run: RunSummary, task: int | None = None, name: str = "", *, wait: bool, as_json: bool
+    session: Session,
+    run: RunSummary,
+    tasks: Sequence[int] = (),
+    name: str = "",
+    *,
+    wait: bool,
+    as_json: bool,
+    markdown: bool = False,
 ) -> int:
-    """Fetch and print a run or one of its tasks, and return the exit code. `name` is what selected the run."""
+    """Fetch and print a run or some of its tasks, and return the exit code. `name` is what selected the run."""
     if wait:
         _wait(session, run)
-    with opened(working_directory()) as repo, progress_bar("fetching the branches") as progress:
-        view, warnings = _fetch(session, repo, run, progress)
+    with opened(working_directory()) as repo:
+        with progress_bar("fetching the branches") as progress:
+            view, warnings = _fetch(session, repo, run, progress)
         merged = [each for each in _mergeable(repo, view) if each.commit and is_merged(repo, each.commit)]
-    has_merged = merged == [view.summary.combined]
+        details = [_detail(session, view, n) for n in tasks or [task.n for task in view.tasks if markdown]]
+        diffs = [diff_of(session.call, repo, run, each.task) for each in details if not (as_json or markdown)]
     dropped = (each.n for each in merged if isinstance(each, RunTask))
     warnings += (f"your branch has task {n}, which was dropped; merging again does not remove it" for n in dropped)
-    detail: TaskDetail | None = persist(session.call, "run.task", OneTask(run.host, run.id, task)) if task else None
-    if detail:
-        fetched = (each.branch for each in view.tasks if (each.n, each.commit) == (task, detail.task.commit))
-        detail.task.branch = next(fetched, None)
     session.line.clear()
     for warning in warnings:
         warn(warning)
     if as_json:
-        print_json(as_document(view, detail))
-    elif detail:
-        print_task(detail, view)
+        print_json(as_document(view, *details))
+    elif markdown:
+        _print_markdown(view, details)
+    elif details:
+        _print_tasks(view, details, diffs, repo.settings.get("core.pager"), is_operator=session.is_operator)
     else:
-        print_run(view, name, is_merged=has_merged)
+        print_run(view, name, is_merged=merged == [view.summary.combined])
     return view.summary.exit_code
+
+
+def _detail(session: Session, view: RunView, n: int) -> TaskDetail:
+    detail: TaskDetail = persist(session.call, "run.task", OneTask(view.summary.host, view.summary.id, n))
+    fetched = (each.branch for each in view.tasks if (each.n, each.commit) == (n, detail.task.commit))
+    detail.task.branch = next(fetched, None)
+    return detail
+
+
+def _print_markdown(view: RunView, details: list[TaskDetail]) -> None:
+    text, is_whole = as_markdown(view, details)
+    if len(text) >= MAX_LENGTH:
+        warn(f"the report exceeds the {MAX_LENGTH:,} characters that GitHub allows; name fewer tasks, as in 1-20")
+    elif not is_whole:
+        warn(f"the longest answers were cut, to fit the {MAX_LENGTH:,} characters that GitHub allows")
+    print(text)
+
+
+def _print_tasks(
+    view: RunView, details: list[TaskDetail], diffs: list[str], pager: str | None, *, is_operator: bool
+) -> None:
+    has_colour = is_operator and is_interactive() and not os.environ.get("NO_COLOR")
+    with contextlib.redirect_stdout(io.StringIO()) as text:
+        for detail, diff in zip(details, diffs, strict=True):
+            print(end=f"\n{'─' * WIDTH}\n" * (detail is not details[0]))
+            print_task(detail, view, diff, has_colour=has_colour)
+    if is_operator:
+        page(text.getvalue(), pager)
+    else:
+        print(text.getvalue(), end="")
 
 
 def _fetch(session: Session, repo: ScratchRepository, run: RunSummary, progress: Progress) -> Review:
     """Fetch a run. If the host cannot pack its branches, as on a full disk, return it without them."""
+    if not session.is_operator:
+        return Review(read_without_fetching(session.call, repo, run), [])
     try:
         return fetch_run(session.call, repo, run, progress)
     except CallFailed as error:
@@ -131,8 +195,7 @@ def _mergeable(repo: ScratchRepository, view: RunView) -> list[Combined | RunTas
 
     A task without changes is omitted, because its commit has only the work of its predecessors.
     """
-    head = repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,))
-    if not (repo.head and head) or re.match(rf"refs/heads/run[/-]{re.escape(view.summary.name)}[/-]", head):
+    if not is_on_own_branch(repo, view.summary.name):
         return []
     results: list[Combined | RunTask] = [view.summary.combined]
     results += (task for task in view.tasks if task.combined == "dropped" and task.changes.files)

@@ -1,4 +1,4 @@
-"""The operator's connection for the commands of runs, which outlasts a sleep or a restart of the daemon."""
+"""The connection for the commands of runs, which outlasts a sleep or a restart of the daemon."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from fleettrio.cli.common.output import ProgressLine, note, warn
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonMissing
 from fleettrio.client.link import RECONNECT_S
 from fleettrio.config.paths import resolve_paths
+from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_fleet
 from fleettrio.runs.laptop.finding import find_run
 from fleettrio.schema.runs import RunSummary, RunView, ShowRun
@@ -30,12 +31,22 @@ _LAST_POLL_S = 2.0
 
 
 class Session:
-    """Makes calls that are safe to repeat, and says when their host cannot be reached."""
+    """Makes calls that are safe to repeat, and says when their host cannot be reached.
 
-    def __init__(self) -> None:
+    If it `only_reads`, the caller may be an agent, which does not start the daemon.
+    """
+
+    def __init__(self, *, only_reads: bool = False) -> None:
         self._paths = resolve_paths(os.environ)
-        require_operator(self._paths)
-        self._client = ensure_daemon()
+        try:
+            require_operator(self._paths)
+        except ConfigError:
+            if not only_reads:
+                raise
+            self._client = connect()
+        else:
+            self._client = ensure_daemon()
+        self.is_operator = self._client.welcome.is_person
         self._failures: dict[str, int] = {}
         self._status = ""
         self.host = self._client.welcome.host

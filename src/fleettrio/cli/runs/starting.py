@@ -178,7 +178,7 @@ def _describe_rights(view: RunView, prepared: PreparedRun) -> Iterator[str]:
     elif builtin and any(agent.about for agent in view.agents):
         commands = {"set-up": view.options.setup, "the check": view.options.check}
         names = [*(name for name, command in commands.items() if command), *(f"`{each}`" for each in view.extra.allow)]
-        granted = f"agents may also run {one_line(', '.join(names), 2_000)}; " * bool(names)
+        granted = f"agents may also run {one_line(' and '.join(names), 2_000)}; " * bool(names)
         yield f"{granted}other requests are denied; --allow CMD permits more"
     elif builtin:  # the host has 0.5.0
         yield "agents may edit their checkouts, and run what their clients allow; other requests are denied"

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import click
+
 from fleettrio._util.sizes import format_size
+from fleettrio._util.usertext import escaped
 from fleettrio.attachments.omissions import name_list
-from fleettrio.cli.common.display import one_line
+from fleettrio.cli.common.display import clean_unframed, one_line
 from fleettrio.cli.common.output import echo, format_time
 from fleettrio.cli.runs.remarks import conflict_of, diff_size, doubts_of
 from fleettrio.cli.runs.usage import describe_usage, remedy_for_denials
-from fleettrio.cli.runs.view import counted, print_quoted, task_list
+from fleettrio.cli.runs.view import conversation_of, counted, print_quoted, task_list
+from fleettrio.runs.laptop.diffs import origin_of
 from fleettrio.schema.runs import RunTask, RunView, TaskDetail
 
 __all__ = ("print_task",)
@@ -20,18 +24,22 @@ _COMBINED = {
     "contains-dropped": "it is left out with a task that it contains; --again starts it afresh",
     "dropped": "it was dropped",
 }
+_TEXT_LINES = 12
+_PASSING_LINES = 3
+_COLOURS = {"+": "green", "-": "red", "@": "cyan", "d": "yellow"}
+"""By the first character of a patch's line."""
 
 
-def print_task(detail: TaskDetail, view: RunView) -> None:
+def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour: bool = False) -> None:
     task = detail.task
     outcome = task.state + f" ({task.reason})" * bool(task.reason)
     combined = _COMBINED.get(task.reason) or _COMBINED.get(task.combined or "")
     echo("; ".join(filter(None, (f"task {task.n}: {outcome}", combined))), indent="  ")
     _print_relations(task, view)
-    print_quoted("text", detail.text)
-    for text in detail.follow_ups:
-        print_quoted("follow-up", text)
-    print_quoted("answer", task.answer or "")
+    lines = detail.text.split("\n")
+    print_quoted("text" + _extent("first", _TEXT_LINES, lines), "\n".join(lines[:_TEXT_LINES]))
+    for heading, text in conversation_of(detail):
+        print_quoted(heading, text)
     for attempt in detail.history:
         result = ": ".join(filter(None, (attempt.outcome or "unfinished", one_line(attempt.detail, 600))))
         kind = "settlement" if attempt.is_settlement else "attempt"
@@ -43,7 +51,7 @@ def print_task(detail: TaskDetail, view: RunView) -> None:
     print_quoted("answer of the settlement", detail.settlement)
     print_quoted("files whose conflicts its agent resolved", "\n".join(task.resolved))
     print_quoted("what its agent changed in the merge", detail.merge_changes)
-    print_quoted("set-up output" if task.reason == "setup-error" else "check output", detail.output)
+    _print_output(detail)
     _print_refusals(task, view)
     print_quoted(f"changed files ({diff_size(task)})", "\n".join(detail.files))
     if doubts := doubts_of(task):
@@ -60,8 +68,28 @@ def print_task(detail: TaskDetail, view: RunView) -> None:
     for ref in task.kept:
         print(f"other work is kept as {one_line(ref, 400)}")
     if task.branch:
-        origin = task.origin if task.origin and task.origin.isalnum() else view.summary.base
-        print(f"to see the diff: git diff {one_line(origin[:12], 12)} {task.branch}")
+        print(f"\nthe diff: git diff {one_line(origin_of(view.summary, task)[:12], 12)} {task.branch}")
+    _print_diff(diff, has_colour=has_colour)
+
+
+def _extent(end: str, count: int, lines: list[str]) -> str:
+    return f" (the {end} {count} of {len(lines)} lines; --json has all)" * (len(lines) > count)
+
+
+def _print_output(detail: TaskDetail) -> None:
+    task = detail.task
+    lines = detail.output.rstrip().split("\n")
+    count = _PASSING_LINES if task.state in ("passed", "no-change") and task.combined != "breaks-check" else len(lines)
+    heading = "set-up output" if task.reason == "setup-error" else "check output"
+    print_quoted(heading + _extent("last", count, lines), "\n".join(lines[-count:]))
+
+
+def _print_diff(diff: str, *, has_colour: bool) -> None:
+    """Print a patch. Invisible characters are spelled out, because they would be merged too."""
+    visible = "\n".join("\t".join(map(escaped, line.split("\t"))) for line in diff.replace("\r\n", "\n").split("\n"))
+    for line in clean_unframed(visible).split("\n") if diff else ():
+        colour = _COLOURS.get(line[:1])
+        print(click.style(line, colour) if colour and has_colour else line)
 
 
 def _print_refusals(task: RunTask, view: RunView) -> None:

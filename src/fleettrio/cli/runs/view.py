@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Any
 
 import msgspec
@@ -13,7 +13,16 @@ from fleettrio.cli.common.display import one_line
 from fleettrio.cli.runs.usage import total_usage
 from fleettrio.schema.runs import RunView, TaskDetail
 
-__all__ = ("as_document", "counted", "print_quoted", "ranges", "status_of", "task_list")
+__all__ = (
+    "as_document",
+    "conversation_of",
+    "counted",
+    "print_quoted",
+    "ranges",
+    "status_of",
+    "task_list",
+    "verdict_of",
+)
 
 _PHASES = {
     "broken-sources": "making sure that the check fails on broken source files",
@@ -54,6 +63,21 @@ def status_of(view: RunView) -> str:
     if run.state == "running":
         return f"{_PHASES.get(run.reason, 'running')}: {counts}"
     return run.state + f" ({run.reason})" * bool(run.reason) + f": {counts}"
+
+
+def verdict_of(view: RunView) -> str:
+    """Return a predicate for the combined branch."""
+    count = sum(task.combined == "yes" for task in view.tasks)
+    verdict = {"passed": "passes the check", None: "is unchecked"}.get(view.summary.combined.check, "FAILS the check")
+    return f"has {count} of {counted(len(view.tasks), 'task')}, and {verdict}"
+
+
+def conversation_of(detail: TaskDetail) -> Iterator[tuple[str, str]]:
+    """Yield a heading and the text of each answer and follow-up, in order. A host of 0.5.0 has only the last answer."""
+    answers = detail.answers if any(detail.answers) else [*[""] * len(detail.follow_ups), detail.task.answer or ""]
+    for request, answer in itertools.zip_longest(["", *detail.follow_ups], answers, fillvalue=""):
+        yield "follow-up", request
+        yield "answer", answer
 
 
 def as_document(view: RunView, detail: TaskDetail | None = None) -> dict[str, Any]:

@@ -35,8 +35,10 @@ from fleettrio.schema.runs import (
     ShowRun,
 )
 
-__all__ = ("Review", "fetch_run", "read_run")
+__all__ = ("FETCHED", "Review", "fetch_run", "read_run", "read_without_fetching")
 
+FETCHED = "refs/fleettrio/fetched/"
+"""Below it, a folder for each run has the commit of each branch at its last fetch."""
 _HEADS = "refs/heads/"
 _KEPT = "refs/fleettrio/runs/"
 _LOCKS = "fleettrio-fetching"
@@ -65,11 +67,22 @@ def read_run(call: Call, host: str, run_id: str) -> RunView:
     return view
 
 
+def read_without_fetching(call: Call, repo: ScratchRepository, run: RunSummary) -> RunView:
+    """Return a run with only those branches that are already here."""
+    view = read_run(call, run.host, run.id)
+    tips = list_refs(repo, _HEADS)
+    results: list[RunTask | Combined] = [*view.tasks, view.summary.combined]
+    for each in results:
+        if not each.commit or tips.get(f"{_HEADS}{each.branch}") != each.commit:
+            each.branch = None
+    return view
+
+
 def fetch_run(call: Call, repo: ScratchRepository, run: RunSummary, progress: Progress = no_progress) -> Review:
     """Fetch the run's branches, and return the state that they belong to."""
     name = f"run-{hashlib.sha256(run.id.encode()).hexdigest()[:16]}"
     with locked(repo.common_dir / _LOCKS / name):
-        return _fetch(call, repo, run, f"refs/fleettrio/fetched/{name}/", progress)
+        return _fetch(call, repo, run, f"{FETCHED}{name}/", progress)
 
 
 def _fetch(call: Call, repo: ScratchRepository, run: RunSummary, last: str, progress: Progress) -> Review:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import re
 from collections import defaultdict
 from collections.abc import Iterator
 
@@ -13,7 +14,7 @@ from fleettrio.attachments.projects.packs import present
 from fleettrio.attachments.scratch_repository import Change, ScratchRepository
 from fleettrio.schema.runs import RunView
 
-__all__ = ("merged_commits",)
+__all__ = ("has_work_of", "is_on_own_branch", "merged_commits")
 
 
 def merged_commits(repo: ScratchRepository, view: RunView) -> Iterator[str]:
@@ -26,7 +27,7 @@ def merged_commits(repo: ScratchRepository, view: RunView) -> Iterator[str]:
     history = _History(repo, base)
 
     def has(commit: str) -> bool:
-        return commit in fetched and (is_merged(repo, commit) or history.has(commit)) and not _is_behind(repo, commit)
+        return commit in fetched and _has(repo, history, commit)
 
     implied: set[int] = set()
     if has(combined):
@@ -40,6 +41,23 @@ def merged_commits(repo: ScratchRepository, view: RunView) -> Iterator[str]:
             yield task.commit
     if has(base):
         yield base
+
+
+def has_work_of(repo: ScratchRepository, tip: str) -> bool:
+    """Return whether HEAD has a commit or its changes."""
+    base = repo.git("merge-base", tip, repo.head, empty_on=(1,))
+    return bool(base) and _has(repo, _History(repo, base), tip)
+
+
+def is_on_own_branch(repo: ScratchRepository, name: str = "") -> bool:
+    """Return whether HEAD is a branch, and not one of the run `name` or, by default, of any run."""
+    head = repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,))
+    run = re.escape(name) or r"[\w-]+"
+    return bool(repo.head and head) and not re.match(rf"refs/heads/run[/-]{run}[/-](?:all\b|\d)", head)
+
+
+def _has(repo: ScratchRepository, history: _History, tip: str) -> bool:
+    return (is_merged(repo, tip) or history.has(tip)) and not _is_behind(repo, tip)
 
 
 def _is_behind(repo: ScratchRepository, tip: str) -> bool:

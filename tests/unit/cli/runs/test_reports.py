@@ -19,9 +19,9 @@ def printed(capsys, run):
     return capsys.readouterr().out
 
 
-def printed_task(capsys, run, n, **fields):
+def printed_task(capsys, run, n, diff="", **fields):
     fields = {"text": "Do it.", "follow_ups": [], "history": [], "output": "", "files": []} | fields
-    print_task(TaskDetail(task=run.tasks[n - 1], **fields), run)
+    print_task(TaskDetail(task=run.tasks[n - 1], **fields), run, diff)
     return capsys.readouterr().out
 
 
@@ -42,7 +42,13 @@ def test_numbers_are_joined_and_cut_only_between_ranges(numbers, text):
 
 def test_a_list_has_no_order_and_no_advice_for_plans(capsys, snapshot):
     conflict = {"combined": "conflict", "conflicts": ["CHANGES.md"], "conflicts_with": [1]}
-    run = view(task(1), task(2, "check-failed"), task(3, **conflict), task(4, **conflict), task(5, settled=True))
+    run = view(
+        task(1),
+        task(2, "check-failed", cause="1 failed, 9 passed"),
+        task(3, **conflict),
+        task(4, **conflict),
+        task(5, settled=True),
+    )
     snapshot("list", printed(capsys, run))
 
 
@@ -61,37 +67,58 @@ def test_a_plan_of_forty_steps_fits_in_eighty_columns(capsys, snapshot):
     snapshot("plan", text)
 
 
+BLOCKED = {"after": [1], "blocked_by": [1]}
+
+
 @pytest.mark.parametrize(
-    ("tasks", "fields", "look_at", "ways_on"),
+    ("tasks", "fields", "to_decide"),
     [
-        ([task(1, "blocked", after=[2], blocked_by=[2]), task(2, "failed")], {"look_first": 2}, 2, 3),
+        ([task(1, "blocked", after=[2], blocked_by=[2]), task(2, "failed")], {"look_first": 2}, ["2"]),
         (
             [task(1, "failed"), task(2, "failed"), task(3, "blocked", after=[2], blocked_by=[2])],
             {"look_first": 2},
-            2,
-            3,
+            ["2", "1"],
         ),
-        (
-            [task(1, "failed"), task(2, "blocked", after=[1], blocked_by=[1]), task(3, "working")],
-            {"look_first": 1, "state": "running"},
-            1,
-            2,
-        ),
-        ([task(1, combined="dropped"), task(2, "blocked", after=[1], blocked_by=[1])], {"look_first": 1}, 1, 2),
-        ([task(1, notes=["flaky"]), task(2, "failed", after=[1])], {}, 2, 3),
-        ([task(1, "check-failed", **RED), task(2, "check-failed", after=[1])], {}, 2, 3),
-        ([task(1), task(2, "check-failed", after=[1], **RED)], {}, 2, 3),
-        ([task(1, "check-failed", combined="yes", **RED), task(2, after=[1])], {}, None, 0),
-        ([task(1, "check-failed", **RED), task(2, "working", after=[1])], {"state": "running"}, None, 0),
-        ([task(1), task(2, "failed", after=[1], combined="dropped")], {}, None, 0),
-        ([task(1, notes=["flaky"]), task(2, "failed")], {}, 1, 0),
+        ([task(1, "failed"), task(2, "blocked", **BLOCKED), task(3, "working")], {"state": "running"}, ["1"]),
+        ([task(1, combined="dropped"), task(2, "blocked", **BLOCKED)], {"look_first": 1}, ["1"]),
+        ([task(1, notes=["flaky"]), task(2, "failed", after=[1])], {}, ["2", "1"]),
+        ([task(1, "check-failed", **RED), task(2, "check-failed", after=[1])], {}, ["2", "1"]),
+        ([task(1), task(2, "check-failed", after=[1], **RED)], {}, ["2"]),
+        ([task(1, "check-failed", combined="yes", **RED), task(2, after=[1])], {}, []),
+        ([task(1, "check-failed", **RED), task(2, "working", after=[1])], {"state": "running"}, []),
+        ([task(1), task(2, "failed", after=[1], combined="dropped")], {}, []),
+        ([task(1, combined="dropped", notes=["flaky"]), task(2, denied=["a"], kept=["b"])], {}, []),
+        ([task(1, combined="dropped", reason="contains-dropped"), task(2, combined="breaks-check")], {}, ["1", "2"]),
+        ([task(1, "no-change"), task(2, "cancelled"), task(3, "cancelled")], {}, ["2 3", "1"]),
+        ([task(n, "check-failed", cause=f"{n // 4} failed") for n in range(1, 5)], {}, ["1-3", "4"]),
     ],
 )
-def test_the_first_task_to_look_at_is_the_cause(capsys, tasks, fields, look_at, ways_on):
-    text = printed(capsys, view(*tasks, **fields))
-    assert re.findall(r"(?m): fleettrio review (\d+)$", text) == [str(look_at)] * bool(look_at)
-    assert re.findall(r"review (\d+) --again", text) == [str(look_at)] * bool(ways_on)
-    assert text.count("--again") + text.count("`fleettrio run`") == ways_on
+def test_what_needs_a_decision_comes_before_the_table_and_the_cause_first(capsys, tasks, fields, to_decide):
+    head, _ = printed(capsys, view(*tasks, **fields)).split("STATE")
+    assert re.findall(r"(?m)^ +fleettrio review (.*)$", head) == to_decide
+
+
+@pytest.mark.parametrize(("state", "check"), [("running", "passed"), ("stalled", "passed"), ("finished", "failed")])
+def test_only_a_finished_branch_that_passes_is_offered_for_a_merge(capsys, state, check):
+    run = view(task(1), state=state)
+    run.summary.combined.check = check
+    assert "git merge" not in printed(capsys, run)
+
+
+def test_a_task_shows_every_answer_and_all_output_only_of_a_failure(capsys):
+    run = view(task(1, answer="third"), task(2, "check-failed", answer="third"))
+    fields = {"follow_ups": ["second"], "output": "".join(f"line{n}\n" for n in range(9))}
+    passed = printed_task(capsys, run, 1, answers=["first", "third"], **fields)
+    assert re.findall(r"│ (first|second|third|line\d)", passed) == [
+        "first",
+        "second",
+        "third",
+        "line6",
+        "line7",
+        "line8",
+    ]
+    from_older_host = printed_task(capsys, run, 2, **fields)
+    assert re.findall(r"│ (second|third|line0)", from_older_host) == ["second", "third", "line0"]
 
 
 def test_a_task_shows_its_relations_and_its_settlement(capsys, snapshot):
@@ -113,7 +140,10 @@ def test_the_diff_starts_at_the_origin_if_the_host_names_one(capsys, origin, sta
 
 def test_titles_files_and_settlements_stay_text(capsys):
     conflict = {"combined": "conflict", "conflicts": [HOSTILE], "conflicts_with": [1]}
-    run = view(task(1, title=HOSTILE), task(2, after=[1], blocked_by=[1], **conflict))
-    text = printed(capsys, run) + printed_task(capsys, run, 2, settlement=HOSTILE, merge_changes=HOSTILE)
+    failed = task(3, "failed", title=HOSTILE, cause=HOSTILE, reason=HOSTILE)
+    run = view(task(1, title=HOSTILE), task(2, after=[1], blocked_by=[1], **conflict), failed)
+    diff = "+" + HOSTILE.replace("\n", "\r")
+    text = printed(capsys, run) + printed_task(capsys, run, 2, diff, settlement=HOSTILE, merge_changes=HOSTILE)
+    assert "+\\x1b[2J\\x9b\\u202e\\r" in text
     assert text.replace("\n", "").isprintable()
     assert re.findall(r"(?m)^to merge it: (.*)", text) == ["git merge run/plan/all"]

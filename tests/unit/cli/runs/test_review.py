@@ -6,6 +6,7 @@ import pytest
 
 from fleettrio.cli.runs import review
 from fleettrio.demo.repository import Repository
+from fleettrio.errors import FAILED, USAGE
 from fleettrio.runs.laptop.fetching import Review
 from fleettrio.schema.base import Done
 from fleettrio.schema.runs import Changes, Combined
@@ -45,3 +46,22 @@ def test_a_change_names_the_tasks_that_it_affects(cli, daemon, run, option, deta
     notes = cli("review", "1", *option).err
     assert re.findall(r"task (\d)", notes) == named
     assert "\x1b" not in notes
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "changed"),
+    [
+        (["3", "1-2,3", "--drop"], FAILED, [3, 1, 2]),
+        (["1", "2", "--again", "More."], FAILED, [1, 2]),
+        (["1", "4", "--drop"], FAILED, []),
+        (["1", "3", "--again", "More."], FAILED, []),
+        *(([word, "--drop"], USAGE, []) for word in ("0", "2-1", "1-9999999", "1,", "x", "²")),
+        (["1", "2", "--json"], USAGE, []),
+        (["--markdown", "--json"], USAGE, []),
+    ],
+)
+def test_several_tasks_are_changed_unless_one_is_mistaken(cli, daemon, run, arguments, code, changed):
+    run.tasks.append(task(3, "working"))
+    daemon.answers |= {"run.change": Done(), "run.show": run}
+    assert cli("review", *arguments).code == code
+    assert [params.n for method, params in daemon.calls if method == "run.change"] == changed

@@ -1,4 +1,4 @@
-"""The `run.*` methods. Each is a host call, which only an operator who manages the host may make."""
+"""The `run.*` methods. Each is a host call of an operator who manages the host, or of an agent that reads for them."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ import trio
 
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.runs.readers import READING, readable_project, refusal
 from fleettrio.daemon.api.runs.runners import Runners
 from fleettrio.daemon.api.server.host_calls import HostCalls, Origin
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
@@ -61,6 +62,7 @@ class RunMethods:
         self._paths = paths
         self._me = executor.gateway.settings.me.host
         self._limit = executor.files.blobs.limits.message_bytes
+        self._roster = executor.gateway.roster
         self._calls = calls
         self._launches = launches
         self._runners = runners
@@ -83,9 +85,22 @@ class RunMethods:
             calls.serve(method, params, handlers[method])
 
     def methods(self) -> dict[str, Handler]:
-        return {name: operator_only(functools.partial(self._forward, name), "work with runs") for name in runs.METHODS}
+        action = "start, change or fetch runs"
+        table = {name: operator_only(functools.partial(self._forward, name), action) for name in runs.METHODS}
+        return table | {name: functools.partial(self._read, name) for name in READING}
 
-    async def _forward(self, method: str, params: Any, _caller: Caller, _connection: Connection) -> msgspec.Struct:
+    async def _read(self, method: str, params: Any, caller: Caller, connection: Connection) -> Any:
+        if not caller.is_operator:
+            project = await readable_project(caller, connection, self._roster)
+            if method == "run.list":
+                params = runs.ListRuns(params.host, project)
+            else:
+                view = await self._forward("run.show", runs.ShowRun(params.host, params.run, 0), caller, connection)
+                if view.summary.project != project:
+                    raise refusal()
+        return await self._forward(method, params, caller, connection)
+
+    async def _forward(self, method: str, params: Any, _caller: Caller, _connection: Connection) -> Any:
         host = self._calls.host(params.host)
         return await self._calls.call(host, method, params, runs.METHODS[method][1], limit_s=CALL_S)
 
@@ -158,8 +173,8 @@ class RunMethods:
     async def _show(self, params: runs.ShowRun, origin: Origin) -> runs.RunView:
         return await self._on_disk(views.page, self._runners.store(params.run), self._me, params.first, origin.room)
 
-    async def _task(self, params: runs.OneTask, _: Origin) -> runs.TaskDetail:
-        return await self._on_disk(views.detail, self._runners.store(params.run), params.n)
+    async def _task(self, params: runs.OneTask, origin: Origin) -> runs.TaskDetail:
+        return await self._on_disk(views.detail, self._runners.store(params.run), params.n, origin.room)
 
     async def _diff(self, params: runs.OneTask, origin: Origin) -> runs.TaskDiff:
         store = self._runners.store(params.run)

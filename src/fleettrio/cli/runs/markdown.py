@@ -1,0 +1,91 @@
+"""Write a run as the body of a pull request.
+
+Each text from a task, an agent or the host is a code span or a code block. It therefore cannot add headings, links,
+images or HTML, mention anyone, or close an issue.
+"""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections.abc import Iterator
+
+from fleettrio.cli.common.display import clean_unframed, one_line
+from fleettrio.cli.runs.decisions import decisions_of
+from fleettrio.cli.runs.remarks import diff_size, remarks_of
+from fleettrio.cli.runs.usage import describe_usage, total_usage
+from fleettrio.cli.runs.view import conversation_of, status_of, task_list, verdict_of
+from fleettrio.schema.runs import MAX_TEXT, RunView, TaskDetail
+
+__all__ = ("MAX_LENGTH", "as_markdown")
+
+MAX_LENGTH = 65_536
+"""GitHub's limit for the characters of a body."""
+_BLOCK_LIMITS = (MAX_LENGTH, MAX_TEXT // 4, 4_000, 2_000, 1_000, 500, 200)
+_COLUMNS = 100
+
+
+def as_markdown(view: RunView, details: list[TaskDetail]) -> tuple[str, bool]:
+    """Return the report, and whether it is whole. The longest blocks are cut, with a mark, to fit `MAX_LENGTH`."""
+    head = [*_head(view)]
+    for limit in _BLOCK_LIMITS:
+        text = "\n\n".join((*head, *(part for detail in details for part in _task(detail, limit))))
+        if len(text) < MAX_LENGTH:
+            break
+    return text, limit == _BLOCK_LIMITS[0]
+
+
+def _head(view: RunView) -> Iterator[str]:
+    run = view.summary
+    yield f"## Run {_span(run.name)}"
+    is_ready = run.state == "finished" and run.combined.commit
+    if is_ready:
+        yield f"The combined branch, at {_span((run.combined.commit or '')[:12])}, {verdict_of(view)}."
+    else:
+        yield "**There is no combined branch to merge.**" if run.state == "finished" else "**The run is unfinished.**"
+    usage = total_usage(view)
+    facts = {"State": status_of(view), "Check": view.options.check, "Usage": describe_usage(usage) if usage else ""}
+    yield "\n".join(f"- {name}: {_span(fact)}" for name, fact in facts.items() if fact)
+    yield from (f"**Warning:** {_span(warning)}" for warning in view.warnings)
+    if decisions := decisions_of(view):
+        yield "### To decide"
+        names = (task_list([task.n for task in decision.tasks]).capitalize() for decision in decisions)
+        yield "\n".join(f"- {name}: {_span(each.reason)}" for name, each in zip(names, decisions, strict=True))
+
+
+def _task(detail: TaskDetail, limit: int) -> Iterator[str]:
+    task = detail.task
+    yield f"### {task.n}. {_span(task.title)}"
+    facts = {
+        "State": task.state + (", combined" if task.combined == "yes" else ", not combined"),
+        "Notes": ", ".join(remarks_of(task)),
+        "Cause": task.cause * (task.combined != "yes"),
+        "Usage": describe_usage(task.usage) if task.usage else "",
+    }
+    yield "\n".join(f"- {name}: {_span(fact)}" for name, fact in facts.items() if fact)
+    blocks = [*conversation_of(detail), ("answer of the settlement", detail.settlement)]
+    blocks.append((f"changed files ({diff_size(task)})", "\n".join(detail.files)))
+    for heading, text in blocks:
+        if text.strip():
+            mark = f"\n[cut; `fleettrio review {task.n}` has the rest]" * (len(text) > limit)
+            yield f"{heading.capitalize()}:\n\n{_block(text[:limit] + mark)}"
+
+
+def _fence(text: str, shortest: int) -> str:
+    return "`" * max([shortest, *(len(found) + 1 for found in re.findall("`+", text))])
+
+
+def _span(text: str) -> str:
+    line = one_line(text, 1_000) or "-"
+    fence = _fence(line, 1)
+    pad = " " * ("`" in line)
+    return f"{fence}{pad}{line}{pad}{fence}"
+
+
+def _block(text: str) -> str:
+    """Return a code block. Long lines are wrapped, because a browser would only scroll them."""
+    lines = clean_unframed(text).strip("\n").split("\n")
+    wrapped = (textwrap.fill(line, _COLUMNS, break_long_words=False, break_on_hyphens=False) for line in lines)
+    body = "\n".join(wrapped)
+    fence = _fence(body, 3)
+    return f"{fence}text\n{body}\n{fence}"

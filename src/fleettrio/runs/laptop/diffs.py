@@ -1,0 +1,38 @@
+"""Get a task's diff: from the fetched commits, which are what the caller would merge, or else from the host."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import tempfile
+
+from fleettrio.attachments.base import Call, FileError
+from fleettrio.attachments.projects.pieces import persist
+from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.runs.git.repository import CUT
+from fleettrio.schema.runs import OneTask, RunSummary, RunTask, TaskDiff
+
+__all__ = ("diff_of", "origin_of")
+
+_MAX_BYTES = 2**20
+_COMMIT = re.compile(r"[0-9a-f]{40,64}")
+
+
+def origin_of(run: RunSummary, task: RunTask) -> str:
+    """Return the commit from which a task's changes are measured. A host of 0.5.0 names none."""
+    return task.origin if task.origin and _COMMIT.fullmatch(task.origin) else run.base
+
+
+def diff_of(call: Call, repo: ScratchRepository, run: RunSummary, task: RunTask) -> str:
+    """Return a patch, which is cut with a mark if it is long."""
+    if not task.commit:
+        return ""
+    commits = (origin_of(run, task), task.commit)
+    if task.branch and all(map(_COMMIT.fullmatch, commits)):
+        # A partial clone may lack a file.
+        with contextlib.suppress(FileError), tempfile.TemporaryFile(dir=repo.folder) as file:
+            repo.write_patch(*commits, file, binary=False)
+            file.seek(0)
+            return file.read(_MAX_BYTES).decode(errors="replace") + CUT * bool(file.read(1))
+    diff: TaskDiff = persist(call, "run.diff", OneTask(run.host, run.id, task.n))
+    return diff.text

@@ -1,0 +1,64 @@
+"""Remove the local branches of the runs that the caller has merged.
+
+Invariants:
+1. HEAD, which is a branch of the caller's own, has the work of each branch that is removed.
+2. No commit becomes unreachable. After a squash, the refs that track the last fetch still lead to them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from typing import NamedTuple
+
+from fleettrio.attachments.projects.branches import in_use, list_refs, update_refs
+from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.runs.laptop.fetching import FETCHED
+from fleettrio.runs.laptop.merged import has_work_of, is_on_own_branch
+
+__all__ = ("Branches", "prune_branches")
+
+_HEADS = "refs/heads/"
+
+
+class Branches(NamedTuple):
+    """The branches of merged runs, by name."""
+
+    merged: list[str]
+    kept: list[str]
+    """Those that have other work, or that a worktree uses."""
+
+
+def prune_branches(repo: ScratchRepository, *, remove: bool) -> Branches:
+    """Find the branches, and delete the merged ones if `remove` is set."""
+    if not is_on_own_branch(repo):
+        return Branches([], [])
+    tips = {ref.removeprefix(_HEADS): tip for ref, tip in list_refs(repo, _HEADS).items()}
+    in_head = _reached(repo, repo.head)
+    found: set[str] = set()
+    merged: set[str] = set()
+    for fetched in _fetched_runs(repo):
+        combined = next((tip for name, tip in fetched.items() if name.endswith("/all")), "")
+        names = {*fetched, *(name.replace("/", "-") for name in fetched)}
+        own = {name for name in tips if re.sub(r"\.\d+$", "", name) in names}
+        if own and combined and has_work_of(repo, combined):
+            found |= own
+            merged |= own & (in_head | _reached(repo, combined))
+    merged -= in_use(repo)
+    if remove:
+        update_refs(repo, [f"delete {_HEADS}{name} {tips[name]}" for name in merged])
+    return Branches(sorted(merged), sorted(found - merged))
+
+
+def _fetched_runs(repo: ScratchRepository) -> list[dict[str, str]]:
+    """Return the commit of each branch at its last fetch, for each run."""
+    runs = defaultdict[str, dict[str, str]](dict)
+    for ref, tip in list_refs(repo, FETCHED).items():
+        key, _, name = ref.removeprefix(FETCHED).partition("/")
+        if key.startswith("run-") and name.startswith("run/"):
+            runs[key][name] = tip
+    return [*runs.values()]
+
+
+def _reached(repo: ScratchRepository, commit: str) -> set[str]:
+    return {ref.removeprefix(_HEADS) for ref in list_refs(repo, f"--merged={commit}", _HEADS)}
