@@ -88,9 +88,11 @@ def assert_all_exited(folder: Path) -> None:
     wait_until("the demo's processes have exited", lambda: not demo_processes(folder))
 
 
-def test_the_default_scenario_passes(run_here):
+def test_the_default_scenario_passes_within_70_lines(run_here):
     code, output = run_here()
     assert code == 0, output
+    lines = [line for line in output.splitlines() if not line.startswith("   …")]  # progress depends on the load
+    assert len(lines) <= 70, output
 
 
 @pytest.mark.release

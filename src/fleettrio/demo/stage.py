@@ -94,7 +94,8 @@ class Stage:
                 builder=json.dumps(["/bin/sh", "-c", _BUILD, "sh", *COMMAND]),
                 cwd=json.dumps(str(self.clone.folder)),
             )
-            for host, extra in ((self.alpha, ""), (self.beta, profile + shop.PROFILE)):
+            profile += shop.profile(self.worker.hold_file)
+            for host, extra in ((self.alpha, ""), (self.beta, profile)):
                 host.write_config(f"amqp://127.0.0.1:{self.broker.port}/{VHOST}", self.passwords[host.name], extra)
             create_fleet(self.alpha, self.beta, self.folder)
             starting.result()
@@ -109,7 +110,7 @@ class Stage:
         attach = ("attach", "--name", "lead", "--role", "lead", "--json")
         attached = self.alpha.call(*attach, cwd=self.project.folder).json()
         self.lead_token = attached["token"]
-        say(f"alpha    runs the agent {LEAD}, which sends tasks and fetches the replies")
+        say(f"alpha    stands for your laptop, and has the agent {LEAD}")
         if self.with_beta:
             self.pane.start()
             pane = ("--pane", self.pane.target, "--harness", "script")
@@ -117,9 +118,8 @@ class Stage:
             self.narrator.until(
                 "the roster", lambda: self.alpha.agent(WORKER) and self.beta.agent(LEAD), START_TIMEOUT_S
             )
-            say(f"beta     runs the agent {WORKER}, whose messages are typed into its tmux pane")
-            say("The agents are scripts. To prove that it read a task, a worker replies with the task's SHA-256")
-            say("and a random number, and the demo checks both against the worker's own log.")
+            say(f"beta     stands for a server, and has the agent {WORKER} in a tmux pane")
+            say("All agents are scripts. To prove that it read a task, the worker replies with its SHA-256.")
         else:
             say("beta     is a member of the fleet, but is offline")
 

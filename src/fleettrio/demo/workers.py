@@ -15,13 +15,13 @@ class WorkerLog:
 
     def __init__(self, folder: Path, name: str) -> None:
         self._log = folder / f"{name}.jsonl"
-        self._hold = folder / f"{name}.hold"
+        self.hold_file = folder / f"{name}.hold"
 
     @property
     def command(self) -> list[str]:
         """The command line that starts the worker."""
         program = [sys.executable, "-P", "-m", "fleettrio.demo.worker"]
-        return [*program, "--log", str(self._log), "--hold", str(self._hold)]
+        return [*program, "--log", str(self._log), "--hold", str(self.hold_file)]
 
     def events(self, name: str) -> list[dict[str, Any]]:
         """Return the logged events called `name`, oldest first."""
@@ -34,7 +34,7 @@ class WorkerLog:
 
     def hold(self) -> None:
         """Make the worker withhold its replies until `release`."""
-        self._hold.touch()
+        self.hold_file.touch()
 
     def release(self) -> None:
-        self._hold.unlink(missing_ok=True)
+        self.hold_file.unlink(missing_ok=True)

@@ -269,8 +269,8 @@ def restart_daemon(*, wait_ready: bool, keep_env: bool = False, with_broker: boo
 def demo(scenario: str, keep: bool, without_beta: bool) -> int:
     """Run a demo fleet on this machine.
 
-    Starts two hosts, a broker and scripted agents, and verifies what they do. The tour shows a task and its reply, a
-    question, a daemon that is killed without loss, and a run with its review.
+    Starts two hosts, a broker and scripted agents, and verifies what they do. The tour runs a plan, reviews the
+    result and merges it. It then shows a task with its reply, and a daemon that is killed without loss.
 
     The scenario `all`, also called `fleet`, takes a few minutes, and covers pools, teams, steering, forged messages and
     a broker crash. `join` adds a host by invitation. `bridge` needs no broker: it sends a task and its reply as files,

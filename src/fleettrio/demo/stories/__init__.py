@@ -17,6 +17,7 @@ from fleettrio.demo.stories.night import overnight
 from fleettrio.demo.stories.pool import pooled
 from fleettrio.demo.stories.steering import steered
 from fleettrio.demo.stories.team import teamed
+from fleettrio.demo.stories.tour import planned
 from fleettrio.demo.stories.trust import fleet_file, forged_message, misaddressed_message, roster
 
 __all__ = ("STORIES", "Story")
@@ -43,4 +44,5 @@ STORIES: tuple[Story, ...] = (
     late_reply,
     broker_killed,
     beta_killed,
+    planned,
 )

@@ -66,10 +66,10 @@ def verify_replies(lead: Lead, tasks: Sequence[Task]) -> None:
     """Fetch and verify the reply to each task, and check that no message was delivered twice."""
     replies = lead.collect(tasks, REPLY_TIMEOUT_S)
     for task in tasks:
-        report_reply(lead, task, lead.check(task, replies[task.msg_id]))
-    lead.stage.narrator.passed(
-        f"{WORKER} has received {lead.check_no_duplicates()} messages so far, none of them twice"
-    )
+        lead.check(task, replies[task.msg_id])
+    narrator = lead.stage.narrator
+    narrator.passed(f"all {len(tasks)} tasks were answered, each with the right SHA-256: {ids(lead.stage, tasks)}")
+    narrator.passed(f"{WORKER} has received {lead.check_no_duplicates()} messages so far, none of them twice")
 
 
 def report_reply(lead: Lead, task: Task, number: int) -> None:

@@ -1,4 +1,4 @@
-"""The default demo: four short stories for someone who has not used fleettrio yet."""
+"""The default demo: a plan that becomes a merged branch, and then the message bus underneath."""
 
 from __future__ import annotations
 
@@ -9,20 +9,51 @@ import subprocess
 from pathlib import Path
 
 from fleettrio.demo import shop, worker
-from fleettrio.demo.hosts import CommandFailed
+from fleettrio.demo.hosts import CommandFailed, Host
 from fleettrio.demo.lead import Lead, StoryFailed
 from fleettrio.demo.narrate import Narrator
+from fleettrio.demo.repository import Repository
 from fleettrio.demo.stage import WORKER, Stage
-from fleettrio.demo.stories.asking import asked
-from fleettrio.demo.stories.common import REPLY_TIMEOUT_S, Story, expect_equal
+from fleettrio.demo.stories.common import REPLY_TIMEOUT_S, TURN_TIMEOUT_S, Story, expect_equal
 from fleettrio.demo.stories.delegation import beta_killed
 from fleettrio.errors import FAILED
+from fleettrio.schema.runs import ListRuns
 
-__all__ = ("TOUR", "print_next_steps")
+__all__ = ("TOUR", "planned", "print_next_steps")
+
+_COMBINED = "run/plan/all"
+
+
+def planned(lead: Lead) -> None:
+    """Run: a plan goes to agents on beta, and comes back as one checked branch"""
+    stage = lead.stage
+    narrator = stage.narrator
+    stage.beta.call("status")  # `run` would wait for minutes for a host that is meant to be offline
+    project = shop.create_shop(stage.folder / "shop")
+    folder = project.folder
+    narrator.say("alpha$ cat plan.md")
+    _quote(narrator, shop.PLAN)
+    stage.worker.hold()  # so that all the work happens without alpha
+    _show_command(stage, "run", "plan.md", "--on", "beta", "--with", "scripted:2", "--check", shop.CHECK, cwd=folder)
+    stage.alpha.stop()
+    stage.worker.release()
+    narrator.until("beta to finish the run", lambda: _has_finished(stage.beta), TURN_TIMEOUT_S)
+    narrator.passed("beta did all the work while alpha's daemon was stopped, as if the laptop were closed")
+    stage.alpha.start()
+    _show_command(stage, "review", cwd=folder, code=FAILED)
+    result = stage.alpha.cli("review", "--json", cwd=folder)
+    if not result.out:
+        raise StoryFailed(f"{result.command}: {result.err}")
+    report = result.json()
+    outcomes = [(task["state"], task["answer"]) for task in report.get("tasks", ())]
+    expect_equal("outcomes", outcomes, [(state, shop.ANSWER) for state in (*["passed"] * 3, "check-failed")])
+    narrator.passed("task 3 started from the work of tasks 1 and 2, which its test needs")
+    narrator.passed(f'the agent answered task 4 with "{shop.ANSWER}", but the check caught its bug')
+    _merge(project, report["base"], narrator)
 
 
 def replied(lead: Lead) -> None:
-    """Task: you send a task from alpha, and the agent on beta replies"""
+    """Message: on the bus underneath, you or an agent can send any agent a task"""
     stage = lead.stage
     body = b"Prove that you have read this."
     output = _show_command(stage, "send", WORKER, body.decode(), "--wait")
@@ -32,38 +63,30 @@ def replied(lead: Lead) -> None:
         raise StoryFailed("the reply does not match the worker's log")
 
 
-def reviewed(lead: Lead) -> None:
-    """Run: a list of tasks goes to beta, and comes back as checked git branches"""
-    stage = lead.stage
-    stage.beta.call("status")  # `run` would wait for minutes for a host that is meant to be offline
-    project = shop.create_shop(stage.folder / "shop")
-    folder = project.folder
-    _show_command(stage, "run", "tasks.md", "--on", "beta", "--with", "scripted:2", "--check", shop.CHECK, cwd=folder)
-    _show_command(stage, "review", "--wait", cwd=folder, code=FAILED)
-    result = stage.alpha.cli("review", "--json", cwd=folder)
-    if not result.out:
-        raise StoryFailed(f"{result.command}: {result.err}")
-    report = result.json()
-    outcomes = [(task["state"], task["answer"]) for task in report.get("tasks", ())]
-    expect_equal("outcomes", outcomes, [(state, shop.ANSWER) for state in ("passed", "passed", "check-failed")])
-    stage.narrator.passed(f'the agent answered task 3 with "{shop.ANSWER}", but the check caught its bug')
-    project.git("merge", "run/tasks/all")
-    expect_equal("merged files", project.git("diff", "--name-only", report["base"]).split(), ["discount.sh", "tax.sh"])
-    check = subprocess.run(shlex.split(shop.CHECK), cwd=folder, capture_output=True, check=False)
-    expect_equal("exit code of the check after the merge", check.returncode, 0)
-    stage.narrator.passed("after `git merge run/tasks/all`, main has tasks 1 and 2, and passes the check")
-
-
-TOUR: tuple[Story, ...] = (replied, asked, beta_killed, reviewed)
+TOUR: tuple[Story, ...] = (planned, replied, beta_killed)
 
 
 def print_next_steps(narrator: Narrator) -> None:
     install = "" if shutil.which("fleettrio") else "install fleettrio (`uv tool install .`), and "
     narrator.title(f"For real agents, {install}run these in your project:")
-    narrator.say("fleettrio codex --name reviewer              # in one terminal")
-    narrator.say('fleettrio claude --name author               # in another; say "Have reviewer check my changes"')
-    narrator.say("fleettrio run tasks.md --check 'make test'   # after `fleettrio connect box`, add --on box")
+    narrator.say("fleettrio run plan.md --check 'make test'   # after `fleettrio connect box`, add --on box")
     narrator.say("fleettrio review")
+
+
+def _has_finished(host: Host) -> bool:
+    with host.client() as client:
+        return all(run.state == "finished" for run in client.call("run.list", ListRuns()).runs)
+
+
+def _merge(project: Repository, base: str, narrator: Narrator) -> None:
+    """Merge the combined branch, and verify the result without fleettrio."""
+    narrator.say(f"alpha$ git merge {_COMBINED}")
+    project.git("merge", _COMBINED)
+    added = sorted(f"{prefix}{name}.sh" for prefix in ("", "test_") for name in ("discount", "tax", "receipt"))
+    expect_equal("merged files", project.git("diff", "--name-only", base).split(), added)
+    check = subprocess.run(shlex.split(shop.CHECK), cwd=project.folder, capture_output=True, check=False)
+    expect_equal("exit code of the check after the merge", check.returncode, 0)
+    narrator.passed("main has tasks 1 to 3 without the bug, and passes the check")
 
 
 def _show_command(stage: Stage, *arguments: str, cwd: Path | None = None, code: int = 0) -> str:
@@ -71,8 +94,12 @@ def _show_command(stage: Stage, *arguments: str, cwd: Path | None = None, code: 
     stage.narrator.say(f"alpha$ fleettrio {shlex.join(arguments)}")
     with stage.narrator.progress("waiting for beta"):
         result = stage.alpha.cli(*arguments, cwd=cwd, env={"COLUMNS": "95"}, limit_s=REPLY_TIMEOUT_S)
-    for line in filter(None, result.text.splitlines()):
-        stage.narrator.say(f"│ {line}")
+    _quote(stage.narrator, result.text)
     if result.code != code:
         raise CommandFailed(f"{result.command}: exit {result.code}\n{result.err}")
     return result.text
+
+
+def _quote(narrator: Narrator, text: str) -> None:
+    for line in filter(None, text.splitlines()):
+        narrator.say(f"│ {line}")

@@ -47,6 +47,6 @@ def test_demo_downloads_rabbitmq_and_tmux_and_needs_no_git_identity(laptop):
         out, err = demo.communicate()
     assert demo.returncode == 0, (out + err).decode()
     lines = [line for line in out.decode().splitlines() if not line.startswith("   …")]  # progress depends on the load
-    assert lines[-1] == "demo: 4 of 4 stories passed"
+    assert lines[-1] == "demo: 3 of 3 stories passed"
     assert len(lines) <= 70, out.decode()
     wait_until("the demo's runner has exited", lambda: not laptop.processes("fleettrio.runs"))
