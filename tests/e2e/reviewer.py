@@ -1,8 +1,7 @@
-"""The manual's fake agent: check the diff in a message or its git work against three rules, or ask another to."""
+"""The manual's fake agent: check the diff in a message or its git work against three rules."""
 
 from __future__ import annotations
 
-import json
 import re
 import subprocess
 import sys
@@ -41,14 +40,10 @@ def main() -> None:
     if footer is None:
         return
     text = fleettrio("show", footer[1], "--body")
-    if asked := re.match(r"Have (\S+) review my git work since (\w+)", text):
-        findings = fleettrio("send", asked[1], "Review this.", "--attach-git", "--base", asked[2], "--wait", "--json")
-        findings = json.loads(findings)["answers"][0]["text"]
-    else:
-        if "work.diff" in frame:
-            (diff,) = (path for path in fleettrio("files", footer[1]).splitlines() if path.endswith("work.diff"))
-            text = Path(diff).read_text("utf-8")
-        findings = "\n".join(review(text)) or "nothing found"
+    if "work.diff" in frame:
+        (diff,) = (path for path in fleettrio("files", footer[1]).splitlines() if path.endswith("work.diff"))
+        text = Path(diff).read_text("utf-8")
+    findings = "\n".join(review(text)) or "nothing found"
     subprocess.run([*COMMAND, "reply", footer[1], "-"], input=findings.encode(), stdout=subprocess.DEVNULL, check=True)
 
 

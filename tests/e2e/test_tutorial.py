@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.testing.agents.room import SOURCE
+from tests.e2e.network import Node, login_variables, network
 from tests.e2e.tutorial import install_fake_harness, parse_blocks, run_page
 from tests.support.ssh import guides
 
@@ -26,16 +27,18 @@ def install_clients(machine, model="reviewer.py"):
         install_fake_harness(machine, harness, SOURCE, Path(__file__).with_name(model))
 
 
-@pytest.mark.release
-def test_tutorial_commands_print_the_documented_output():
-    with laptop_and_box("laptop") as machines:
-        assert {block.machine for block in parse_blocks(TUTORIAL)} == set(machines)
-        # This saves an installation. The next test runs the tutorial with the copy that `connect` installs.
-        machines["box"].write(".local/bin/fleettrio", (machines["laptop"].bin / "fleettrio").read_text(), 0o700)
-        run_page(TUTORIAL, machines)
+def test_tutorial_ends_with_merged_work_and_prints_the_documented_output():
+    with network("laptop") as net:
+        net.boot(laptop := Node("laptop", net.folder, login_variables(net.folder / "laptop")))
+        laptop.write(".profile", "PATH=$HOME/bin:$PATH\n")  # as Debian's does
+        install_fake_harness(laptop, "claude", SOURCE, Path(__file__).with_name("programmer.py"))
+        run_page(TUTORIAL, {"laptop": laptop})
+        merged = laptop.sh("cd words; git ls-tree --name-only main").text.split()
+        modules = {f"{prefix}{name}.py" for prefix in ("", "test_") for name in ("words", "count", "longest", "report")}
+        assert set(merged) == {".gitignore", *modules}
 
 
-def test_readme_commands_work_and_the_guides_and_the_tutorial_can_follow_them():
+def test_readme_commands_work_and_the_guides_can_follow_them():
     assert "fleettrio connect box\n" in [block.script for block in parse_blocks(README)]
     with laptop_and_box("laptop") as machines:
         laptop, box = machines.values()
@@ -50,9 +53,6 @@ def test_readme_commands_work_and_the_guides_and_the_tutorial_can_follow_them():
         del laptop.env["START"]
 
         run_page(CONNECT, machines)
-
-        install_clients(box)
-        run_page(TUTORIAL, machines, compares=False)
 
 
 @pytest.mark.parametrize(
