@@ -1,7 +1,8 @@
 """Exchange COORD messages with the leads of other fleets.
 
-A lead is the agent that represents a fleet. Leads share a coordinator: a broker vhost with its own fleet file. The
-gateway therefore takes part in two trust domains, or realms: its own fleet's and the coordinator's.
+A lead is the agent that represents a fleet. Text for users calls it the fleet's contact. Leads share a coordinator: a
+broker vhost with its own fleet file. The gateway therefore takes part in two trust domains, or realms: its own fleet's
+and the coordinator's.
 
 Invariants:
 1. COORD messages belong to the coordinator's realm, and all other messages to the fleet's. Each realm has its own link,
@@ -122,7 +123,7 @@ class LeadDirectory:
     def address(self, host: HostId) -> str:
         """Return the display address of the lead on a host in the coordinator's realm."""
         coord_id = self.fleet.coord_id(host) if self.is_configured else ""
-        return lead_key(coord_id) if coord_id else f"a lead at {host}"
+        return lead_key(coord_id) if coord_id else f"a contact at {host}"
 
     @property
     def problem(self) -> tuple[str, str] | None:
@@ -131,11 +132,12 @@ class LeadDirectory:
         if not self.is_configured:
             return None
         if paired != self.coord_id:
-            pairing = f"calls the lead on {self.me.host} {paired!r}" if paired else f"has no lead on {self.me.host}"
+            contact = f"contact on {self.me.host}"
+            pairing = f"calls the {contact} {paired!r}" if paired else f"has no {contact}"
             text = f"the coordinator's fleet file {pairing}, but the local coordId is {self.coord_id!r}"
             return text, f"ask the owner of that fleet file to run: fleettrio host add LINE --coord-id {self.coord_id}"
         if self.lead() is None:
-            text = f"no local agent is named {self.lead_name!r}, so messages from other leads stay queued at the broker"
+            text = f"no local agent is named {self.lead_name!r}, so messages from other contacts wait at the broker"
             return text, f"fleettrio attach --name {self.lead_name}, or correct coordinator.lead in fleettrio.toml"
         return None
 
@@ -150,11 +152,11 @@ class LeadDirectory:
         return sorted(h.coord_id for h in hosts if h.coord_id and REPORT in self.fleet.grants(h.host))
 
     def _other_leads_hint(self) -> str:
-        return f"the other leads are: {', '.join(self.other_leads()) or 'none yet'}"
+        return f"the other contacts are: {', '.join(self.other_leads()) or 'none yet'}"
 
     def unknown_lead(self, event: CoordRequested) -> Fail:
         suggestions = difflib.get_close_matches(event.coord_id, self.other_leads(), n=3)
-        text = f"the coordinator's fleet file has no lead {event.coord_id!r}"
+        text = f"the coordinator's fleet file has no contact {event.coord_id!r}"
         hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else self._other_leads_hint()
         return Fail(event.call, FAILED, "no-such-recipient", text, hint)
 
@@ -315,16 +317,16 @@ class Coordination:
             hint = "check the [coordinator] section with `fleettrio config show`"
             return Fail(event.call, USAGE, "no-coordinator", self._leads.unavailable_reason, hint)
         if lead is None or event.sender != lead.gid:
-            text = f"only the lead of this host ({self._leads.lead_name!r}) can send to other leads"
+            text = f"only the contact of this host ({self._leads.lead_name!r}) can send to other contacts"
             return Fail(
-                event.call, FAILED, "not-the-lead", text, "the lead is set by coordinator.lead in fleettrio.toml"
+                event.call, FAILED, "not-the-lead", text, "the contact is set by coordinator.lead in fleettrio.toml"
             )
         if event.coord_id == self._leads.coord_id:
-            text = f"cannot send to {event.coord_id!r}: it is this lead's own coordId"
+            text = f"cannot send to {event.coord_id!r}: it is this contact's own coordId"
             return Fail(event.call, USAGE, "own-coord-id", text, self._leads._other_leads_hint())
         max_ms = longest_lifetime_ms(Kind.COORD)
         if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= max_ms:
-            text = f"a message to another lead must expire within {max_ms // 1000} s"
+            text = f"a message to another contact must expire within {max_ms // 1000} s"
             return Fail(
                 event.call, USAGE, "lifetime", text, "use a shorter --expires", tool_hint="use a shorter expires_s"
             )
@@ -333,13 +335,13 @@ class Coordination:
     def reject_reply(self, event: ReplyRequested) -> Fail:
         """Reject a reply to a COORD, whose sender never waits for one."""
         name = self._leads.correspondent(event.original).removeprefix(lead_key(""))
-        text = "cannot reply to a message from another lead; send a new message instead"
+        text = "cannot reply to a message from another contact; send a new message instead"
         hint, tool_hint = f"fleettrio send --coord {name} 'text'", f"fleet_send with coord {name}"
         return Fail(event.call, USAGE, "not-repliable", text, hint, tool_hint=tool_hint)
 
     def reject_cancel(self, event: CancelRequested) -> Fail:
-        text = "cannot recall a message to another lead: the coordinator's broker does not carry recall requests"
-        return Fail(event.call, USAGE, "not-recallable", text, "send the other lead a correction")
+        text = "cannot recall a message to another contact: the coordinator's broker does not carry recall requests"
+        return Fail(event.call, USAGE, "not-recallable", text, "send the other contact a correction")
 
     # --- incoming messages
 
@@ -366,14 +368,14 @@ class Coordination:
     def _accept(self, owner: LeadQueue, verified: VerifiedEnvelope, now: Now) -> list[Action]:
         envelope = verified.envelope
         if envelope.kind != Kind.COORD:
-            raise Refused("unknown-kind", f"a lead's mailbox accepts only COORD, not {envelope.kind}")
+            raise Refused("unknown-kind", f"a contact's mailbox accepts only COORD, not {envelope.kind}")
         if not self._leads.fleet.coord_id(envelope.host):
-            raise Refused("not-authorised", f"{envelope.host} has no lead in the coordinator's fleet file")
+            raise Refused("not-authorised", f"{envelope.host} has no contact in the coordinator's fleet file")
         if envelope.claim is not None or envelope.causal is not None:
             raise Refused("not-authorised", "a COORD message must not carry a claim or a worktree snapshot")
         lead = self._leads.lead()
         if lead is None or lead.gid != owner.gid:
-            raise Refused("recipient-gone", "the lead is no longer attached")
+            raise Refused("recipient-gone", "the contact is no longer attached")
         known = self._ledger.get((envelope.msg_id, owner.gid))
         if known is not None and is_duplicate(verified, known.leaf):
             return []
