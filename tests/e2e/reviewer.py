@@ -1,11 +1,10 @@
-"""The manual's fake agent: check the diff in a message or its git work against three rules."""
+"""The manual's fake agent: check the diff in a message against three rules."""
 
 from __future__ import annotations
 
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 COMMAND = (sys.executable, "-P", "-m", "fleettrio")
 RULES = (
@@ -36,13 +35,10 @@ def fleettrio(*arguments: str) -> str:
 
 def main() -> None:
     # Search the whole input: a hook may have added text around the frame.
-    footer = re.search(r"\[fleettrio [0-9a-f]+\] end of ([0-9a-f]{8}) ", frame := sys.stdin.read())
+    footer = re.search(r"\[fleettrio [0-9a-f]+\] end of ([0-9a-f]{8}) ", sys.stdin.read())
     if footer is None:
         return
     text = fleettrio("show", footer[1], "--body")
-    if "work.diff" in frame:
-        (diff,) = (path for path in fleettrio("files", footer[1]).splitlines() if path.endswith("work.diff"))
-        text = Path(diff).read_text("utf-8")
     findings = "\n".join(review(text)) or "nothing found"
     subprocess.run([*COMMAND, "reply", footer[1], "-"], input=findings.encode(), stdout=subprocess.DEVNULL, check=True)
 

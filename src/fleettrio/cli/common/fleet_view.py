@@ -42,8 +42,8 @@ __all__ = (
 
 _MUTUAL, _NOT_SEEN, _REVOKED = "mutual", "not seen yet", "revoked"
 _FIRST_STEP = (
-    "in a git repository, `fleettrio run FILE --check CMD` hands a plan to agents, and `fleettrio review` shows the "
-    "result; both start the daemon"
+    "to hand a plan to agents, run `fleettrio run FILE --check CMD` in a git repository, and later `fleettrio review`. "
+    "Both start the daemon"
 )
 
 
@@ -79,7 +79,7 @@ def _connect_or_introduce(connect: Callable[..., Link]) -> Link:
         return connect(warns=False)
     except DaemonMissing as error:
         if not os.environ.get(SOCKET_VARIABLE):
-            error.hint = f"{_FIRST_STEP}. For the daemon alone, {error.hint}"
+            error.hint = f"{_FIRST_STEP}. Otherwise, {error.hint}"
         raise
 
 

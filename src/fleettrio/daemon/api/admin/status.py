@@ -382,13 +382,13 @@ class StatusMethods:
             return upgrade_advice(outdated)
         if len(fleet.agents) < 2:
             step = (
-                "`fleettrio run FILE --check CMD` hands a plan to agents, and `fleettrio review` shows the result; "
-                "`fleettrio claude --name NAME` starts one agent (or codex, opencode, attach)"
+                "to hand a plan to agents, run `fleettrio run FILE --check CMD`, and later `fleettrio review`; "
+                "to start one agent, run `fleettrio claude --name NAME` (or codex, opencode, attach)"
             )
             is_alone = len(fleet.hosts) == 1 and (
                 self._config.is_standalone or files_of(self._config.paths).folder.exists()
             )
-            return f"{step}; `fleettrio connect DEST` adds a machine over ssh" if is_alone else step
+            return f"{step}; to add a machine over ssh, run `fleettrio connect DEST`" if is_alone else step
         return ""
 
 
