@@ -154,7 +154,6 @@ class Machine:
             "GIT_CONFIG_NOSYSTEM": "1",
             "HOME": str(self.home),
             "PATH": f"{self.bin}{os.pathsep}{env['PATH']}",
-            "PAGER": "cat",
             "PS1": "",
             "PS2": "",
             "TERM": "dumb",

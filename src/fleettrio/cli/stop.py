@@ -52,11 +52,11 @@ _NOT_STOPPED = ("failed", "skipped")
 def stop(
     targets: tuple[str, ...], keep: bool, discard_ignored: bool, reason: str, wait: bool, timeout: float, as_json: bool
 ) -> int:
-    """Stop agents and delete their inboxes.
+    """Stop agents, or cancel a run.
 
-    Without --keep this is permanent, and queued messages fail. Instead of a name, you can give the id printed by
-    `fleettrio spawn`, or group:NAME. Members that have open tasks, or another spawner or project, are skipped and
-    named, and the exit code is then 3.
+    Without --keep, this deletes the agents' inboxes, so their queued messages fail. Instead of a name, you can give the
+    id printed by `fleettrio spawn`, or group:NAME. Members that have open tasks, or another spawner or project, are
+    skipped and named, and the exit code is then 3.
 
     A git worktree created for the agent is removed, unless it has work that this host has not fetched, or ignored
     files other than well-known caches. Such work can still be fetched. --discard-ignored applies only to the agents of

@@ -19,6 +19,8 @@ from fleettrio.transports.process import find_program
 
 __all__ = ("Profiles", "installed_clients")
 
+_NO_CLIENT = "install a client on that host, then run `fleettrio restart` there, in a shell that finds the client"
+
 
 def installed_clients(config: Config, env: Mapping[str, str]) -> list[str]:
     """Return the names of the built-in profiles. Blocks briefly."""
@@ -80,7 +82,7 @@ class Profiles:
         if not names:
             names = [name for name in DEFAULT_HARNESSES if name in usable and name not in unchosen]
             names *= min(2, self.get(names[0]).max) if len(names) == 1 else 1
-        hint = f"choose with --with from: {', '.join(usable)}" if usable else "install a client there, or add a profile"
+        hint = f"choose with --with from: {', '.join(usable)}" if usable else _NO_CLIENT
         if not names:
             text = f"the host has none of {', '.join(DEFAULT_HARNESSES)} for runs"
             if unchosen:
