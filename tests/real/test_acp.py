@@ -44,6 +44,11 @@ def asked(client):
     return path, task
 
 
+def finds_reply_tool(client, search):
+    assert client.send(client.call(search, query="select:mcp__fleet__fleet_reply")).result()[0] == 0
+    return "Not found" not in client.model.inputs[-1]
+
+
 @pytest.fixture(scope="class", params=PROGRAMS)
 def session(request):
     with installed(request.param) as client:
@@ -64,8 +69,8 @@ class TestEachProgram:
         assert client.program.mode in client.host.agent("real@desk").about
 
     def test_reply_tool_needs_no_permission(self, client):
-        if client.harness == "claude":
-            assert client.send(client.call("ToolSearch", query="select:mcp__fleet__fleet_reply")).result()[0] == 0
+        if search := {"claude": "ToolSearch", "qwen": "tool_search"}.get(client.harness):
+            wait_until("the client has loaded its MCP servers", lambda: finds_reply_tool(client, search), 60)
         text = word()
         gate, task = held(client, f"CALL {text}")
         assert client.model.saw(f'fleet_reply(id="{task.id}"')
