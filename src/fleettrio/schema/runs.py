@@ -226,6 +226,8 @@ class StartedRun(msgspec.Struct, kw_only=True):
     """The name of the run whose remaining tasks a new run has taken over."""
     unmerged: list[int] = []
     """The tasks of that run that succeeded, but whose work the new base lacks."""
+    unchanged: list[int] = []
+    """The tasks of that run that changed nothing, and that the new run omits."""
 
 
 class ListRuns(msgspec.Struct, forbid_unknown_fields=True):
@@ -393,7 +395,9 @@ class RunTask(msgspec.Struct, kw_only=True):
     usage: Usage | None = None
     """The sum over all its attempts; null if its clients have reported none."""
     cause: str = ""
-    """If it has failed or breaks the check, the start of its agent's explanation or the last line of the output."""
+    """If it has failed or breaks the check, the start of its agent's explanation or one line of the output."""
+    caveat: str = ""
+    """If it has succeeded, the sentence of its last answer that admits to unfinished work."""
 
 
 class RunView(msgspec.Struct, kw_only=True):

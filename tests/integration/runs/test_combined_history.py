@@ -33,16 +33,17 @@ def test_repairs_and_follow_ups_keep_the_earlier_answers(tmp_path, monkeypatch):
     secret = "s3cr3t-0123456789"
     script = [
         step("touch a broken", f"Added a with {secret}.\n\nSigned-off-by: nobody"),
-        step("rm broken", "Repaired."),
+        step("rm broken", "Not done: b.\nRepaired."),
         step("touch b", "Added b."),
     ]
     run = Night(tmp_path, monkeypatch, script, check="! test -e broken", files={".env": f"TOKEN={secret}\n"})
     run.finish()
+    assert run.task().caveat == "Not done: b."
     edits.follow_up(run.store, 1, "Add b.", "")
     first, last = views.detail(run.store, 1).answers
     assert (first.startswith("Added a"), first.endswith("Repaired."), last) == (True, True, "")
     [(message, files)] = log_of(run)
-    assert views.detail(run.store, 1).answers == [first, "Added b."]
+    assert (views.detail(run.store, 1).answers, run.task().caveat) == ([first, "Added b."], "")
     assert (secret in message, files) == (False, ["a", "b"])
     assert message.split("\n\n", 1) == [
         "Task 0",

@@ -126,7 +126,7 @@ def test_later_rounds_repeat_nothing(project):
     assert project.run(plan, source="other/file") == "head-moved"
     assert project.run(f"{plan} new:dropped") == "dropped-step"
     second = project.run(plan)
-    assert project.plan() == "b late:b c:late d:c"
+    assert (project.plan(), second.unchanged) == ("b late:b c:late d:c", [2])
     again = project.run(plan)
     assert (again.id, again.added, again.dropped) == (second.id, [], [])
     project.run(plan.replace("a idle:a", "new a:new idle:a"))

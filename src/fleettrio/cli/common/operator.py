@@ -31,7 +31,8 @@ def require_operator(paths: Paths) -> None:
     if reason:
         raise ConfigError(
             [f"only this host's operator can run this command: {reason}"],
-            hint=f"ask the operator, who must run it outside any agent and without {TOKEN_VARIABLE}",
+            hint="give the command to the operator, to run in a terminal outside any agent"
+            + f" and without {TOKEN_VARIABLE}" * (TOKEN_VARIABLE in os.environ),
         )
 
 

@@ -30,16 +30,19 @@ class Decision(NamedTuple):
 
 
 def decisions_of(view: RunView) -> list[Decision]:
-    """Return what blocks a plan, then the other work that is left out, and then the doubts about the rest."""
+    """Return what blocks a plan, the other work that is left out, the grave doubts, and then the rest."""
 
     def urgency(task: RunTask) -> tuple[bool, ...]:
         is_left_out = bool(_why_left_out(task, view))
-        return task.n != view.look_first, not is_left_out, is_left_out and "left-failing" in task.notes
+        is_later_steps_job = is_left_out and "left-failing" in task.notes
+        is_grave = "needs-own-tests" in task.notes or task.caveat or task.state == "no-change"
+        return task.n != view.look_first, not is_left_out, is_later_steps_job, not is_grave, not doubts_of(task)
 
     groups: dict[tuple[str, str], list[RunTask]] = {}
     for task in sorted(view.tasks, key=urgency):
         if reason := reasons_of(task, view):
-            quote = task.answer if task.state == "no-change" else task.cause * bool(_why_left_out(task, view))
+            is_left_out = _why_left_out(task, view)
+            quote = task.cause if is_left_out else task.answer if task.state == "no-change" else task.caveat
             groups.setdefault((reason, one_line(quote or "", 300)), []).append(task)
     return [Decision(tasks, *key) for key, tasks in groups.items()]
 
@@ -87,6 +90,7 @@ def _first_left_failing(task: RunTask, view: RunView) -> RunTask:
 
 def _doubts(task: RunTask) -> list[str]:
     applies = {
+        "the answer says that a part is not done": task.caveat,
         "an agent had to merge it with other tasks": task.settled,
         "resolved conflicts between tasks": task.resolved and not task.settled,
         "the check passed only when it was repeated": "flaky" in task.notes,

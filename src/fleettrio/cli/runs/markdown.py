@@ -1,17 +1,18 @@
 """Write a run as the body of a pull request.
 
-Each text from a task, an agent or the host is a code span or a code block. It therefore cannot add headings, links,
+Each text from a task, an agent or the host is shown as code. It therefore cannot add headings, links,
 images or HTML, mention anyone, or close an issue.
 """
 
 from __future__ import annotations
 
+import html
 import re
 import textwrap
 from collections.abc import Iterator
 
 from fleettrio.cli.common.display import clean_unframed, one_line
-from fleettrio.cli.runs.decisions import decisions_of
+from fleettrio.cli.runs.decisions import Decision, decisions_of
 from fleettrio.cli.runs.remarks import diff_size, remarks_of
 from fleettrio.cli.runs.usage import describe_usage, total_usage
 from fleettrio.cli.runs.view import conversation_of, status_of, task_list, verdict_of
@@ -29,7 +30,7 @@ def as_markdown(view: RunView, details: list[TaskDetail]) -> tuple[str, bool]:
     """Return the report, and whether it is whole. The longest blocks are cut, with a mark, to fit `MAX_LENGTH`."""
     head = [*_head(view)]
     for limit in _BLOCK_LIMITS:
-        text = "\n\n".join((*head, *(part for detail in details for part in _task(detail, limit))))
+        text = "\n\n".join((*head, *(part for detail in details for part in _task(detail, limit) if part)))
         if len(text) < MAX_LENGTH:
             break
     return text, limit == _BLOCK_LIMITS[0]
@@ -49,15 +50,23 @@ def _head(view: RunView) -> Iterator[str]:
     yield from (f"**Warning:** {_span(warning)}" for warning in view.warnings)
     if decisions := decisions_of(view):
         yield "### To decide"
-        names = (task_list([task.n for task in decision.tasks]).capitalize() for decision in decisions)
-        yield "\n".join(f"- {name}: {_span(each.reason)}" for name, each in zip(names, decisions, strict=True))
+        yield "\n".join(map(_decision, decisions))
+    yield "### Tasks"
+
+
+def _decision(decision: Decision) -> str:
+    tasks, reason, quote = decision
+    title = f", {_span(tasks[0].title)}" * (len(tasks) == 1)
+    line = f"- {task_list([task.n for task in tasks]).capitalize()}{title}: {_span(reason)}"
+    return line + f"\n  > {_span(quote)}" * bool(quote)
 
 
 def _task(detail: TaskDetail, limit: int) -> Iterator[str]:
     task = detail.task
-    yield f"### {task.n}. {_span(task.title)}"
+    outcome = task.state + ", not combined" * (task.combined != "yes")
+    title, state = (f"<code>{html.escape(one_line(text, 1_000))}</code>" for text in (task.title, outcome))
+    yield f"<details><summary>{task.n}. {title}: {state}</summary>"
     facts = {
-        "State": task.state + (", combined" if task.combined == "yes" else ", not combined"),
         "Notes": ", ".join(remarks_of(task)),
         "Cause": task.cause * (task.combined != "yes"),
         "Usage": describe_usage(task.usage) if task.usage else "",
@@ -69,6 +78,7 @@ def _task(detail: TaskDetail, limit: int) -> Iterator[str]:
         if text.strip():
             mark = f"\n[cut; `fleettrio review {task.n}` has the rest]" * (len(text) > limit)
             yield f"{heading.capitalize()}:\n\n{_block(text[:limit] + mark)}"
+    yield "</details>"
 
 
 def _fence(text: str, shortest: int) -> str:

@@ -12,7 +12,7 @@ from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.output import echo, note, print_json, warn
 from fleettrio.cli.runs.view import counted, print_quoted
 from fleettrio.runs.reading.plans import read_plan
-from fleettrio.runs.reading.task_file import TaskFile, TaskFileError
+from fleettrio.runs.reading.task_file import CONTEXT, TaskFile, TaskFileError
 from fleettrio.schema.runs import MAX_REQUEST_BYTES
 
 __all__ = ("describe_reading", "list_keys", "load", "print_tasks", "read")
@@ -76,8 +76,14 @@ def print_tasks(found: TaskFile, *, as_json: bool) -> None:
         tasks = [{"n": n, "title": task.title, "text": task.text, "after": after} for n, task, after in rows]
         print_json({"format": found.format, "tasks": tasks})
         return
+    first_with: dict[str, int] = {}
     for n, task, after in rows:
-        print_quoted(f"task {n}" + f", after {', '.join(map(str, after))}" * bool(after), task.text)
+        own, _, context = task.text.partition(CONTEXT)
+        is_repeated = context and first_with.setdefault(context, n) != n
+        heading = f"task {n}" + f", after {', '.join(map(str, after))}" * bool(after)
+        print_quoted(heading, own if is_repeated else task.text)
+        if is_repeated:
+            print(f"with the context of task {first_with[context]}")
     echo(describe_reading(found))
     echo("nothing was sent")
 

@@ -50,8 +50,8 @@ def remarks_of(task: RunTask) -> Iterator[str]:
     if task.combined != "dropped" and (task.settled or task.resolved):
         yield "settled" if task.settled else "resolved conflicts"
     yield from (_NOTES[note][0] for note in _notes_of(task))
-    if "flaky" in task.notes:
-        yield "flaky"
+    yield from ["partly done"] * bool(task.caveat)
+    yield from ["flaky"] * ("flaky" in task.notes)
     if task.stale_files:
         yield f"stale {name_list(task.stale_files)}"
     if task.large_files:

@@ -44,7 +44,7 @@ def _numbers(_context: click.Context, _parameter: click.Parameter, words: tuple[
         found = re.fullmatch(r"([0-9]{1,7})(?:-([0-9]{1,7}))?", word)
         span = range(int(found[1]), int(found[2] or found[1]) + 1) if found else range(0)
         if not 0 < len(span) <= MAX_TASKS or 0 in span:
-            raise click.BadParameter(f"{word!r} is not a task's number, or a range such as 2-5")
+            raise click.BadParameter(f"{word!r} is not a task's number, or a range such as 2-5; put a text in quotes")
         numbers += span
     return [*dict.fromkeys(numbers)]
 
@@ -100,11 +100,12 @@ def review(tasks: list[int], name: str, again: str, drop: bool, wait: bool, mark
     with contextlib.ExitStack() as stack:
         with opened(working_directory()) as repo:
             session = stack.enter_context(contextlib.closing(Session(only_reads=not is_change)))
+            session.while_away = "branches that you have fetched stay usable: git branch --list 'run/*'"
             run = session.find(repo, name)
         if is_change:
             change_tasks(session, run, tasks, again)
             tasks = []
-        return show_review(session, run, tasks, name, wait=wait, as_json=as_json, markdown=markdown)
+        return show_review(session, run, tasks, name, wait=wait, as_json=as_json, markdown=markdown, is_brief=is_change)
 
 
 def show_review(
@@ -116,6 +117,7 @@ def show_review(
     wait: bool,
     as_json: bool,
     markdown: bool = False,
+    is_brief: bool = False,
 ) -> int:
     """Fetch and print a run or some of its tasks, and return the exit code. `name` is what selected the run."""
     if wait:
@@ -138,7 +140,7 @@ def show_review(
     elif details:
         _print_tasks(view, details, diffs, repo.settings.get("core.pager"), is_operator=session.is_operator)
     else:
-        print_run(view, name, is_merged=merged == [view.summary.combined])
+        print_run(view, name, is_merged=merged == [view.summary.combined], is_brief=is_brief)
     return view.summary.exit_code
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
 from fleettrio.cli.agents.peek_view import command_line
 from fleettrio.cli.common.display import BODY_MARK, one_line
@@ -16,20 +16,21 @@ from fleettrio.schema.runs import RunTask, RunView
 __all__ = ("print_run",)
 
 
-def print_run(view: RunView, name: str, *, is_merged: bool) -> None:
-    """Print a run. The commands repeat the `name` that the caller gave."""
+def print_run(view: RunView, name: str, *, is_merged: bool, is_brief: bool = False) -> None:
+    """Print a run. The commands repeat the `name` that the caller gave. `is_brief` omits an unfinished run's tasks."""
     run = view.summary
     option = ("--name", name) if name else ()
     echo(f"run {run.name} on {run.host}, {status_of(view)}", indent="  ")
     _print_problems(view)
     decisions = decisions_of(view)
-    _print_decisions(view, decisions, option)
-    _print_tasks(view)
-    print()
-    for line in describe_use(view):
-        echo(line, indent="  ")
-    if remedy := remedy_for_denials(view.tasks, view):
-        print(remedy)
+    if not is_brief or run.state == "finished":
+        _print_decisions(view, decisions, option)
+        _print_tasks(view)
+        print()
+        for line in describe_use(view):
+            echo(line, indent="  ")
+        if not is_merged and (remedy := remedy_for_denials(view.tasks, view)):
+            print(remedy)
     if run.state == "refused":
         print(f"to remove it: {command_line('stop', f'run:{run.name}')}")
     elif run.state != "finished":
@@ -50,21 +51,24 @@ def _print_problems(view: RunView) -> None:
         echo(f"WARNING: {one_line(warning, 1_000)}", indent="  ")
 
 
-def _look(tasks: Iterable[RunTask], option: tuple[str, ...]) -> str:
-    return command_line("review", *ranges([task.n for task in tasks], 10_000).split(","), *option)
+def _look(decisions: list[Decision], option: tuple[str, ...]) -> str:
+    """Return the command that shows the tasks, most urgent first."""
+    words = ",".join(ranges([task.n for task in each.tasks], 10_000) for each in decisions).split(",")
+    return command_line("review", *words, *option)
 
 
 def _print_decisions(view: RunView, decisions: list[Decision], option: tuple[str, ...]) -> None:
     if not decisions:
         return
     print("\nto decide:")
-    for tasks, reason, quote in decisions:
+    for decision in decisions:
+        tasks, reason, quote = decision
         title = f": {tasks[0].title}" * (len(tasks) == 1)
         print(" ", one_line(task_list([task.n for task in tasks], 60) + title, width() - 2))
         echo(f"    {reason}", indent="      ")
         if quote:
             print(f"    {BODY_MARK}{one_line(quote, 2 * width() - 7)}")
-        print(f"    {_look(tasks, option)}")
+        print(f"    {_look([decision], option)}")
     print("add --again TEXT to have an agent correct a task, or --drop to leave it out")
     if any(task.state in ("failed", "cancelled") and not task.combined for task in view.tasks):
         print("to start the failed tasks afresh, repeat `fleettrio run` with --rerun-failed")
@@ -103,6 +107,6 @@ def _print_combined(view: RunView, decisions: list[Decision], option: tuple[str,
     elif run.combined.check != "failed":
         if weakening := [task.n for task in view.tasks if task.combined == "yes" and doubts_of(task)]:
             print(f"existing tests or the check were changed by {task_list(weakening, 30)}")
-        if doubtful := [task for decision in decisions for task in decision.tasks if task.combined == "yes"]:
-            print(f"to read before you merge: {_look(doubtful, option)}")
+        if decisions:
+            print(f"to read before you merge: {_look(decisions, option)}")
         print(f"to merge it: git merge {run.combined.branch}")

@@ -51,6 +51,8 @@ class Session:
         self._status = ""
         self.host = self._client.welcome.host
         self.line = ProgressLine()
+        self.while_away = ""
+        """What the caller can do while a host cannot be reached."""
 
     def close(self) -> None:
         self.line.clear()
@@ -71,6 +73,8 @@ class Session:
                 if failures == 1:  # the caller has not given up
                     self.line.clear()
                     note(f"waiting for {host or self.host}: {error}")
+                    if self.while_away:
+                        note(self.while_away)
             raise
 
     def _call(self, method: str, params: msgspec.Struct) -> Any:

@@ -143,8 +143,10 @@ def _describe(
         yield f"run {started.name} has started on {host}: {counted(len(view.tasks), 'task')} for {team}"
         if started.continues:
             omitted = len(plan.tasks.tasks) - len(view.tasks)
-            reason = f", and leaves out {counted(omitted, 'task')} already merged, dropped or needing no change"
+            reason = f", and leaves out {counted(omitted, 'task')} already merged, dropped or without changes"
             yield f"it continues the run {started.continues}" + reason * bool(omitted)
+        if started.unchanged:
+            yield f"{task_list(started.unchanged)} of that run changed nothing; to have such a task done, reword it"
     else:
         changes = {"added": started.added, "dropped": started.dropped, "repeated": started.repeated}
         parts = [f"{counted(len(numbers), 'task')} {verb}" for verb, numbers in changes.items() if numbers]

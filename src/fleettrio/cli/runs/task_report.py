@@ -13,6 +13,7 @@ from fleettrio.cli.runs.remarks import conflict_of, diff_size, doubts_of
 from fleettrio.cli.runs.usage import describe_usage, remedy_for_denials
 from fleettrio.cli.runs.view import conversation_of, counted, print_quoted, task_list
 from fleettrio.runs.laptop.diffs import origin_of
+from fleettrio.runs.reading.task_file import CONTEXT
 from fleettrio.schema.runs import RunTask, RunView, TaskDetail
 
 __all__ = ("print_task",)
@@ -25,7 +26,8 @@ _COMBINED = {
     "dropped": "it was dropped",
 }
 _TEXT_LINES = 12
-_PASSING_LINES = 3
+_PASSING_LINES = 2
+_FAILING_LINES = 40
 _COLOURS = {"+": "green", "-": "red", "@": "cyan", "d": "yellow"}
 """By the first character of a patch's line."""
 
@@ -36,8 +38,8 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
     combined = _COMBINED.get(task.reason) or _COMBINED.get(task.combined or "")
     echo("; ".join(filter(None, (f"task {task.n}: {outcome}", combined))), indent="  ")
     _print_relations(task, view)
-    lines = detail.text.split("\n")
-    print_quoted("text" + _extent("first", _TEXT_LINES, lines), "\n".join(lines[:_TEXT_LINES]))
+    lines = detail.text.partition(CONTEXT)[0].split("\n")[:_TEXT_LINES]
+    print_quoted("text" + _extent("first", len(lines), detail.text.split("\n")), "\n".join(lines))
     for heading, text in conversation_of(detail):
         print_quoted(heading, text)
     for attempt in detail.history:
@@ -79,7 +81,8 @@ def _extent(end: str, count: int, lines: list[str]) -> str:
 def _print_output(detail: TaskDetail) -> None:
     task = detail.task
     lines = detail.output.rstrip().split("\n")
-    count = _PASSING_LINES if task.state in ("passed", "no-change") and task.combined != "breaks-check" else len(lines)
+    has_passed = task.state in ("passed", "no-change") and task.combined != "breaks-check"
+    count = _PASSING_LINES if has_passed else _FAILING_LINES
     heading = "set-up output" if task.reason == "setup-error" else "check output"
     print_quoted(heading + _extent("last", count, lines), "\n".join(lines[-count:]))
 

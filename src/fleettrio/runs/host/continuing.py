@@ -23,6 +23,8 @@ class CarryOver(msgspec.Struct):
     """Those among them whose work its base lacks."""
     unmerged: list[int] = []
     """The earlier tasks that succeeded, and that the caller has not merged."""
+    unchanged: list[int] = []
+    """The earlier tasks that are omitted although they changed nothing."""
 
 
 def merged_tasks(store: RunStore, merged: Collection[str]) -> set[int]:
@@ -59,14 +61,16 @@ def carry_over(store: RunStore, request: RunRequest, *, is_same_list: bool) -> C
         hint = f"merge its work, tick or remove them, check out that commit to continue the run, or {NEW_RUN} with them"
         raise RunError("head-moved", text, hint)
     if repeated and all(task.key in done for task in request.tasks):
-        text = f"{moved}, and no task remains: each one is merged, dropped or needed no change"
+        text = f"{moved}, and no task remains: each one is merged, dropped or changed nothing"
         raise RunError("head-moved", text, f"add tasks to the file, or {NEW_RUN} that repeats them")
     if not done:
         return CarryOver()
     others = [task for task in store.tasks() if task.n not in merged]
     dropped = {*run.dropped_before, *(task.key for task in others if task.dropped_by == "review")}
     unmerged = [task.n for task in others if task.state in SUCCEEDED and not task.dropped_by]
-    return CarryOver(sorted(done), sorted(dropped), unmerged)
+    listed = {task.key for task in request.tasks} & done
+    unchanged = [task.n for task in store.tasks("no-change") if task.key in listed and not task.dropped_by]
+    return CarryOver(sorted(done), sorted(dropped), unmerged, unchanged)
 
 
 def without(request: RunRequest, run: Run) -> RunRequest:

@@ -86,6 +86,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
     if earlier_work.done:
         started.continues = found[0].run.name
         started.unmerged = earlier_work.unmerged
+        started.unchanged = earlier_work.unchanged
     return started
 
 

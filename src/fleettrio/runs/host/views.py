@@ -12,7 +12,8 @@ from fleettrio.errors import FAILED, WAITING
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import DATABASE, RunStore, is_disk_full
 from fleettrio.runs.model import states
-from fleettrio.runs.model.answers import answers_of
+from fleettrio.runs.model.answers import answers_of, last_answer
+from fleettrio.runs.model.excerpts import caveat_in, failure_in
 from fleettrio.runs.model.records import SUCCEEDED, UNSTARTED, Run, Task
 from fleettrio.schema.runs import AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail
 
@@ -184,7 +185,7 @@ def _cause(task: Task) -> str:
     if task.state not in ("failed", "check-failed") and task.combined != "breaks-check":
         return ""
     explanation = task.attempt.detail if task.history and task.state == "failed" else ""
-    return shorten(explanation or task.output.rstrip().rpartition("\n")[2], _MAX_CAUSE)
+    return shorten(explanation or failure_in(task.output), _MAX_CAUSE)
 
 
 def _reason(run: Run, task: Task) -> str:
@@ -231,6 +232,7 @@ def _row(run: Run, task: Task) -> RunTask:
         conflicts_with=task.conflicts_with if task.combined == "conflict" else [],
         usage=task.usage,
         cause=_cause(task),
+        caveat=shorten(caveat_in(last_answer(task)), _MAX_CAUSE) if task.state in SUCCEEDED else "",
     )
 
 

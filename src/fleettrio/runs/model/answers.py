@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fleettrio.runs.model.records import Task
 
-__all__ = ("answers_of", "commit_body")
+__all__ = ("answers_of", "commit_body", "last_answer")
 
 _LATER_TURN = "\n\nAfter the run asked for a correction:\n"
 _LATER_ATTEMPT = "\n\nIn another attempt:\n"
@@ -20,6 +20,11 @@ def commit_body(task: Task) -> str:
     requests = ["", *(f"Follow-up: {text}" for text in task.follow_ups.values())]
     pairs = zip(requests, _by_request(task), strict=True)
     return "\n\n".join(text.strip() for request, answers in pairs for text in (request, *answers[-1:]) if text.strip())
+
+
+def last_answer(task: Task) -> str:
+    """Return all turns of the last attempt that was answered."""
+    return next((answers[-1] for answers in reversed(_by_request(task)) if answers), "")
 
 
 def _by_request(task: Task) -> list[list[str]]:

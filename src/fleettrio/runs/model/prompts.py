@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from fleettrio._util.answers import fit_answer, shorten
 from fleettrio.integrations.harnesses.allowed import describe_commands
+from fleettrio.runs.model.excerpts import NOT_DONE
 from fleettrio.runs.model.records import Run, Task
 from fleettrio.runs.model.rights import permit_of
 
@@ -40,7 +41,8 @@ _RULES = (
     "Work only in the current repository. You need not commit: whatever it holds when you answer is the result, "
     "except for ignored files that you have not added with `git add --force`. "
     "Stop your background commands before you answer. "
-    f"If you cannot do the task, {_FAILURE}."
+    f"If you cannot do the task, {_FAILURE}. "
+    f"If you leave a part undone, name it in a line of your answer that starts with `{NOT_DONE}`."
 )
 _MERGE = (
     "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work. "
@@ -49,7 +51,7 @@ _MERGE = (
 )
 _STEP = (
     "This task is one step of a plan. Leave the plan's file alone, and do not tick its boxes. "
-    "If a part can only be done by a person, do the rest, and name that part in your answer."
+    "If a part can only be done by a person, leave that part undone, and do the rest."
 )
 _SETTLE = (
     "This task is finished, but it could not be combined with the other tasks. Its work is in your files, so do not "

@@ -21,6 +21,7 @@ from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
 
 __all__ = (
+    "CONTEXT",
     "JSON_FORM",
     "Item",
     "Keys",
@@ -42,6 +43,8 @@ __all__ = (
 
 _LIST_FORM = 'start each task with "- ", as in "- Fix the parser.", and indent its other lines'
 JSON_FORM = 'give each task as {"text": "..."}, or as {"title": "...", "body": "..."}'
+CONTEXT = "\n\nContext from the list of tasks:\n"
+"""Separates a task's own text from what it shares with others."""
 _MAX_TITLE = 200
 _MAX_TITLE_LINES = 8
 _MIN_WRAP_COLUMN = 60
@@ -121,7 +124,7 @@ class Item(NamedTuple):
 
     @property
     def body(self) -> str:
-        return self.text + f"\n\nContext from the list of tasks:\n{self.context}" * bool(self.context)
+        return self.text + f"{CONTEXT}{self.context}" * bool(self.context)
 
     @property
     def title(self) -> str:

@@ -1,5 +1,7 @@
 """`review --markdown`, as a Markdown parser reads it."""
 
+import re
+
 import pytest
 from markdown_it import MarkdownIt
 
@@ -27,8 +29,10 @@ def test_untrusted_text_stays_inside_code(escape):
         *tasks, warnings=[text], follow_ups=[text], answers=[text, text], files=[text], settlement=text
     )
     tokens = [each for token in MarkdownIt("commonmark").parse(markdown) for each in token.children or [token]]
-    assert {token.type for token in tokens if "EVIL" in f"{token.content}{token.attrs}"} == {"code_inline", "fence"}
-    assert sum(token.type == "heading_open" for token in tokens) == 4
+    outside = (token for token in tokens if token.type not in ("code_inline", "fence"))
+    text = "".join(f"{token.content}{token.attrs}" for token in outside)
+    assert "EVIL" not in re.sub("<code>[^<]*</code>", "", text)
+    assert (text.count("<code>"), sum(token.type == "heading_open" for token in tokens)) == (4, 3)
 
 
 def test_long_answers_are_cut_to_fit_a_pull_request():

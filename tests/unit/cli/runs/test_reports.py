@@ -89,6 +89,7 @@ BLOCKED = {"after": [1], "blocked_by": [1]}
         ([task(1), task(2, "failed", after=[1], combined="dropped")], {}, []),
         ([task(1, combined="dropped", notes=["flaky"]), task(2, denied=["a"], kept=["b"])], {}, []),
         ([task(1, combined="dropped", reason="contains-dropped"), task(2, combined="breaks-check")], {}, ["1", "2"]),
+        ([task(1, settled=True), task(2, notes=["tests-changed"]), task(3, caveat="Not done: a")], {}, ["3", "2", "1"]),
         ([task(1, "no-change"), task(2, "cancelled"), task(3, "cancelled")], {}, ["2 3", "1"]),
         ([task(n, "check-failed", cause=f"{n // 4} failed") for n in range(1, 5)], {}, ["1-3", "4"]),
     ],
@@ -113,7 +114,6 @@ def test_a_task_shows_every_answer_and_all_output_only_of_a_failure(capsys):
         "first",
         "second",
         "third",
-        "line6",
         "line7",
         "line8",
     ]
