@@ -276,7 +276,8 @@ class Model(ThreadingHTTPServer):
         self.arrivals.setdefault(text, time.monotonic())
         self.conversation = json.dumps(request)
         self.inputs.append(text)
-        scripts = list(SCRIPT.finditer(self.script(text)))
+        # Qwen Code sends the tool's result of an interrupted turn again, before the notice of the next message.
+        scripts = list(SCRIPT.finditer(self.script(text).rpartition("waits in your inbox")[2]))
         if not scripts:
             if self.cuts_left and "[fleettrio " not in text:  # a client may ask the model to continue
                 self.cuts_left -= 1
