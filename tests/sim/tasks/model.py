@@ -105,6 +105,10 @@ class Model(Agent):
         self._counts["task-joined"] += bool(turn.tasks)
         turn.tasks.append(task)
         task.turns.append(turn)
+        for work in self.work:  # a task that joins a turn shares the work that this turn has left running
+            if work.turn is turn and work.ended_at == math.inf:
+                work.tasks.append(task)
+                task.work.append(work)
         self.load.on_task(self, task)
 
     def _read_result(self, turn, msg_id):

@@ -72,6 +72,26 @@ def test_a_task_waits_for_all_of_its_work(scene):
     assert scene.answer == b"42"
 
 
+def test_a_task_that_joins_a_turn_shares_its_earlier_work_and_what_follows_from_that():
+    scene = Scene()
+    worker = scene.worker
+    worker.start("a")
+    first, scene.task = scene.task, scene.alpha.send("worker@beta", when="now")
+    scene.world.settle()
+    scene.beta.inject(scene.task, "worker")
+    worker.run(ev.HookDeliveryObserved(worker.gid, (scene.task,), worker.turn))
+    worker.start("a")  # the client lists its work at the end of each turn
+    worker.end(b"Started.")
+    worker.notified("a")
+    worker.start("b")
+    scene.beta.reply(first, "worker")
+    worker.end(b"Started another.")
+    assert scene.answer is None
+    worker.notified("b")
+    worker.end(b"42")
+    assert scene.answer == b"42"
+
+
 def test_work_that_ends_within_the_turn_holds_nothing(scene):
     scene.worker.start("a")
     scene.worker.run(ev.WorkEnded(scene.worker.gid, "a"))
