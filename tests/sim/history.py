@@ -241,6 +241,8 @@ class History:
         """When each party first asked to interrupt a task or, without naming one, an agent."""
         self.injections: list[Injection] = []
         self.pulls: list[PulledMessage] = []
+        self.fetched: set[int] = set()
+        """The numbers of the tasks that a worker has fetched and not returned. `pulls` has only those it started."""
         self.confirmed: set[tuple[int, Gid]] = set()
         """The messages that clients have confirmed."""
         self.dropped: set[int] = set()

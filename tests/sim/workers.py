@@ -163,7 +163,8 @@ class Worker:
 
     async def _exchange(self):
         for msg_id in self._overdue():
-            del self._fetched[msg_id]
+            _, text, _ = self._fetched.pop(msg_id)
+            self._world.history.fetched.discard(message_number(text))
             self._returned.append(msg_id)
             self._is_behind = True
             self._count("task-returned")
@@ -225,6 +226,7 @@ class Worker:
         host.leases[row.msg_id] = self.session
         if row.msg_id not in self._running and row.msg_id not in self._results:
             self._fetched[row.msg_id] = row, text, self._world.now
+            self._world.history.fetched.add(message_number(text))
         self._count("several-held", len(self._fetched) + len(self._running) > 1)
 
 

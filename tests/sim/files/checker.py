@@ -35,7 +35,7 @@ def _outstanding(world):
     history = world.history
     if not world.has_files:
         return []
-    delivered = {one.number for one in (*history.injections, *history.pulls)}
+    delivered = {one.number for one in (*history.injections, *history.pulls)} | history.fetched
     states = {status.msg_id: status.state for status in history.statuses}
     for host in world.hosts if history.has_lost_control else ():  # a lost receipt is replaced only after the expiry
         states |= dict(host.disk.execute("SELECT msg_id, state FROM ledger WHERE state IN ('failed', 'unconfirmed')"))
