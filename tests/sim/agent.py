@@ -44,6 +44,9 @@ class Agent:
         self.state = AgentState.WORKING
         self._world.after(self._world.rng.uniform(0.5, 4.0), lambda: self._end_turn(text))
 
+    def receive_from_hook(self, text: str, msg_id: str) -> None:
+        self.receive(text)
+
     async def _end_turn(self, text: str) -> None:
         self.state = AgentState.IDLE
         if self._world.rng.random() < 0.25 and not self._world.is_quiet and not is_warning(text):

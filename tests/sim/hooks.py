@@ -122,7 +122,7 @@ class Hooks:
             self._world.history.record_injection(
                 text, self._agent.party, self._host.store_number, is_polled=via == POLL
             )
-            self._agent.receive(text)
+            self._agent.receive_from_hook(text, row.msg_id)
             self._shown.append(row.msg_id)
         if via == POLL and offered.keys and self._rng.random() < 0.8:
             await process.executor.handle(ask.Confirmed(process.calls.new(), session, offered.cursor))

@@ -29,7 +29,7 @@ class Turn:
     name: str
     messages: list = dataclasses.field(default_factory=list)
     prompts: list = dataclasses.field(default_factory=list)
-    """The ids of the messages that the transport wrote, including the gateway's warnings."""
+    """The ids of the messages that the transport wrote or a named turn fetched, including the gateway's warnings."""
     writers: list = dataclasses.field(default_factory=list)
     """The process that wrote each of `messages`."""
     begun_by: str = ""
@@ -60,7 +60,7 @@ class SteeredAgent(Agent):
         return SteerableTransport(self, process)
 
     def receive(self, text, prompt_id=None):
-        """Add a message to the running turn, or start one. `prompt_id` is the id of a message that was typed."""
+        """Add a message to the running turn, or start one. `prompt_id` is the id that a prompt hook reports."""
         turn = self.running or self._begin()
         if is_warning(text):
             if prompt_id and not (turn.messages or turn.prompts):
@@ -72,6 +72,10 @@ class SteeredAgent(Agent):
         if prompt_id:
             turn.prompts.append(prompt_id)
             self._hook(turn, EventType.PROMPT, (prompt_id,), FRAME)
+
+    def receive_from_hook(self, text, msg_id):
+        """A client that names its turns also reports which one has received a hook's message."""
+        self.receive(text, msg_id if self.style == HOOKS else None)
 
     async def change_state(self):
         """Let the operator at the agent's terminal type a prompt now and then."""

@@ -117,8 +117,7 @@ class Checker:
                     self._report(f"S7 {message.name} was denied the final message of its own turn")
             elif has_output and not is_first and first.kind != "REPLY":
                 self._counts["reply-shared"] += 1
-                is_known = turn.writers[0] is process and first.msg_id in turn.prompts  # `Hooks` names no turn
-                if is_known and not _has_grant(process, there, "peek"):
+                if turn.writers[0] is process and not _has_grant(process, there, "peek"):
                     self._report(f"S7 {message.name} got the final message of the turn of {first.name}")
 
     def _on_request(self, process, call, steers):

@@ -249,11 +249,15 @@ def test_another_hosts_turn_stays_private_after_a_restart(name, wants_reply):
     assert replies(turn.guest, own) == [b"private"]
 
 
-def test_a_now_task_gets_no_answer_while_another_hosts_task_is_unreported():
+@pytest.mark.parametrize("is_end_reported", [False, True])
+def test_a_now_task_gets_no_answer_while_another_hosts_task_is_unreported(is_end_reported):
     turn = Turn("t0")
     turn.beta.run(ev.TurnSeen(WORKER, "t0"))
     turn.name = ""
-    turn.receive(turn.desk)  # no hook reports it, or the end of its turn
+    turn.receive(turn.desk)  # no hook reports it
+    if is_end_reported:
+        turn.name = "t0"
+        turn.end()
     turn.name = "t1"
     task = turn.receive(turn.guest)
     turn.end()
