@@ -276,8 +276,7 @@ class Model(ThreadingHTTPServer):
         self.arrivals.setdefault(text, time.monotonic())
         self.conversation = json.dumps(request)
         self.inputs.append(text)
-        # Qwen Code sends the tool's result of an interrupted turn again, before the notice of the next message.
-        scripts = list(SCRIPT.finditer(self.script(text).rpartition("waits in your inbox")[2]))
+        scripts = list(SCRIPT.finditer(self.script(text)))
         if not scripts:
             if self.cuts_left and "[fleettrio " not in text:  # a client may ask the model to continue
                 self.cuts_left -= 1
@@ -302,6 +301,12 @@ class Model(ThreadingHTTPServer):
         if told := REPLY.search(text, scripts[-1].end()):
             return call(tools, told[1], {"id": told[2], "text": word})
         return "the frame names no reply tool", "", {}
+
+
+def classify(request):
+    """Allow a fleet tool, if this is the request with which the auto mode of Qwen Code 0.35 reviews one."""
+    is_review = tool_names(request) == ["respond_in_schema"] and '"server": "fleet"' in "".join(new_input(request))
+    return is_review and ("", "respond_in_schema", {"shouldBlock": False})
 
 
 def call(tools, tool, arguments):
@@ -339,13 +344,20 @@ class Handler(BaseHTTPRequestHandler):
             status, body, headers = refused
             self._answer(json.dumps(body).encode(), "application/json", status, headers=headers)
             return
-        decision = self.server.decide(asked)
+        decision = classify(asked) or self.server.decide(asked)
         if decision is None:
             error = {"type": "error", "error": {"type": "invalid_request_error", "message": "scripted failure"}}
             self._answer(json.dumps(error).encode(), "application/json", 400)
             return
+        events = api(asked, self.server.tokens(asked), *decision)
+        if api is chat and asked.get("stream") is False and decision[1]:
+            first = events[0][1]
+            choice = {"index": 0, "message": first["choices"][0]["delta"], "finish_reason": "tool_calls"}
+            whole = first | {"object": "chat.completion", "choices": [choice]}
+            self._answer(json.dumps(whole).encode(), "application/json")
+            return
         lines = []
-        for event, data in api(asked, self.server.tokens(asked), *decision):
+        for event, data in events:
             lines += [f"event: {event}\n"] if event else []
             lines.append(f"data: {data if isinstance(data, str) else json.dumps(data)}\n\n")
         data = "".join(lines).encode()

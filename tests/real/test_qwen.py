@@ -139,6 +139,9 @@ class WithSideRequests(Model):
         text, tools = "\n".join(new_input(request)), tool_names(request)
         if "might naturally type next" in text:
             return "run the tests", "", {}
+        if tools == ["respond_in_schema"]:  # the memory request of 0.35 offers no other tool
+            self.inputs.append("memory saved")
+            return "done", "", {}
         if tools and "ask_user_question" not in tools:
             self.inputs.append("memory saved" if RESULT in text else "memory started")
             return ("done", "", {}) if RESULT in text else ("", "glob", {"pattern": "*.md"})
@@ -152,6 +155,7 @@ def test_default_memory_agent_and_suggested_prompt_delay_no_message():
         (client.home / ".qwen/settings.json").write_text(json.dumps(settings))
         with client.running("launch"):
             client.assert_answers()
+            has_hook_after_tools = "Qwen Code (v0.24." in client.screen()
             client.assert_answers()
             client.wait_model("memory saved")
             client.wait_screen("> run the tests")
@@ -162,8 +166,9 @@ def test_default_memory_agent_and_suggested_prompt_delay_no_message():
             client.draft(word())  # so that the next message is left to a hook
             client.host.ok("send", client.name, f"SAY {text}", "--when", "now", "--no-reply")
             model.gates[gate].set()
-            assert request.result() == (0, [(text, True)])
+            assert request.result() == (0, [(text if has_hook_after_tools else "done", True)])
             assert request.via() == "input-file"
+            client.wait_model(f"SAY {text}")
 
 
 def test_spawned_agent_has_hooks_and_tools():

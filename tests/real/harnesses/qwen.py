@@ -16,7 +16,7 @@ SETTINGS = {
 def interrupt(client):
     """Interrupt, and delete the prompt that returns to the composer. Ctrl-C could end the next turn."""
     client.keys("Escape")
-    client.wait_screen(r"\n> \S")
+    client.wait_screen(r"─\n *> \S")
     client.keys(*["C-u", "BSpace"] * 8)
 
 

@@ -138,6 +138,8 @@ class Process(msgspec.Struct, frozen=True):
     """Why its terminal does not identify the operator: `AGENT_PANE`, `RELAY` or `command`. Only for the caller."""
     commands: tuple[str, ...] = ()
     """The variables in its initial environment that are the `Paths.command_mark` of some home."""
+    script: str = ""
+    """If it is Node.js, the name of the script that it runs."""
 
 
 ProcessTable = Callable[[int], Process | None]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 from fleettrio._util.environment import COMMAND_PREFIX, HARNESS_MARKS
 from fleettrio._util.processes import arguments_of, environment_of, status_of
 from fleettrio.daemon.api.auth.callers import Process, hash_token
@@ -39,4 +41,5 @@ def read_process(pid: int) -> Process | None:
         token,
         tmux=tmux_command(argv),
         commands=commands,
+        script=os.path.basename(argv[1]) if argv[1:] and os.path.basename(argv[0]) == "node" else "",
     )

@@ -28,6 +28,7 @@ from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.ids import Gid, short_id
 from fleettrio.integrations.acp.command import ACP
+from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.transports.nonces import short_ids_in
 
 __all__ = ("Sessions",)
@@ -61,6 +62,7 @@ class Sessions:
 
         `session` is the session id reported by the harness, and `program` is the harness's pid.
         """
+        program = program or _launcher(harness, connection)
         entity = self._roster.entities.get(Gid(caller.gid)) if caller.gid and not caller.is_operator else None
         if entity is not None and caller.rule == "process" and _is_nested(entity, program, connection):
             return None
@@ -86,6 +88,13 @@ class Sessions:
     async def record(self, gid: Gid, *, session: str = "", api: str = "") -> None:
         """Record an agent's current session id and its harness's API URL. Pass an empty string if unknown."""
         await self._executor.handle(SessionSeen(gid, session, api))
+
+
+def _launcher(harness: str, connection: Connection) -> int:
+    """Find a harness that has left out its `pid_variable`, as newer versions of Qwen Code do. Return its pid, or 0."""
+    if harness not in HARNESSES or not integration_of(harness).pid_variable:
+        return 0
+    return next((process.pid for process in connection.ancestors if process.script == harness), 0)
 
 
 def _is_nested(entity: Entity, program: int, connection: Connection) -> bool:

@@ -80,6 +80,15 @@ async def test_nested_harness_is_not_identified_as_the_agent(tmp_path: Path) -> 
         assert hooks.name(*inner, harness="codex") == "", "the agent uses a different harness"
 
 
+async def test_nested_qwen_without_its_variable_is_found_by_its_script(tmp_path: Path) -> None:
+    async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
+        hooks = Hooks(shell)
+        await hooks.agent("a", pid=40, program=45, harness="qwen")
+        outer = Process(46, 45, script="cli.js"), Process(45, 40, script="qwen"), Process(40, 1, TTY)
+        assert hooks.name(Process(50, 46), *outer, harness="qwen") == "a"
+        assert hooks.name(Process(50, 47), Process(47, 46, script="qwen"), *outer, harness="qwen") == ""
+
+
 async def test_session_id_survives_a_restart(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
         hooks = Hooks(shell)
