@@ -9,7 +9,7 @@ from fleettrio.cli.runs.remarks import conflict_of, doubts_of
 from fleettrio.cli.runs.view import counted, task_list
 from fleettrio.schema.runs import RunTask, RunView
 
-__all__ = ("Decision", "decisions_of", "reasons_of")
+__all__ = ("Decision", "decisions_of")
 
 _FAILURES = {
     "worker-failed": "the agent reported a failure",
@@ -40,14 +40,14 @@ def decisions_of(view: RunView) -> list[Decision]:
 
     groups: dict[tuple[str, str], list[RunTask]] = {}
     for task in sorted(view.tasks, key=urgency):
-        if reason := reasons_of(task, view):
+        if reason := _reasons_of(task, view):
             is_left_out = _why_left_out(task, view)
             quote = task.cause if is_left_out else task.answer if task.state == "no-change" else task.caveat
             groups.setdefault((reason, one_line(quote or "", 300)), []).append(task)
     return [Decision(tasks, *key) for key, tasks in groups.items()]
 
 
-def reasons_of(task: RunTask, view: RunView) -> str:
+def _reasons_of(task: RunTask, view: RunView) -> str:
     """Say why a task needs a decision, or return ""."""
     if why := _why_left_out(task, view):
         blocked = [each.n for each in view.tasks if task.n in each.blocked_by]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 import tempfile
 
 from fleettrio.attachments.base import Call, FileError
@@ -11,16 +10,16 @@ from fleettrio.attachments.projects.pieces import persist
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.runs.git.repository import CUT
 from fleettrio.schema.runs import OneTask, RunSummary, RunTask, TaskDiff
+from fleettrio.wire.causal import is_object_id
 
 __all__ = ("diff_of", "origin_of")
 
 _MAX_BYTES = 2**20
-_COMMIT = re.compile(r"[0-9a-f]{40,64}")
 
 
 def origin_of(run: RunSummary, task: RunTask) -> str:
     """Return the commit from which a task's changes are measured. A host of 0.5.0 names none."""
-    return task.origin if task.origin and _COMMIT.fullmatch(task.origin) else run.base
+    return task.origin if task.origin and is_object_id(task.origin) else run.base
 
 
 def diff_of(call: Call, repo: ScratchRepository, run: RunSummary, task: RunTask) -> str:
@@ -28,7 +27,7 @@ def diff_of(call: Call, repo: ScratchRepository, run: RunSummary, task: RunTask)
     if not task.commit:
         return ""
     commits = (origin_of(run, task), task.commit)
-    if task.branch and all(map(_COMMIT.fullmatch, commits)):
+    if task.branch and all(map(is_object_id, commits)):
         # A partial clone may lack a file.
         with contextlib.suppress(FileError), tempfile.TemporaryFile(dir=repo.folder) as file:
             repo.write_patch(*commits, file, binary=False)
