@@ -85,6 +85,28 @@ def test_the_next_message_to_a_model_without_hooks_ends_the_turn_that_no_poll_sa
     assert (alpha.sent(first).detail, alpha.sent(second).answer) == (END_DETAILS["done"], "")
 
 
+def test_a_request_after_a_now_task_visibly_holds_the_earlier_task_of_a_model_without_hooks():
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker", has_hooks=False, transport="tmux")
+    helper = Model(world, beta, "helper")
+    first = alpha.send("worker@beta")
+    write(worker)
+    second = alpha.send("worker@beta", when="now")
+    write(worker)  # a screen does not show whether this joins the running turn
+    request = worker.send("helper")
+    helper.take()
+    worker.run(ev.AgentSeen(worker.gid, "idle", True))
+    worker.wait(2 * GRACE_S)
+    for task in (first, second):
+        assert [*beta.gateway.tasks.get(worker.gid, task).pending.requests] == [request]
+        assert (alpha.sent(task).answer, bool(alpha.sent(task).waits_for)) == ("", True)
+    helper.end(b"42")
+    write(worker)
+    worker.run(ev.AgentSeen(worker.gid, "idle", True))
+    worker.wait(GRACE_S)
+    assert [alpha.sent(task).detail for task in (first, second)] == [END_DETAILS["done"]] * 2
+
+
 @pytest.mark.parametrize("how", ["typed", "joined"])
 def test_a_restart_keeps_the_reason_why_a_turn_cannot_answer(how):
     world, alpha, beta = pair()
