@@ -88,6 +88,18 @@ def test_plan_shows_its_order_and_leads_to_the_cause_of_a_failure(fleet, open_pa
     assert page.locator("#detail img").count() == 0
 
 
+def test_answer_that_admits_an_omission_is_pointed_out(fleet, page, tmp_path):
+    store = stored_run(fleet["alpha"].paths, new_project(tmp_path))
+    page.evaluate("hash => location.hash = hash", f"#/run/{store.folder.name}@alpha")
+    remarks = page.locator(".tasks [data-key='1'] .remarks")
+    without_omission = remarks.text_content()
+    with store.editing(1) as task:
+        task.history[0].answers = [f"The parser works.\nNot done: {MARKUP}"]
+    expect(remarks).not_to_have_text(without_omission)
+    page.click(".tasks [data-key='1'] a")
+    expect(page.locator("[data-key=caveat] pre")).to_contain_text(MARKUP)
+
+
 def test_list_has_the_runs_of_both_hosts_and_names_one_that_is_offline(fleet, page, tmp_path):
     repo = new_project(tmp_path)
     keys = [f"{stored_run(host.paths, repo).folder.name}@{host.name}" for host in fleet]
