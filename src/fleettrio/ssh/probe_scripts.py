@@ -50,7 +50,7 @@ read_shell() {
         printf '\n\n\n\n\n\n\n\n%s\nexit\n' "$ask" | TMUX=/no/socket STY=no ZELLIJ=no "$@" &
         asked=$!
         (while [ "$limit" -gt 0 ]; do sleep 1; limit=$((limit - 1)); done; end_tree $asked) > /dev/null &
-        wait $asked; kill $!; say end ""
+        wait $asked; end_tree $!; say end ""
     } | {
         code=1
         while IFS= read -r line; do

@@ -150,6 +150,16 @@ def test_start_up_file_that_hangs_is_ended(box, monkeypatch):
     wait_until("it has ended", lambda: not psutil.pid_exists(pid) or psutil.Process(pid).status() == "zombie")
 
 
+def test_timer_of_the_login_shell_does_not_outlive_the_probe(box):
+    box.program("sleep", f"echo $$ > pid; exec {shutil.which('sleep')} 600")
+    box.profile("until [ -s pid ]; do :; done")
+
+    probe(box)
+
+    pid = int((box.home / "pid").read_text())
+    wait_until("it has ended", lambda: not psutil.pid_exists(pid) or psutil.Process(pid).status() == "zombie")
+
+
 def test_variables_of_ssh_are_used_if_the_login_shell_exits(box):
     box.env["FLEETTRIO_HOME"] = "/scratch"
     box.program(".fleettrio/bin/fleettrio", "")
