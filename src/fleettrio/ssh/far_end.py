@@ -22,7 +22,7 @@ from fleettrio._util.locations import SocketAddress
 from fleettrio.config.paths import Paths, make_run_dir
 from fleettrio.config.settings import Config
 from fleettrio.deploy.broker.settings import files_of
-from fleettrio.errors import NO_BROKER, FleetTrioError
+from fleettrio.errors import NO_BROKER, NO_DAEMON, FleetTrioError
 from fleettrio.ssh.tunnel import PROTOCOL, run_tunnel
 
 __all__ = ("Greeting", "local_end", "serve")
@@ -79,7 +79,7 @@ async def _keep_daemon(paths: Paths) -> str:
         is_missing = paths.fleet_file.exists() and not paths.down_marker.exists() and not _is_served(paths.socket)
         if is_missing and was_missing:  # if it is missing only once, it is being restarted
             done = await trio.to_thread.run_sync(_start_daemon, abandon_on_cancel=True)
-            if done.returncode not in (0, NO_BROKER):
+            if done.returncode not in (0, NO_BROKER, NO_DAEMON):  # the last: it has started, and was stopped at once
                 return f"the daemon does not start: {os.fsdecode(done.stderr).strip()}"
         was_missing = is_missing
         await trio.sleep(_WATCH_S)
