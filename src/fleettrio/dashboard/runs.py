@@ -55,10 +55,10 @@ def read_diff(client: Client, reference: str) -> object:
 def change_task(
     client: Client, reference: str, action: Literal["again", "drop"], text: str = "", key: str = ""
 ) -> Done:
-    """Follow up on a task or drop it, and say what has happened. An older host does not say that itself."""
+    """Follow up on a task or drop it, and say what has happened."""
     named = _parse(reference)
-    done: Done = client.call("run.change", ChangeTask(named.host, named.run, named.n, action, text, key))
-    return Done(done.detail or f"task {named.n} {'is dropped' if action == 'drop' else 'continues'}")
+    change = ChangeTask(named.host, named.run, named.n, action, text, key)
+    return Done(change.summary(client.call("run.change", change)))
 
 
 def _parse(reference: str) -> OneTask:

@@ -489,6 +489,10 @@ class ChangeTask(msgspec.Struct, forbid_unknown_fields=True):
     key: Line = ""
     """An idempotency key for a follow-up."""
 
+    def summary(self, result: Done) -> str:
+        """Say what the change has done. An older host does not say that itself."""
+        return result.detail or f"task {self.n} {'is dropped' if self.action == 'drop' else 'continues'}"
+
 
 class PackRun(msgspec.Struct, forbid_unknown_fields=True):
     """Pack a run's results. The last three fields are as for `work.pack`."""

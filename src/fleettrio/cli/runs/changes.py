@@ -29,7 +29,7 @@ def change_tasks(session: Session, run: RunSummary, numbers: list[int], again: s
             if rest := numbers[index + 1 :]:
                 note(f"not changed either: {task_list(rest)}")
             raise
-        note(done.detail or f"task {n} {'continues' if again else 'is dropped'}")
+        note(change.summary(done))
 
 
 def _check(session: Session, run: RunSummary, numbers: list[int], *, is_follow_up: bool) -> None:

@@ -31,27 +31,27 @@ class Decision(NamedTuple):
 
 def decisions_of(view: RunView) -> list[Decision]:
     """Return what blocks a plan, the other work that is left out, the grave doubts, and then the rest."""
+    left_out = {task.n: _why_left_out(task, view) for task in view.tasks}
 
     def urgency(task: RunTask) -> tuple[bool, ...]:
-        is_left_out = bool(_why_left_out(task, view))
+        is_left_out = bool(left_out[task.n])
         is_later_steps_job = is_left_out and "left-failing" in task.notes
         is_grave = "needs-own-tests" in task.notes or task.caveat or task.state == "no-change"
         return task.n != view.look_first, not is_left_out, is_later_steps_job, not is_grave, not doubts_of(task)
 
     groups: dict[tuple[str, str], list[RunTask]] = {}
     for task in sorted(view.tasks, key=urgency):
-        if reason := _reasons_of(task, view):
-            is_left_out = _why_left_out(task, view)
-            quote = task.cause if is_left_out else task.answer if task.state == "no-change" else task.caveat
+        if reason := _reasons_of(task, view, left_out[task.n]):
+            quote = task.cause if left_out[task.n] else task.answer if task.state == "no-change" else task.caveat
             groups.setdefault((reason, one_line(quote or "", 300)), []).append(task)
     return [Decision(tasks, *key) for key, tasks in groups.items()]
 
 
-def _reasons_of(task: RunTask, view: RunView) -> str:
+def _reasons_of(task: RunTask, view: RunView, why_left_out: str) -> str:
     """Say why a task needs a decision, or return ""."""
-    if why := _why_left_out(task, view):
+    if why_left_out:
         blocked = [each.n for each in view.tasks if task.n in each.blocked_by]
-        return f"left out: {why}" + f"; that blocks {task_list(blocked, 40)}" * bool(blocked)
+        return f"left out: {why_left_out}" + f"; that blocks {task_list(blocked, 40)}" * bool(blocked)
     if task.state == "no-change" and task.combined != "dropped":
         return "changed nothing"
     if task.combined == "yes" or (task.state in ("passed", "unchecked") and not task.combined):
