@@ -66,7 +66,7 @@ def run_demo(arguments: list[str]) -> int:
             shutil.rmtree(folder, ignore_errors=True)
     if name == "tour" and passed == len(titles):
         print_next_steps(narrator)
-    narrator.plain(f"\ntook {time.monotonic() - started:.0f} s")
+    narrator.plain(f"took {time.monotonic() - started:.0f} s")
     narrator.plain(f"demo: {passed} of {len(titles)} stories passed")
     return 0 if passed == len(titles) else 1
 

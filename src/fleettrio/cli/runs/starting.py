@@ -189,7 +189,7 @@ def _describe_rights(view: RunView, prepared: PreparedRun) -> Iterator[str]:
     if view.options.setup or view.options.check:
         is_confined = agents <= {profile.name for profile in prepared.profiles if profile.has_sandbox}
         rights = "in the profile's sandbox" if is_confined else f"with your full rights on {host}"
-        yield f"set-up and checks run code that agents wrote, in {view.shell}, {rights}"
+        yield f"set-up and checks run the agents' code in {view.shell}, {rights}"
     if not view.options.check:
         yield "without --check, nothing verifies the agents' work"
     if view.extra.reserve:

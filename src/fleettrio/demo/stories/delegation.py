@@ -95,10 +95,9 @@ def beta_killed(lead: Lead) -> None:
     stage.beta.kill()
     stage.narrator.say(f"killed beta's daemon (SIGKILL) while {WORKER} was working on {stage.narrator.id(first.short)}")
     late = lead.send(*bodies[3])
-    stage.narrator.say(f"{LEAD} sent {stage.narrator.id(late.short)} while beta was down")
     stage.worker.release()
     stage.beta.start()
-    stage.narrator.say("restarted beta's daemon; the worker kept running in its pane")
+    stage.narrator.say(f"{LEAD} sent {stage.narrator.id(late.short)} meanwhile; restarted the daemon, not the worker")
     verify_replies(lead, [*sent, late])
 
 
