@@ -413,7 +413,7 @@ class Gateway:
 
     def _session_closed(self, event: ev.SessionClosed, now: Now) -> list[Action]:
         self.components.pending_asks.session_closed()
-        self.components.peer_tracker.records.session_closed(now)
+        self.components.peer_tracker.session_closed(now)
         return self.components.confirms.session_closed(event if self.offline_reason else self.ssh.explain(event), now)
 
     def _ssh_links_changed(self, event: ev.SshLinksChanged, now: Now) -> list[Action]:

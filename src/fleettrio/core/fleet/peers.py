@@ -100,6 +100,10 @@ class PeerTracker:
             action for host in [*outdated, *self._roster.unseen_hosts()] for action in self.request_roster(host, now)
         ]
 
+    def session_closed(self, now: Now) -> None:
+        self._roster.session_closed()
+        self.records.session_closed(now)
+
     # --- presence
 
     def arrive(self, tag: Tag, message: VerifiedEnvelope, now: Now) -> list[Action]:

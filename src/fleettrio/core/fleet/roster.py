@@ -559,7 +559,9 @@ class Roster:
 
     def session_opened(self) -> None:
         self._seen_this_session.clear()
-        self.on_this_broker.clear()
+
+    def session_closed(self) -> None:
+        self.on_this_broker.clear()  # the next session's first heartbeats can arrive before it is open
 
     def apply_heartbeat(self, peer: Peer) -> tuple[Peer, bool, bool] | None:
         """Apply a heartbeat, or return None if it duplicates the previous one.

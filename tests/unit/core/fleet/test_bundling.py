@@ -77,6 +77,17 @@ def test_host_that_has_moved_behind_a_relay_gets_none():
     assert sizes(alpha) == [1] * 4
 
 
+@pytest.mark.parametrize(("is_heard", "expected"), [(False, [1] * 4), (True, [4])])
+def test_heartbeat_counts_from_the_end_of_the_last_session(is_heard, expected):
+    _, alpha, beta = pair()
+    alpha.run(ev.SessionClosed(1, "lost"))
+    if is_heard:
+        beta.run(ev.HeartbeatDue())
+        alpha.receive(beta.signed(beta.pop_publishes()[0]))
+    alpha.run(ev.SessionOpened(2))
+    assert sizes(alpha) == expected
+
+
 def test_full_inbox_gets_none():
     _, alpha, beta = pair()
     entities = alpha.gateway.roster.remote_entities
