@@ -79,7 +79,12 @@ async def _keep_daemon(paths: Paths) -> str:
         is_missing = paths.fleet_file.exists() and not paths.down_marker.exists() and not _is_served(paths.socket)
         if is_missing and was_missing:  # if it is missing only once, it is being restarted
             done = await trio.to_thread.run_sync(_start_daemon, abandon_on_cancel=True)
-            if done.returncode not in (0, NO_BROKER, NO_DAEMON):  # the last: it has started, and was stopped at once
+            if done.returncode == NO_DAEMON:  # it has started, but `down` or `restart` may have stopped it at once
+                await trio.sleep(_WATCH_S)
+                if paths.down_marker.exists():
+                    continue
+                done = await trio.to_thread.run_sync(_start_daemon, abandon_on_cancel=True)
+            if done.returncode not in (0, NO_BROKER):
                 return f"the daemon does not start: {os.fsdecode(done.stderr).strip()}"
         was_missing = is_missing
         await trio.sleep(_WATCH_S)
