@@ -6,9 +6,9 @@ import shutil
 import subprocess
 import sys
 
-import psutil
 import pytest
 
+from fleettrio._util.processes import is_running
 from fleettrio.config import store_support
 from fleettrio.config.paths import filesystem_of
 from fleettrio.ssh import probe as probe_module
@@ -147,7 +147,7 @@ def test_start_up_file_that_hangs_is_ended(box, monkeypatch):
 
     assert (machine.is_login_unread, machine.command[:2]) == (True, ("env", "XDG_STATE_HOME=/scratch"))
     pid = int((box.home / "pid").read_text())
-    wait_until("it has ended", lambda: not psutil.pid_exists(pid) or psutil.Process(pid).status() == "zombie")
+    wait_until("it has ended", lambda: not is_running(pid))
 
 
 def test_timer_of_the_login_shell_does_not_outlive_the_probe(box):
@@ -157,7 +157,7 @@ def test_timer_of_the_login_shell_does_not_outlive_the_probe(box):
     probe(box)
 
     pid = int((box.home / "pid").read_text())
-    wait_until("it has ended", lambda: not psutil.pid_exists(pid) or psutil.Process(pid).status() == "zombie")
+    wait_until("it has ended", lambda: not is_running(pid))
 
 
 def test_variables_of_ssh_are_used_if_the_login_shell_exits(box):

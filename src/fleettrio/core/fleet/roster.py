@@ -558,7 +558,7 @@ class Roster:
     # --- peer updates
 
     def session_opened(self) -> None:
-        self._seen_this_session.clear()
+        self._seen_this_session.clear()  # nothing could be sent in response to an earlier heartbeat
 
     def session_closed(self) -> None:
         self.on_this_broker.clear()  # the next session's first heartbeats can arrive before it is open

@@ -17,6 +17,7 @@ import pytest
 import trio
 
 from fleettrio._util.observe import COUNTERS
+from fleettrio._util.processes import is_running
 from fleettrio.config.settings import NotifySection
 from fleettrio.core.model.actions import Notify
 from fleettrio.daemon.runtime.tasks import notify
@@ -230,11 +231,3 @@ async def test_webhook_error_does_not_reveal_the_url(shell: RuntimeHost) -> None
     assert "Connection refused" in problem
     assert "secret" not in problem
     assert "127.0.0.1" not in problem
-
-
-def is_running(pid: int) -> bool:
-    """Return whether the process is running. A zombie is not, since reaping it may be up to another process."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
-    except FileNotFoundError:
-        return False
