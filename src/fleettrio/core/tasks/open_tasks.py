@@ -35,6 +35,8 @@ MAX_OPEN_TASKS = 1024
 LAPSE_TIMER, WAKE_TIMER = "turn-over", "wake"
 _CLOSED = (TaskState.ANSWERED, TaskState.ENDED)
 _BETWEEN_TURNS = (TaskState.WAITING, TaskState.OVERDUE)
+_ENDS_WITHOUT_TURN = frozenset(END_DETAILS[how] for how in ("unproven", "session", "detached", "overflow"))
+"""The ends that a task can reach although it was never delivered."""
 _HAS_RESULT = (InboxState.INJECTING, InboxState.INJECTED, InboxState.UNCONFIRMED)
 
 
@@ -85,7 +87,8 @@ class Task(msgspec.Struct, eq=False):
 def was_received(row: InboxRow) -> bool:
     """Return whether a turn had reported a stored task. A request is no proof: the operator may have caused it."""
     pending = Pending.decode(row.pending)
-    return bool(row.turn_id or row.answer or pending.withheld or pending.is_between_turns or pending.carrier)
+    has_result = row.answer and row.detail not in _ENDS_WITHOUT_TURN
+    return bool(row.turn_id or has_result or pending.withheld or pending.is_between_turns or pending.carrier)
 
 
 class OpenTasks:

@@ -61,6 +61,25 @@ def test_a_task_that_is_confirmed_only_after_a_restart_ends_if_its_agent_stays_i
     assert (alpha.sent(task).state, alpha.sent(task).detail) == ("injected", END_DETAILS["unproven"])
 
 
+@pytest.mark.parametrize("is_gone", [False, True])
+def test_the_end_of_an_unconfirmed_task_is_no_proof_of_its_delivery_after_a_restart(is_gone):
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    task = alpha.send("worker@beta")
+    world.settle()
+    worker.run(ev.AgentSeen(worker.gid, "idle", True), ev.AgentReserved(worker.gid, task))
+    beta.store_broken = True
+    beta.run(ev.Injected(worker.gid, task, "unconfirmed", "tmux"))
+    beta.store_broken = False
+    if is_gone:
+        worker.run(ev.AgentSeen(worker.gid, "away", True))
+    worker.wait(GRACE_S)
+    beta.start()
+    beta.open()
+    world.settle()
+    assert alpha.sent(task).state == "unconfirmed"
+
+
 def test_an_overtaken_task_that_is_confirmed_late_ends_with_the_next_turn():
     world, alpha, beta = pair()
     worker, task = Model(world, beta, "worker", has_hooks=False, transport="tmux"), alpha.send("worker@beta")
