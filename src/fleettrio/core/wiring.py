@@ -896,6 +896,12 @@ class Components:
     def current_turn(self, gid: Gid) -> str:
         return self.turns[gid].name
 
+    def unreported_host(self, gid: Gid) -> HostId | None:
+        return self.turns[gid].unreported_host()
+
+    def hook_returned(self, row: InboxRow) -> None:
+        self.turns[row.gid].on_returned(row)
+
     def message_injected(self, row: InboxRow, now: Now, turn: str) -> list[Action]:
         return self.task_tracker.on_delivered(row, now, turn)
 

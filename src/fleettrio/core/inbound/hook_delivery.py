@@ -16,11 +16,13 @@ Invariants:
    client's next call, so its timeout is the pull lease. Late confirmations still count.
 5. The transport does not write to the agent until that outcome is known. Polls are exempt, because a polling agent is
    already working.
-6. A hook takes at most one message that wants a reply, so that each gets a final message of its own. `now` messages are
-   exempt, and so are polls.
+6. A hook takes at most one message that wants a reply, so that each gets a final message of its own. For the same
+   reason it takes none behind another host's message, if a later turn can. `now` messages are exempt, and so are polls.
 7. What continues a waiting task needs a turn of its own (`core.inbound.shared_turn`). The hook of a running turn takes
    it only if the agent cannot be woken.
 8. No call takes a task that needs a new conversation, and no wake-up overlaps the start of one.
+9. A turn's first message decides who may read its final message. Until that message is reported, a hook takes none
+   from another host, which could be reported before it.
 """
 
 from __future__ import annotations
@@ -188,7 +190,9 @@ class HookDelivery:
         queued = self._ledger.queue(call.gid).in_order(call.sender)
         first = self._push_delivery.current_injection(call.gid)
         blocked = {(row.sender, row.when) for row in (first, *self._push_delivery.companions(first))} if first else ()
-        return (row for row in queued if row.when in call.whens and (row.sender, row.when) not in blocked)
+        host = self._callbacks.unreported_host(call.gid) if call.via == HOOK else None
+        rows = (row for row in queued if row.when in call.whens and host in (None, row.from_host))
+        return (row for row in rows if (row.sender, row.when) not in blocked)
 
     def _needing_drift_check(self, call: HookDeliveryCall, now: Now) -> list[InboxRow]:
         """Return the messages that `call` would take but that need a drift check first."""
@@ -205,6 +209,8 @@ class HookDelivery:
         self._batches[cursor] = _Batch(
             call.gid, call.call, call.session, call.via, pending, self._callbacks.current_turn(call.gid)
         )
+        if call.via != POLL:
+            self._callbacks.hook_returned(rows[0])
         limit = LEASE_S if call.via == POLL else CONFIRM_TIMEOUT_S
         self._timers.set(("handout", str(cursor)), Seconds(now.mono + limit))
         records = [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]

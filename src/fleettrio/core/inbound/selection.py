@@ -60,7 +60,8 @@ class Selector:
         """Select up to `limit` messages from `waiting`, totalling about `max_chars` characters.
 
         The first message is exempt from the size limit. `on_hold` is called for each held message. Once `max_tasks`
-        selected messages want a reply, only `now` messages are added; the others can wait for a later turn.
+        selected messages want a reply, only `now` messages are added; the others can wait for a later turn. So
+        does a task behind another host's message, unless only the operator's next prompt would deliver it.
         """
         selection, blocked = Selection([], [], []), set[tuple[Gid, str]]()
         for row in turn.filter(waiting, selection.rows) if turn else waiting:
@@ -70,7 +71,8 @@ class Selector:
                 continue
             if max_chars is not None and selection.rows and row.size + FRAME_OVERHEAD > max_chars:
                 break
-            if max_tasks is not None and row.when != "now" and sum(r.wants_reply for r in selection.rows) >= max_tasks:
+            if max_tasks is not None and _needs_later_turn(row, selection.rows, max_tasks, can_wake=turn is not None):
+                blocked.add((row.sender, row.when))
                 continue
             decision, claim_actions = self._gate.admit(row, now)
             selection.actions += claim_actions
@@ -93,6 +95,14 @@ class Selector:
         """Resolve a non-blocking call with an empty result, unless it is waiting for a drift check."""
         is_done = not call.wait and self._calls.is_open(call.call) and not self._drift_checks.is_running(call.gid)
         return self._calls.resolve_empty(call.call) if is_done else []
+
+
+def _needs_later_turn(row: InboxRow, chosen: list[InboxRow], max_tasks: int, *, can_wake: bool) -> bool:
+    if row.when == "now":
+        return False
+    would_lose_answer = row.wants_reply and bool(chosen) and chosen[0].from_host != row.from_host
+    can_wait = can_wake or row.when == "turn"
+    return (would_lose_answer and can_wait) or sum(each.wants_reply for each in chosen) >= max_tasks
 
 
 def _blocks(row: InboxRow, decision: Hold | NeedsNewConversation, on_hold: Callable[[InboxRow, Hold], None]) -> bool:

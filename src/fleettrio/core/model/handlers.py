@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeVar
 from fleettrio.core.model.actions import Action, ChunkId
 from fleettrio.core.model.events import AgentSeen, Event
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
-from fleettrio.ids import Gid, Now
+from fleettrio.ids import Gid, HostId, Now
 
 __all__ = ("CoreCallbacks", "Handler", "Handlers", "Refused", "TimerHandler", "TimerHandlers", "merge_tables")
 
@@ -60,6 +60,12 @@ class CoreCallbacks(Protocol):
 
     def current_turn(self, gid: Gid) -> str:
         """Return the id of the agent's current turn, or an empty string if it is unknown."""
+
+    def unreported_host(self, gid: Gid) -> HostId | None:
+        """Return the host whose message may have started the agent's turn, if no hook has reported that yet."""
+
+    def hook_returned(self, row: InboxRow) -> None:
+        """Report the first of the messages that a hook is returning to an agent."""
 
     def message_injected(self, row: InboxRow, now: Now, turn: str) -> list[Action]:
         """Report that a message entered an agent's context during `turn`."""

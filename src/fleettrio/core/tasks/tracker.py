@@ -43,7 +43,7 @@ from fleettrio.core.tasks.availability import Availability
 from fleettrio.core.tasks.completion import Answer, Facts, Fail, Wait, decide
 from fleettrio.core.tasks.open_tasks import LAPSE_TIMER, OpenTasks, Task
 from fleettrio.core.tasks.states import TaskState, Trigger
-from fleettrio.core.tasks.turns import MAX_WORK, Turn, Turns
+from fleettrio.core.tasks.turns import MAX_WORK, Turn, Turns, may_join
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 
@@ -231,6 +231,8 @@ class TaskTracker:
     def on_unconfirmed(self, row: InboxRow, now: Now) -> None:
         """Track a task that may have been delivered."""
         entity = self._roster.entities.get(row.gid)
+        if entity:
+            self._turns[row.gid].on_unconfirmed(row)
         if entity and entity.takes == "push" and row.wants_reply and not row.answer:
             task = self._open(row)
             if self._tasks.advance(task, Trigger.DOUBT) and entity.status == "idle":
@@ -301,7 +303,7 @@ class TaskTracker:
             return host
         if joined := agent.joined_by(row):
             return joined.from_host
-        if row.when != "now":
+        if not may_join(row):
             return None
         earlier = itertools.takewhile(lambda task: task.row.key != row.key, self._tasks.of(row.gid))
         running = (t for t in earlier if t.is_in_turn and t.turn in ("", turn) and not t.is_ending)

@@ -5,8 +5,8 @@ Rules:
 2. When in doubt, a turn counts as a new one. An interrupt may then be refused, but never reaches a later turn.
 3. If the agent has hooks, a message belongs to the turn that reported it. Otherwise each message that its transport
    writes starts a turn. A message that it polls belongs to none, since the confirmation may come in a later turn.
-4. A message that waited for the agent to be idle starts a turn, whatever its hooks have reported. Until they report
-   that message, any other that they report may be from an earlier turn.
+4. A message that waited for the agent to be idle starts a turn, whatever its hooks have reported. So may any other, if
+   the turn has none yet. Until they report that message, any other that they report may be from an earlier turn.
 5. Without hooks, a `now` message that is written to a busy agent may continue the previous turn's work.
 6. A turn's owner is stored, so that a restart does not give its final message to a task that joins it.
 """
@@ -19,18 +19,25 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.hook_delivery import HOOK, POLL, REWAKE
+from fleettrio.core.inbound.shared_turn import is_result
 from fleettrio.core.model.actions import Action, RecordEntity
 from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnSeen
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity, InboxRow, InboxState
 from fleettrio.ids import Gid, HostId, MsgId, Now, WallMs
 
-__all__ = ("MAX_WORK", "AgentTurn", "Turn", "Turns")
+__all__ = ("MAX_WORK", "AgentTurn", "Turn", "Turns", "may_join")
 
 MAX_MESSAGES = 256
 MAX_TYPED_TURNS = 8
 MAX_WORK = 256
 _NO_HOST = HostId("?")
 _BUSY = ("working", "blocked")
+
+
+def may_join(row: InboxRow) -> bool:
+    """Return whether a message may have entered a running turn. Only a transport checks that the agent is idle."""
+    return row.when == "now" or row.via in (HOOK, POLL, REWAKE)
 
 
 class Turn(msgspec.Struct):
@@ -81,6 +88,8 @@ class AgentTurn(msgspec.Struct):
     _inherited: _Owner | None = None
     """The owner of the running turn, if that began under an earlier daemon."""
     _written: InboxRow | None = None
+    _returned: dict[MsgId, InboxRow] = {}
+    """The first message of each hook's output since the agent was idle, until a turn reports it."""
     unreported: MsgId | None = None
     """The message that started the running turn, until a hook reports it."""
     presumed_host: HostId | None = None
@@ -124,14 +133,35 @@ class AgentTurn(msgspec.Struct):
         return not (self.running and self.running.name and row.msg_id in self.running.messages)
 
     def joined_by(self, row: InboxRow) -> InboxRow | None:
-        """Return the earlier message whose turn `row` has joined. Only a `now` message joins a notice's or reply's."""
+        """Return the earlier message whose turn `row` has joined. A result or notice from its own host comes last."""
         rows = self.running.rows() if self.running and row.msg_id in self.running.messages else []
         earlier = itertools.takewhile(lambda each: each.msg_id != row.msg_id, rows)
-        return next((each for each in earlier if each.wants_reply or row.when == "now"), None)
+        joined = [each for each in earlier if each.wants_reply or may_join(row)]
+        others = (each for each in joined if each.from_host != row.from_host or not (each.subject or is_result(each)))
+        return next(itertools.chain(others, joined), None)
 
     def inherited_host(self, row: InboxRow, name: str) -> HostId | None:
         """Return the host whose turn a message has joined, if that turn began under an earlier daemon."""
-        return self._inherited.host if self._inherited and self._inherited.turn == name and row.when == "now" else None
+        return self._inherited.host if self._inherited and self._inherited.turn == name and may_join(row) else None
+
+    def unreported_host(self) -> HostId | None:
+        """Return the host whose message may be the first of the turn, until a hook reports that message."""
+        if self.unreported:
+            return self.presumed_host
+        row = self.being_injected(self.gid)
+        return row.from_host if row and self.is_receiving() and self._may_start_turn(row) else None
+
+    def on_returned(self, row: InboxRow) -> None:
+        """Record the first of the messages that a hook is returning."""
+        self._returned[row.msg_id] = row
+        if not self._has_message():
+            self._presume(row)
+
+    def on_unconfirmed(self, row: InboxRow) -> None:
+        """Forget a message that has started no turn by its timeout."""
+        if self.running is None and self.unreported == row.msg_id:
+            self.unreported = None
+            self._returned.clear()
 
     def on_write(self, now: Now) -> None:
         """Apply the write that is in progress, if there is one. Call this before its result is recorded."""
@@ -141,9 +171,8 @@ class AgentTurn(msgspec.Struct):
         self._written = row
         if (turn := self.running) and row.msg_id in turn.messages:
             return
-        if row.when != "now":
-            self.unreported = row.msg_id
-            self.presumed_host = row.from_host
+        if self._may_start_turn(row):
+            self._presume(row)
         if not self.has_hooks:
             begun = self._begin(now.wall)
             begun.messages[row.msg_id] = row
@@ -158,11 +187,15 @@ class AgentTurn(msgspec.Struct):
             turn.name = event.turn
         else:
             self._begin(now.wall, event.turn)
+            if self._returned and not self.unreported:  # the previous turn may have ended unseen
+                self._presume(next(iter(self._returned.values())))
         return self._update_owner(event.turn)
 
     def on_delivered(self, row: InboxRow, name: str) -> None:
         """Record the result of a delivery, or evidence that the turn `name` received the message."""
         turn = self.running
+        if name or row.state is InboxState.WAITING:
+            self._returned.pop(row.msg_id, None)
         if row.state is InboxState.WAITING:
             if turn and row.msg_id in (*turn.messages, self.unreported):
                 self.running = self.unreported = None
@@ -200,6 +233,7 @@ class AgentTurn(msgspec.Struct):
     def on_status(self, event: AgentSeen, now: Now) -> None:
         if event.status not in _BUSY:
             self.running = self.unreported = None
+            self._returned.clear()
         elif self.running is None:
             self._begin(now.wall)
         if event.status == "idle" and self._inherited and not self._inherited.turn:
@@ -228,6 +262,18 @@ class AgentTurn(msgspec.Struct):
         if (owner := self.owner).turn == name:
             actions += self._update_owner("", host=None, is_typed=False, has_queued_prompt=owner.has_queued_prompt)
         return actions
+
+    def _may_start_turn(self, written: InboxRow) -> bool:
+        return written.when != "now" or not self._has_message()
+
+    def _has_message(self) -> bool:
+        turn = self.running
+        is_inherited = turn and self._inherited and self._inherited.turn == turn.name
+        return bool(self.unreported or is_inherited or (turn and turn.rows()))
+
+    def _presume(self, row: InboxRow) -> None:
+        self.unreported = row.msg_id
+        self.presumed_host = row.from_host
 
     def _begin(self, at: WallMs, name: str = "") -> Turn:
         self.running = Turn(next(self.ids), at, name)

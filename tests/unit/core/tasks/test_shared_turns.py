@@ -10,6 +10,7 @@ from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.wire.bodies import SteerBody, SteeredBody
 from tests.support.core.builders import TRACE, World, agent, fleet_of, gid_of
+from tests.support.core.hook_delivery import HookClient
 
 WORKER = gid_of("worker", "beta")
 ANSWER = SHARED_REPLY_HEADER % 2 + b"private"
@@ -37,6 +38,16 @@ class Turn:
             self.beta.run(ev.TurnSeen(WORKER, self.name), ev.HookDeliveryObserved(WORKER, (task,), self.name))
         self.world.settle()
         return task
+
+    def send(self, host, when="idle", wants_reply=True):
+        msg_id = host.send("worker@beta", wants_reply=wants_reply, when=when)
+        self.world.settle()
+        return msg_id
+
+    def report(self, *ids):
+        seen = ev.AgentSeen(WORKER, "working", observed=True)
+        self.beta.run(seen, ev.TurnSeen(WORKER, self.name), ev.HookDeliveryObserved(WORKER, ids, self.name))
+        self.world.settle()
 
     def end(self):
         ids = tuple(self.beta.new_id() for _ in range(self.beta.gateway.open_task_count(WORKER)))
@@ -293,3 +304,94 @@ def test_a_turn_that_either_of_two_hosts_may_have_begun_answers_neither(restarts
     joined = turn.receive(host)
     turn.end()
     assert (replies(host, joined), host.sent(joined).detail) == ([], END_DETAILS["joined"])
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("via", ["poll", "hook"])
+@pytest.mark.parametrize("sender", ["guest", "desk"])
+def test_a_task_that_is_fetched_during_a_notes_turn_is_answered_only_for_that_host(restarts, via, sender):
+    turn = Turn("t1")
+    turn.beta.run(ask.AttachRequested(turn.beta.call(), agent("worker", "beta", harness="claude")))
+    turn.receive(turn.desk, "idle", wants_reply=False)
+    if restarts:
+        restart(turn)
+    host = getattr(turn, sender)
+    task = turn.send(host)
+    client = HookClient(turn.beta)
+    assert client.received(client.poll() if via == "poll" else client.hook()) == [task]
+    turn.report(task)
+    turn.end()
+    expected = ([b"private"], "") if host is turn.desk else ([], END_DETAILS["joined"])
+    assert (replies(host, task), host.sent(task).detail) == expected
+
+
+@pytest.mark.parametrize(("via", "when"), [("rewake", "idle"), ("rewake", "turn"), ("hook", "turn")])
+def test_a_task_behind_another_hosts_note_gets_a_turn_of_its_own(via, when):
+    turn = Turn("t1")
+    turn.beta.run(ev.AgentSeen(WORKER, "idle", observed=True))
+    note = turn.send(turn.desk, when, wants_reply=False)
+    task = turn.send(turn.guest, when)
+    later = turn.send(turn.guest, when, wants_reply=False)
+    client = HookClient(turn.beta)
+    for turn.name, msg_id in (("t1", note), ("t2", task), ("t3", later)):
+        assert client.fetch(via=via) == [msg_id]
+        turn.report(msg_id)
+        turn.end()
+    assert replies(turn.guest, task) == [b"private"]
+
+
+@pytest.mark.parametrize("via", ["rewake", "hook", "transport"])
+def test_a_hook_takes_nothing_from_another_host_until_the_first_message_is_reported(via):
+    turn = Turn("t1")
+    turn.beta.run(ev.TurnSeen(WORKER, "t0"), ev.AgentSeen(WORKER, "idle", observed=True))
+    client = HookClient(turn.beta)
+    first = turn.send(turn.desk, "now")
+    if via == "transport":
+        turn.beta.run(ev.AgentReserved(WORKER, first))
+    else:
+        assert client.fetch(via=via) == [first]
+    joined = turn.send(turn.guest, "now")
+    assert client.fetch() == []
+    turn.report(first)
+    assert client.fetch() == [joined]
+    turn.report(joined)
+    turn.end()
+    assert (replies(turn.desk, first), replies(turn.guest, joined)) == ([ANSWER], [])
+
+
+def test_a_hooks_unreported_message_may_have_begun_the_turn_after_one_whose_end_was_missed():
+    turn = Turn("t1")
+    turn.receive(turn.guest, "idle", wants_reply=False)
+    first = turn.send(turn.desk, "turn", wants_reply=False)
+    joined = turn.send(turn.guest, "now")
+    assert HookClient(turn.beta).fetch() == [first, joined]
+    turn.name = "t2"
+    turn.report(joined)
+    turn.end()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["joined"])
+
+
+def test_a_wake_up_that_started_no_turn_takes_no_answer_from_the_next_task():
+    turn = Turn("t1")
+    turn.beta.run(ev.TurnSeen(WORKER, "t0"), ev.AgentSeen(WORKER, "idle", observed=True))
+    lost = turn.send(turn.desk, wants_reply=False)
+    assert HookClient(turn.beta).fetch(via="rewake") == [lost]
+    turn.beta.wait(11)
+    task = turn.receive(turn.guest)
+    turn.end()
+    assert replies(turn.guest, task) == [b"private"]
+
+
+def test_a_reply_does_not_give_its_host_the_answer_to_another_hosts_task():
+    turn = Turn("t1")
+    request = turn.beta.send("human@guest", sender="worker")
+    turn.world.settle()
+    turn.guest.reply(request, "human")
+    turn.world.settle()
+    (reply,) = (msg_id for (msg_id, _), row in turn.beta.ledger.items() if row.re == request and row.gid == WORKER)
+    turn.beta.inject(reply, "worker")
+    turn.report(reply)
+    turn.receive(turn.desk)
+    joined = turn.receive(turn.guest)
+    turn.end()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["joined"])

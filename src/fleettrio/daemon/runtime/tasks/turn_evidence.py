@@ -20,6 +20,7 @@ import trio
 from fleettrio._util.answers import omission
 from fleettrio._util.files import read_backwards
 from fleettrio._util.processes import environment_of
+from fleettrio.core.inbound.hook_delivery import POLL
 from fleettrio.core.model.events import ConversationChecked, Event, PromptTyped
 from fleettrio.core.model.rows import Conversation, Entity, InboxState
 from fleettrio.daemon.runtime.executor import Executor
@@ -155,9 +156,9 @@ def _is_new_task(gid: Gid, turn: str, first: Prompt, executor: Executor) -> bool
 
 
 def _joined_unseen(gid: Gid, turn: str, first_prompt: str, executor: Executor) -> bool:
-    """Return whether a `now` task counts as the turn's first message, although the transcript shows another."""
+    """Return whether a `now` or polled task counts as the turn's first message, but the transcript shows another."""
     task = next((task for task in executor.gateway.tasks.of(gid) if task.turn == turn), None)
-    if task is None or task.row.when != "now" or task.joined or task.hop:
+    if task is None or (task.row.when != "now" and task.row.via != POLL) or task.joined or task.hop:
         return False
     shown = short_ids_in(first_prompt)
     return bool(shown) and short_id(task.row.msg_id) not in shown

@@ -68,10 +68,10 @@ class Turn:
         caller = Caller(self.session.gid, "worker", is_token_only=self.is_token_only)
         await self.hooks.hook(Hook("claude", data, transcript=hook._transcript_tail(data)), caller, PIPE)
 
-    async def begin(self, when="idle"):
+    async def begin(self, when="idle", via="hook"):
         self.task = await self.session.send("task", when)
         take = HookDeliverer(self.executor).take
-        (taken,) = await take(self.session.gid, whens=ALL, budget=9000, limit=1, via="hook", connection=PIPE)
+        (taken,) = await take(self.session.gid, whens=ALL, budget=9000, limit=1, via=via, connection=PIPE)
         await self.fire("UserPromptSubmit", prompt=taken.text.framed)
         return user(taken.text.framed)
 
@@ -195,9 +195,10 @@ async def test_a_turn_whose_notification_was_missed_answers_no_task_that_joins_i
 
 
 @pytest.mark.parametrize("has_joined", [False, True])
-async def test_a_turn_that_a_forgotten_message_began_answers_no_task_that_joins_it(turn, has_joined):
+@pytest.mark.parametrize(("when", "via"), [("now", "hook"), ("idle", "poll")])
+async def test_a_turn_that_a_forgotten_message_began_answers_no_task_that_joins_it(turn, when, via, has_joined):
     """A restart forgets a note whose hook was missed."""
-    own = await turn.begin("now")
+    own = await turn.begin(when, via)
     note = json.loads(json.dumps(own).replace(short_id(turn.task), "0" * len(short_id(turn.task))))
     assert await turn.stop(note if has_joined else own, REST) == ("unverified" if has_joined else "Tests pass.")
 
