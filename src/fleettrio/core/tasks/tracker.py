@@ -122,7 +122,7 @@ class TaskTracker:
     def _restore(self, task: Task) -> None:
         row = task.row
         agent = self._turns[row.gid]
-        agent.work.update(dict.fromkeys(task.pending.work))
+        agent.restore_work(task.pending.work, is_in_turn=not task.pending.is_between_turns)
         if task.pending.is_between_turns or task.pending.carrier or task.progress:
             task.hop = HopContext(row.depth, row.trace_id)
         if task.pending.is_between_turns:

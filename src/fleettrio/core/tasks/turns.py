@@ -14,7 +14,7 @@ Rules:
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
@@ -115,6 +115,13 @@ class AgentTurn(msgspec.Struct):
             self.on_delivered(row, self.name)
         elif self.running and not self.has_hooks and self.roster.entities[self.gid].transport in COMMAND_TRANSPORTS:
             self._begin(row.at).messages[row.msg_id] = row
+
+    def restore_work(self, ids: Iterable[str], *, is_in_turn: bool) -> None:
+        """Restore a task's work. That of a running task began in its turn, unless an earlier turn has stored it."""
+        earlier = self.roster.entities[self.gid].background
+        for work in ids:
+            began = self.owner.turn if is_in_turn and work not in earlier else ""
+            self.work[work] = began or self.work.get(work)
 
     @property
     def owner(self) -> _Owner:

@@ -148,6 +148,32 @@ def test_a_restart_keeps_the_reason_why_a_turn_cannot_answer(how):
     assert (alpha.sent(task).answered_by, alpha.sent(task).detail) == (None, END_DETAILS[how])
 
 
+@pytest.mark.parametrize("is_own_turn", [False, True])
+@pytest.mark.parametrize("joins_first", [False, True])
+def test_after_a_restart_a_joining_task_waits_for_the_work_of_its_turn_alone(is_own_turn, joins_first):
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    alpha.send("worker@beta")
+    worker.take()
+    worker.start("a")
+    if not is_own_turn:
+        worker.start("b")
+        worker.end(b"Started.")
+        worker.notified("b")
+    joined = alpha.send("worker@beta", when="now")
+    for joins in (joins_first, not joins_first):
+        if joins:
+            write(worker)
+            worker.run(ev.HookDeliveryObserved(worker.gid, (joined,), worker.turn))
+        else:
+            beta.start()
+            beta.open()
+            worker.run(ev.TurnSeen(worker.gid, worker.turn))
+    worker.start("a")  # the end of a turn lists the running work
+    worker.end(b"Started.")
+    assert alpha.sent(joined).answer == ("" if is_own_turn else "auto")
+
+
 @pytest.mark.parametrize("restarts_in_turn", [False, True])
 def test_after_a_restart_the_work_of_a_later_turn_holds_no_other_task(restarts_in_turn):
     world, alpha, beta = pair()
