@@ -358,7 +358,8 @@ class Steering:
         writing = self._inbox.push_delivery.current_injection(body.agent)
         known = {task.row.msg_id: task for task in (*earlier, *self._open_tasks.of(body.agent))}
         tasks = [task for msg_id, task in known.items() if {msg_id, task.pending.carrier} & turn.messages.keys()]
-        suspended = [task for task in tasks if task.state is TaskState.WAITING]
+        named = (task for task in tasks if not body.task or body.task in (task.row.msg_id, task.pending.carrier))
+        suspended = [task for task in named if task.state is TaskState.WAITING]
         if not response.reason:
             is_unexplained = not turn.messages and turn.name not in self._turns[body.agent].typed
             waiting = self._waiting(body.agent) if is_unexplained else []  # their work may be what kept it busy

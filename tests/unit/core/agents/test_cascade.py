@@ -143,6 +143,19 @@ def test_a_task_that_begins_to_wait_during_the_interrupt_still_ends(chain):
     assert outcome_of(chain.beta.sent(request)) is Outcome.CANCELLED
 
 
+def test_an_interrupt_that_misses_a_shared_turn_ends_only_the_task_that_it_names(chain):
+    joined = chain.alpha.send("first@beta", sender="lead", when="now")
+    chain.world.settle()
+    chain.beta.inject(joined, "first")
+    chain.first.run(ev.HookDeliveryObserved(chain.first.gid, (joined,), chain.first.turn))
+    chain.first.start("subagent")
+    assert chain.steer(task=joined) is None
+    chain.first.end(b"Waiting.")
+    chain.first.run(ev.Steered(chain.beta.steers.pop().job, SteeredBody(reason="turn-over")))
+    chain.proceed()
+    assert (is_interrupted(chain.alpha, joined), chain.alpha.sent(chain.task).answer) == (True, "")
+
+
 @pytest.mark.parametrize("is_pool", [False, True])
 def test_an_undelivered_request_is_recalled(chain, is_pool):
     requests = [chain.first.send("role:pool", any=is_pool), chain.delegate("role:pool", any=is_pool)]
