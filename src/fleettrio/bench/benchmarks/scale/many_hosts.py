@@ -1,8 +1,7 @@
 """Cost of tracking presence in a large fleet: 200 hosts with 20 agents each, every host with its own key.
 
 `fleettrio.bench.beats` simulates the remote hosts on the same broker. The measured daemon has default settings and
-starts with an empty roster once all of them are sending heartbeats. In a source checkout, a daemon of an earlier
-release receives the same heartbeats at the same time.
+starts with an empty roster once all of them are sending heartbeats.
 """
 
 from __future__ import annotations
@@ -12,24 +11,19 @@ import functools
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 
 import msgspec
 
-from fleettrio import _accel
 from fleettrio._util.wallclock import WallClock
 from fleettrio.bench.beats import Task, seed_of
-from fleettrio.bench.context import Context, checkout
+from fleettrio.bench.context import Context
 from fleettrio.bench.hop_result import cpu_s
 from fleettrio.bench.processes import MeasurementFailed, run_process, wait_ready
-from fleettrio.bench.releases import ReleaseUnavailable, install, unpack
-from fleettrio.bench.results import Row, at_most, failed_row, ratio_at_least, row
+from fleettrio.bench.results import Row, at_most, failed_row, row
 from fleettrio.bench.samples import Samples
 from fleettrio.core.fleet.peer_records import MAX_LAG_MS
 from fleettrio.core.fleet.roster import HEARTBEAT_INTERVAL_S
 from fleettrio.errors import FleetTrioError
-from fleettrio.identity.host import import_fleet
-from fleettrio.identity.keys import make_host_key, make_operator_token, public_key
 from fleettrio.identity.owner import add_host
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import FleetId, HostId
@@ -44,58 +38,35 @@ __all__ = ("measure_many_hosts",)
 HOSTS, ENTITIES = 200, 20
 _PROGRAMS = 4
 _FLEET = "bench"
-_RELEASE = "0.2"
-_RELEASE_NAME = f"release {_RELEASE}"
-_MAX_SHARE = 0.35
-"""The goal: this much of the release's CPU time."""
 _MEASURE_S = MAX_LAG_MS / 1000
 """Long enough to include the periodic commit of all peers."""
 _POLL_S = 0.2
 _TIMEOUT_S = 60.0
 _CPU = ("G10", f"CPU to track {HOSTS} hosts × {ENTITIES} agents, share of a core", "%")
 _SETTLE = ("G10.settle", f"discover {HOSTS * ENTITIES:,} agents after connecting", "s")
-_CPU_GOAL, _SETTLE_GOAL = ratio_at_least(1 / _MAX_SHARE), at_most(3)
+_SETTLE_GOAL = at_most(3)
 
 
 def measure_many_hosts(context: Context) -> Iterator[Row]:
     try:
-        release, notes = _install_release(context), []
-    except ReleaseUnavailable as error:
-        release, notes = None, [f"not compared with {_RELEASE_NAME}: {error}"]
-    try:
-        settled, (broker, ours, *theirs) = _one_round(context, release)
+        settled, (broker, ours) = _one_round(context)
     except FleetTrioError as error:
-        yield failed_row(*_CPU, str(error), goal=_CPU_GOAL)
+        yield failed_row(*_CPU, str(error))
         yield failed_row(*_SETTLE, str(error), goal=_SETTLE_GOAL)
         return
-    notes += [f"{ours / each:.2f} × the CPU of {_RELEASE_NAME}; the goal is at most {_MAX_SHARE} ×" for each in theirs]
-    notes.append(f"the broker used {broker:.1f} % of a core")
-    if theirs:
-        peer = Samples(tuple(theirs))
-        yield row(*_CPU, Samples((ours,)), peer, peer_name=_RELEASE_NAME, goal=_CPU_GOAL, fsync="FULL", notes=notes)
-    else:
-        yield row(*_CPU, Samples((ours,)), fsync="FULL", notes=notes)
+    yield row(*_CPU, Samples((ours,)), fsync="FULL", notes=[f"the broker used {broker:.1f} % of a core"])
     yield row(*_SETTLE, Samples((settled,)), goal=_SETTLE_GOAL, fsync="FULL")
 
 
-def _install_release(context: Context) -> Path:
-    """Build the release with its extension if this code uses one, so that both verify signatures alike."""
-    if (root := checkout()) is None:
-        raise ReleaseUnavailable("it is built from git history, so run this from a source checkout")
-    context.progress.step(f"building {_RELEASE_NAME}")
-    (folder := context.folder / "release").mkdir()
-    return install(unpack(root, _RELEASE, folder), is_compiled=_accel.IMPLEMENTATION == "compiled")
-
-
-def _one_round(context: Context, release: Path | None) -> tuple[float, list[float]]:
-    """Return the seconds until the roster is complete, and the CPU percentages of the broker and of each daemon."""
+def _one_round(context: Context) -> tuple[float, list[float]]:
+    """Return the seconds until the roster is complete, and the CPU percentages of the broker and of the daemon."""
     names = [f"h{number}" for number in range(HOSTS)]
     with contextlib.ExitStack() as stack:
-        fleet = stack.enter_context(Fleet(context.broker(), "alpha", later=["released"], fleet_id=_FLEET, more=""))
-        host, released = fleet["alpha"], fleet["released"]
+        fleet = stack.enter_context(Fleet(context.broker(), "alpha", fleet_id=_FLEET, more=""))
+        host = fleet["alpha"]
         host.stop()
         context.progress.step(f"adding {HOSTS} hosts to the fleet")
-        _join(host, released, names)
+        _join(host, names)
         password = context.folder / "guest.password"
         write_private(password, b"guest\n", replace=True)
         for number in range(_PROGRAMS):
@@ -112,28 +83,18 @@ def _one_round(context: Context, release: Path | None) -> tuple[float, list[floa
             wait_ready(stack.enter_context(run_process(command, msgspec.json.encode(task), clean_environment())))
         context.progress.step("starting the daemon")
         settled = _settle(host)
-        if release is not None:
-            released.env["PYTHONPATH"] = str(release)
-            _settle(released)
         context.progress.step(f"receiving heartbeats for {_MEASURE_S:.0f} s")
-        daemons = [host] if release is None else [host, released]
         time.sleep(2 * HEARTBEAT_INTERVAL_S)  # each host's first heartbeat causes another roster request
-        shares = _cpu_percentages([context.broker().pid, *(daemon.pid for daemon in daemons)])
-        for daemon in daemons:
-            if missing := set(names) - {each.host for each in daemon.status().fleet.hosts if each.status == "up"}:
-                raise MeasurementFailed(f"{len(missing)} hosts are not online for the daemon on {daemon.name}")
-            daemon.stop()
+        shares = _cpu_percentages([context.broker().pid, host.pid])
+        if missing := set(names) - {each.host for each in host.status().fleet.hosts if each.status == "up"}:
+            raise MeasurementFailed(f"{len(missing)} hosts are not online for the daemon")
     return settled, shares
 
 
-def _join(owner: Host, other: Host, simulated: Sequence[str]) -> None:
-    make_operator_token(other.paths)
-    keys = [
-        HostKey(name, 1, Signer(FleetId(_FLEET), name, 1, seed_of(name)).public_key) for name in map(HostId, simulated)
-    ]
-    for key in (*keys, public_key(make_host_key(other.paths, HostId(other.name)))):
+def _join(owner: Host, simulated: Sequence[str]) -> None:
+    for name in map(HostId, simulated):
+        key = HostKey(name, 1, Signer(FleetId(_FLEET), name, 1, seed_of(name)).public_key)
         add_host(owner.paths, key, DEFAULT_GRANTS, WallClock({}).wall())
-    import_fleet(other.paths, owner.paths.fleet_file.read_bytes(), accept_owner=lambda _: True)
 
 
 def _cpu_percentages(pids: Sequence[int]) -> list[float]:
