@@ -7,37 +7,16 @@ import shutil
 
 import pytest
 
-from fleettrio.bench.releases import BUILD_FILES, RELEASES
 from fleettrio.testing.hosts import clean_environment
 from tests.architecture.sources import ROOT
-from tests.compat.releases import install_once, installed, peer
+from tests.compat.releases import BUILD_FILES, LATEST, install_once, installed
 from tests.support.e2e.shared_fleets import shared_fleets_stay_intact  # noqa: F401 - a fixture
 
 
-@pytest.fixture(scope="session")
-def release_0_1():
-    return installed("0.1")
-
-
-@pytest.fixture(scope="session")
-def release_0_2():
-    return installed("0.2")
-
-
-@pytest.fixture(scope="session")
-def release_0_3():
-    return installed("0.3")
-
-
-@pytest.fixture(scope="session")
-def release_0_4():
-    return installed("0.4")
-
-
-@pytest.fixture(scope="module", params=[peer(release) for release in RELEASES])
+@pytest.fixture(scope="module")
 def released(request):
-    """Each release in turn, as a `peer`. Select others with `since`, `before` or an indirect `parametrize`."""
-    return installed(request.param)
+    """The latest release, unless `since` or `each_of` selects others."""
+    return installed(getattr(request, "param", LATEST))
 
 
 @pytest.fixture(scope="session")

@@ -1,4 +1,4 @@
-"""Print the stable interface of the source tree that provides `fleettrio`, one item per line. Works with every release.
+"""Print the stable interface of the source tree that provides `fleettrio`, one item per line.
 
 Parts that the tree lacks are left out, so a removed part shows as the absence of all its items.
 """
@@ -35,29 +35,20 @@ STABLE = (
     "fleettrio.transports.harness",
     "fleettrio.transports.terminal",
     "fleettrio.wire.*",
-    # Aliases from release 0.1.0.
-    "fleettrio.api.schema.*",
-    "fleettrio.clients.client",
-    "fleettrio.local.harness",
-    "fleettrio.local.port",
-    "fleettrio.local.typist",
 )
 """`.*` includes the submodules."""
 INTERNAL = "fleettrio.testing.broker_model"
 SPECIAL = ("__init__", "__enter__", "__aenter__", "__await__", "__iter__", "__aiter__", "__getitem__")
 
 
-def find(*names):
-    """Return the first `module` or `module:attribute` whose module exists, or None."""
-    for name in names:
-        path = TREE / "src" / name.partition(":")[0].replace(".", "/")
-        if path.with_suffix(".py").exists() or (path / "__init__.py").exists():
-            return pkgutil.resolve_name(name)
-    return None
+def find(name):
+    """Return a `module` or `module:attribute`, or None if the module does not exist."""
+    path = TREE / "src" / name.partition(":")[0].replace(".", "/")
+    return pkgutil.resolve_name(name) if path.with_suffix(".py").exists() or (path / "__init__.py").exists() else None
 
 
 def modules(pattern):
-    """Import and return the modules that match, including those registered as aliases."""
+    """Import and return the modules that match."""
     name = pattern.removesuffix(".*")
     if (module := find(name)) is None:
         return []
@@ -126,8 +117,8 @@ def programs():
 
 def commands():
     mains = {
-        "fleettrio": find("fleettrio.cli.main", "fleettrio.clients.cli.main"),
-        "fleettrio-bridge": find("fleettrio.cli.bridge.main", "fleettrio.bridge.cli.main"),
+        "fleettrio": find("fleettrio.cli.main"),
+        "fleettrio-bridge": find("fleettrio.cli.bridge.main"),
     }
     for program, main in mains.items():
         if main is None:
@@ -151,7 +142,7 @@ def settings():
 
 
 def methods():
-    for method, (request, result) in find("fleettrio.schema:METHODS", "fleettrio.api.schema:METHODS").items():
+    for method, (request, result) in find("fleettrio.schema:METHODS").items():
         yield from fields(f"request {method}", request)
         yield from fields(f"result {method}", result)
     (table,) = PACKAGE.glob("*/tools.json")
@@ -171,7 +162,7 @@ def routes():
                 )
     for method, names in (find("fleettrio.dashboard.actions:REQUESTS") or {}).items():
         yield from (f"http dashboard {method} /api/{name}" for name in names)
-    if endpoint := find("fleettrio.daemon.metrics.endpoint", "fleettrio.metrics.endpoint"):
+    if endpoint := find("fleettrio.daemon.metrics.endpoint"):
         yield from (f"http metrics GET {path}" for path in re.findall(r'b"(/\w+)"', inspect.getsource(endpoint)))
 
 
@@ -185,7 +176,7 @@ def metrics():
 
 def migrations():
     """Identify each store migration by all its statements, because a released schema may not even be extended."""
-    steps = find("fleettrio.daemon.store.schema:MIGRATIONS", "fleettrio.store.schema:MIGRATIONS")
+    steps = find("fleettrio.daemon.store.schema:MIGRATIONS")
     for version, statements in enumerate(steps, 1):
         text = " ".join(";".join(statements).split())
         yield f"schema {version} {hashlib.sha256(text.encode()).hexdigest()}"

@@ -3,47 +3,61 @@
 import fcntl
 import functools
 import importlib.metadata
+import os
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
 from fleettrio._util.versions import predates
-from fleettrio.bench import releases
 from fleettrio.testing.fleet import Fleet
 from tests.architecture.sources import ROOT
 
 BODY = "two lines\nwith ünïcode\n"
-SCHEMAS = {"0.1": 6, "0.2": 7, "0.3": 8, "0.4": 9, "0.5": 9}
+RELEASES = {
+    "0.1": "b999cd1e82f0800d7c3ff1b3945349247b82c469",
+    "0.2": "2bdfd84031c4d14793afc69b0ab06f25f8c6c642",  # reports its version as 0.1.0
+    "0.3": "6d97f228daa4134a56e7ee907b8c5d920c7ab778",
+    "0.4": "a3f798d4fbfc2f60e791107a26f7cd81112ed9f0",
+    "0.5": "1b99fe20853889f15dc4ddc9d3853d2a20970225",
+    "0.6": "4ece0bdf6b4b42171fdc24c5e339f86673089b5c",
+}
+SCHEMAS = {"0.1": 6, "0.2": 7, "0.3": 8, "0.4": 9, "0.5": 9, "0.6": 9}
 """The store schema of each release."""
-LATEST = list(releases.RELEASES)[-1]
-BEFORE_0_3 = ("0.1", "0.2")
-"""The releases without encryption, attachments, steering, calls, batches and replaced hosts."""
+*_, OUTDATED, LATEST = RELEASES
+"""The newest release below the floor, and the one with which the working tree exchanges messages."""
+BUILD_FILES = ("pyproject.toml", "setup.py", "README.md", "LICENSE")
 
 
-def peer(release, *values):
-    """Return the parameters of a case with a live peer. CI runs only those of the latest release."""
-    return pytest.param(release, *values, marks=() if release == LATEST else pytest.mark.release)
+def each_of(*selected):
+    """Run a test with these releases as the fixture `released`."""
+    return pytest.mark.parametrize("released", selected, indirect=True)
 
 
-def _with_each(selected, all_in_ci):
-    return pytest.mark.parametrize("released", [each if all_in_ci else peer(each) for each in selected], indirect=True)
-
-
-def before(release, *, all_in_ci=False):
-    """Run a test with each release that predates this one."""
-    return _with_each([each for each in releases.RELEASES if predates(each, release)], all_in_ci)
-
-
-def since(release, *, all_in_ci=False):
-    """Run a test with this release and each later one. Set `all_in_ci` for interfaces, stored data and runs."""
-    return _with_each([each for each in releases.RELEASES if not predates(each, release)], all_in_ci)
+def since(release, *, all_in_ci=True):
+    """Run a test with this release and each later one. Without `all_in_ci`, CI runs only the latest."""
+    skipped = () if all_in_ci else pytest.mark.release
+    later = (each for each in RELEASES if not predates(each, release))
+    return each_of(*(pytest.param(each, marks=() if each == LATEST else skipped) for each in later))
 
 
 def unpack(release, folder):
-    """Copy a release's source and manual from git history into `folder`, and return that."""
-    return releases.unpack(ROOT, release, folder)
+    """Copy a release's source and manual from git history into `folder`. A shallow clone lacks them."""
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", RELEASES[release], "src", "docs", *BUILD_FILES])
+    subprocess.run(["tar", "-C", folder, "-xf", "-"], input=archive, check=True)
+
+
+def install(source):
+    """Build a wheel without the extension, and install it in the folder `installed` of its source."""
+    target = source / "installed"
+    env = {**os.environ, "FLEETTRIO_EXTENSIONS": "no"}
+    options = ["--quiet", "--no-index", "--no-deps", "--no-build-isolation", "--target", target]
+    subprocess.run([sys.executable, "-m", "pip", "install", *options, source], env=env, check=True)
+    locate = [sys.executable, "-P", "-c", "import fleettrio; print(fleettrio.__file__)"]
+    found = subprocess.check_output(locate, env=env | {"PYTHONPATH": str(target)}, text=True)
+    assert Path(found).is_relative_to(target), "the editable installation shadows the release"
 
 
 def install_once(folder, copy_source):
@@ -55,7 +69,7 @@ def install_once(folder, copy_source):
             shutil.rmtree(folder, ignore_errors=True)
             folder.mkdir()
             copy_source(folder)
-            releases.install(folder)
+            install(folder)
             (folder / "complete").touch()
     return folder / "installed"
 
@@ -65,7 +79,7 @@ def installed(release):
 
     It is kept in the virtual environment, where later runs find it and the machines of a test network can read it.
     """
-    return install_once(Path(sys.prefix, "releases", releases.RELEASES[release]), functools.partial(unpack, release))
+    return install_once(Path(sys.prefix, "releases", RELEASES[release]), functools.partial(unpack, release))
 
 
 def version_of(installation):

@@ -7,6 +7,7 @@ import pytest
 from fleettrio.core.model.topology import inbox_name
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
+from tests.compat.releases import installed, restart_with
 from tests.support.e2e.broker_admin import queue_exists
 from tests.support.e2e.calls import attach, call, send, take_texts, wait_state
 from tests.support.e2e.joining import addresses, join
@@ -21,9 +22,8 @@ REMOTE_ROWS = (
 
 
 @pytest.fixture
-def fleet(broker, release_0_1):
-    with Fleet(broker, "desk", later=["laptop"]) as fleet:
-        fleet["laptop"].env["PYTHONPATH"] = str(release_0_1)
+def fleet(broker):
+    with Fleet(broker, "desk", later=["laptop"], env={"PYTHONPATH": str(installed("0.1"))}) as fleet:
         yield fleet
 
 
@@ -69,6 +69,7 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
     assert queue_exists(fleet, old_queue)
     host.stop()
     remote = [host.rows(query) for query in REMOTE_ROWS]
+    restart_with(desk, current)
 
     host.env["PYTHONPATH"] = str(current)
     host.up()

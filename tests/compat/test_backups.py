@@ -1,4 +1,4 @@
-"""The store-only backups of release 0.2.0 still restore, and a released home can be rebuilt after an upgrade."""
+"""The backups of every release still restore, and a released home can be rebuilt after an upgrade."""
 
 import shutil
 
@@ -6,14 +6,14 @@ import pytest
 
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import since
+from tests.compat.releases import RELEASES, each_of
 from tests.support.e2e.calls import attach, send, take_texts
 from tests.support.e2e.machines import free_port, invite, kill_services, machine, stopped
 from tests.support.e2e.teams import new_project
 from tests.support.stored_runs import stored_run
 
 
-@pytest.mark.parametrize("released", ["0.2"], indirect=True)  # the first release with `backup`
+@each_of("0.2")  # the first release with `backup`
 def test_released_backup_restores_next_to_a_copy_of_the_keys(released, tmp_path):
     file = str(tmp_path / "backup.db")
     with machine("old") as old, machine("new") as new:
@@ -32,15 +32,19 @@ def test_released_backup_restores_next_to_a_copy_of_the_keys(released, tmp_path)
         assert take_texts(new, reader) == {"saved": queued}
 
 
-@since("0.1", all_in_ci=True)
-def test_home_of_a_running_release_is_rebuilt_elsewhere(released, current, tmp_path):
+@pytest.mark.parametrize(
+    ("released", "is_its_own"),
+    [*((release, False) for release in RELEASES), *((release, True) for release in [*RELEASES][2:])],
+    indirect=["released"],
+)
+def test_home_of_a_release_is_rebuilt_from_its_own_backup_or_a_new_one(released, is_its_own, current, tmp_path):
     file = str(tmp_path / "backup.db")
     with machine("old") as old, machine("new") as new:
         old.env["PYTHONPATH"] = str(released)
         old.ok("up")
         reader = attach(old, "reader")
         queued = send(old, "reader", "saved").msg_id
-        old.env["PYTHONPATH"] = str(current)
+        old.env["PYTHONPATH"] = str(released if is_its_own else current)
         old.ok("backup", file)
         old.ok("down")
 
@@ -50,15 +54,17 @@ def test_home_of_a_running_release_is_rebuilt_elsewhere(released, current, tmp_p
 
 
 @pytest.mark.release
-def test_released_managed_broker_is_rebuilt_with_its_logins(release_0_2, current, tmp_path):
+@each_of("0.2")
+def test_released_managed_broker_is_rebuilt_with_its_logins(released, current, tmp_path):
     file = str(tmp_path / "backup.db")
     with machine("desk") as desk, machine("box") as box, machine("desk") as new:
-        desk.env["PYTHONPATH"] = box.env["PYTHONPATH"] = str(release_0_2)
+        desk.env["PYTHONPATH"] = box.env["PYTHONPATH"] = str(released)
         desk.ok("init", "--host", "desk")
         desk.ok("up", "--with-broker", "--advertise", "127.0.0.1", "--port", str(free_port()))
         box.ok("join", invite(desk, "box"))
         desk.env["PYTHONPATH"] = str(current)
         desk.ok("backup", file)
+        box.env["PYTHONPATH"] = str(current)
         with stopped(box):
             kill_services(desk)
             new.ok("restore", file)
@@ -69,7 +75,6 @@ def test_released_managed_broker_is_rebuilt_with_its_logins(release_0_2, current
         assert take_texts(new, reader) == {"hello": sent}
 
 
-@since("0.4", all_in_ci=True)
 def test_release_restores_a_backup_that_has_runs(released, tmp_path):
     file = str(tmp_path / "backup.db")
     with machine("old") as old, machine("new") as new:

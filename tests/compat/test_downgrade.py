@@ -62,7 +62,7 @@ def test_downgrade_repeats_no_task_and_no_scheduled_send(current, release, way):
         assert take_ids(host, reader, 0) == ([] if is_doubted else [late])
 
 
-@since("0.4", all_in_ci=True)
+@since("0.4")
 def test_release_with_the_same_schema_needs_no_copy(released):
     with Fleet(None, "solo") as fleet:
         host = fleet["solo"]

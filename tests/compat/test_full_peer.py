@@ -1,17 +1,14 @@
-"""Encryption, attachments, pools, calls and steering work in both directions with a host of release 0.3.0 or later."""
+"""Encryption, attachments, pools, calls and steering work in both directions with a host of the latest release."""
 
 import json
 
 import pytest
 
 from fleettrio.testing.fleet import Fleet
-from tests.compat.releases import since
 from tests.support.e2e.calls import attach, call, send, take, wait_state
 from tests.support.e2e.files import MIB, send_file, take_digests
 from tests.support.e2e.markers import PROFILE, exchange_markers, found_in
 from tests.support.e2e.wiretap import TappedBroker
-
-pytestmark = since("0.3")
 
 
 class MixedFleet(Fleet):

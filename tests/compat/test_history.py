@@ -1,13 +1,11 @@
 """The messages in a released store are found after the migration."""
 
-import pytest
-
 from fleettrio.daemon.store.history.archive import MIN_MISSING
 from fleettrio.daemon.store.history.index import missing_blocks
 from fleettrio.daemon.store.integrity import open_read_only
 from fleettrio.daemon.store.schema import BLOCK
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import ReleasedFleet, before, restart_with
+from tests.compat.releases import ReleasedFleet, each_of, restart_with
 from tests.support.e2e.calls import attach, call, send, take
 
 
@@ -16,7 +14,7 @@ def is_indexed(host):
         return not missing_blocks(connection)
 
 
-@pytest.mark.parametrize("released", ["0.3"], indirect=True)
+@each_of("0.3")
 def test_search_finds_what_a_release_indexed_in_another_form(released, current):
     with ReleasedFleet(None, "alpha", env={"PYTHONPATH": str(released)}) as fleet:
         alpha = fleet["alpha"]
@@ -34,7 +32,7 @@ def test_search_finds_what_a_release_indexed_in_another_form(released, current):
             assert [message.msg_id for message in call(alpha, "history", search=words).messages] == [wanted]
 
 
-@before("0.3", all_in_ci=True)
+@each_of("0.1", "0.2")
 def test_search_finds_what_a_release_received(broker, released, current):
     with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]

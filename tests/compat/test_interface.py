@@ -1,6 +1,5 @@
-"""Everything that a release offered to programs and scripts still exists, and its store schema is unchanged."""
+"""All that the latest release offered to programs still exists, or has an upgrade step. No store schema has changed."""
 
-import functools
 import re
 import shutil
 import subprocess
@@ -9,14 +8,38 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.bench.releases import RELEASES
 from fleettrio.testing.hosts import clean_environment
 from tests.architecture.sources import ROOT
 from tests.compat.public_interface import STABLE
-from tests.compat.releases import SCHEMAS, installed
+from tests.compat.releases import LATEST, SCHEMAS
 
-FIRST_KINDS = {"command", "config", "exit", "json", "module", "python", "request", "result", "script", "tool"}
-KINDS = FIRST_KINDS | {"http", "metric"}
+KINDS = {
+    "command",
+    "config",
+    "exit",
+    "http",
+    "json",
+    "metric",
+    "module",
+    "python",
+    "request",
+    "result",
+    "script",
+    "tool",
+}
+REMOVED = {
+    "fleettrio.schema": ("Ordered", "SentWord"),
+    "fleettrio.schema.fleet": ("CANNOT_DECRYPT",),
+    "fleettrio.schema.operator": ("Beside", "Way"),
+    "fleettrio.schema.runs": ("ChangeTask.summary",),
+    "fleettrio.schema.sends": ("SentWord",),
+    "fleettrio.schema.spawns": ("Ordered",),
+    "fleettrio.wire.bodies": ("Fate", "MAX_FATES", "TEAMS"),
+    "fleettrio.wire.causal": ("MOST_PATHS",),
+    "fleettrio.wire.envelope": ("NOTICE_KINDS",),
+    "fleettrio.wire.kinds": ("NOTICE_KINDS", "span_text"),
+}
+"""The names that the changelog's next release removes."""
 
 
 def interface(packages):
@@ -25,31 +48,28 @@ def interface(packages):
     return set(subprocess.check_output([sys.executable, "-P", script], env=env, text=True).splitlines())
 
 
-@functools.cache
-def released_interface(release):
-    return interface(installed(release))
-
-
-def copy_release(release, folder):
-    """Lay a release out as a source tree. Its bytecode comes too, so that only changed files are compiled."""
-    packages = installed(release)
-    shutil.copytree(packages, folder / "src")
-    shutil.copytree(packages.with_name("docs"), folder / "docs")
-    shutil.copy(packages.with_name("pyproject.toml"), folder)
-
-
 @pytest.fixture(scope="module")
-def now():
-    return interface(ROOT / "src")
+def before(released):
+    return interface(released)
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_the_released_interface_still_exists(now, release):
-    before = released_interface(release)
-    assert {item.split()[0] for item in before} - {"schema"} == (FIRST_KINDS if release == "0.1" else KINDS)
-    assert sum(item.startswith("schema ") for item in before) == SCHEMAS[release]
-    removed = sorted(before - now)
-    assert not removed, "\n".join(["removed or changed since the release:", *removed])
+@pytest.fixture
+def tree(released, tmp_path):
+    """The release as a source tree. Its bytecode comes too, so that only changed files are compiled."""
+    shutil.copytree(released, tmp_path / "src")
+    shutil.copytree(released.with_name("docs"), tmp_path / "docs")
+    shutil.copy(released.with_name("pyproject.toml"), tmp_path)
+    return tmp_path
+
+
+def test_the_released_interface_still_exists_unless_the_changelog_has_its_upgrade_step(before):
+    assert {item.split()[0] for item in before} - {"schema"} == KINDS
+    assert sum(item.startswith("schema ") for item in before) == SCHEMAS[LATEST]
+    removed = "|".join(re.escape(f"python {module}:{name}") for module, names in REMOVED.items() for name in names)
+    missing = sorted(item for item in before - interface(ROOT / "src") if not re.match(rf"({removed})\b", item))
+    assert not missing, "\n".join(["removed or changed since the release:", *missing])
+    changes = (ROOT / "CHANGES.md").read_text().split("\n## ")[1]
+    assert [name for names in REMOVED.values() for name in names if f"{name}`" not in changes] == []
 
 
 def test_every_documented_stable_module_is_compared():
@@ -62,7 +82,7 @@ def test_every_documented_stable_module_is_compared():
 
 REMOVALS = {
     "python fleettrio:connect": ("src/fleettrio/__init__.py", '    "connect",\n', ""),
-    "command fleettrio-bridge push --again": ("src/fleettrio/bridge/cli/courier.py", '"--again"', '"--anew"'),
+    "command fleettrio-bridge push --again": ("src/fleettrio/cli/bridge/courier.py", '"--again"', '"--anew"'),
     "config bridge.toml.poll_s": ("src/fleettrio/bridge/settings.py", "    poll_s:", "    pause_s:"),
     "http dashboard GET /api/events": ("src/fleettrio/dashboard/app.py", '"/api/events"', '"/api/stream"'),
     "metric fleettrio_pauses{}": ("docs/reference/metrics.md", "`fleettrio_pauses`", "`fleettrio_holds`"),
@@ -71,18 +91,14 @@ REMOVALS = {
 """An item, with the file and the replacement that remove it."""
 
 
-def test_removals_are_detected(tmp_path):
-    before = released_interface("0.2")
-    copy_release("0.2", tmp_path)
-    shutil.rmtree(tmp_path / "src/fleettrio/local")
+def test_removals_are_detected(before, tree):
+    (tree / "src/fleettrio/wire/wordlist.py").write_text("WORDS = ()")
     for name, old, new in REMOVALS.values():
-        (tmp_path / name).write_text((tmp_path / name).read_text().replace(old, new))
-    assert before - interface(tmp_path / "src") >= {*REMOVALS, "python fleettrio.local.typist:Typist"}
+        (tree / name).write_text((tree / name).read_text().replace(old, new))
+    assert before - interface(tree / "src") >= {*REMOVALS, "python fleettrio.wire.wordlist:WORDS"}
 
 
-def test_an_addition_to_a_released_schema_is_detected(tmp_path):
-    before = released_interface("0.4")
-    copy_release("0.4", tmp_path)
-    file = tmp_path / "src/fleettrio/daemon/store/schema.py"
+def test_an_addition_to_a_released_schema_is_detected(before, tree):
+    file = tree / "src/fleettrio/daemon/store/schema.py"
     file.write_text(file.read_text().replace("_V8, _V9)", "_V8, (*_V9, 'CREATE TABLE more(key)'))"))
-    assert [item.split()[:2] for item in before - interface(tmp_path / "src")] == [["schema", "9"]]
+    assert [item.split()[:2] for item in before - interface(tree / "src")] == [["schema", "9"]]

@@ -1,19 +1,17 @@
-"""The managed broker's folder, the invitations and the backups of release 0.2.0 work after an upgrade.
-
-Each case starts RabbitMQ at least twice, so CI runs only that of the latest release.
-"""
+"""The managed broker's folder, the invitations and the backups of release 0.2.0 work after an upgrade."""
 
 import pytest
 
 from fleettrio import __version__
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import since
+from tests.compat.releases import each_of, since
 from tests.support.e2e.calls import attach, send, take_texts, wait_state
 from tests.support.e2e.machines import free_port, invite, machine, move_home, stopped
 
 
 @pytest.mark.release
-def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(release_0_2, current, tmp_path):
+@each_of("0.2")
+def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(released, current, tmp_path):
     def assert_reaches_desk(host):
         wait_until("the reader is known", lambda: host.agent("reader@desk") and host.status().broker == "connected")
         sent = send(host, "reader@desk", host.name).msg_id
@@ -21,8 +19,8 @@ def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(rele
         wait_state(host, sent, "drained")
 
     with machine("desk") as desk, machine("old") as old, machine("new") as new, machine("late") as late:
-        for host in (desk, old, late):
-            host.env["PYTHONPATH"] = str(release_0_2)
+        for host in (desk, old):
+            host.env["PYTHONPATH"] = str(released)
         desk.ok("init", "--host", "desk")
         desk.ok("up", "--with-broker", "--advertise", "127.0.0.1", "--port", str(free_port()))
         old.ok("join", invite(desk, "old"))
@@ -38,6 +36,7 @@ def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(rele
         new.ok("join", pending)
         assert_reaches_desk(new)
 
+        old.env["PYTHONPATH"] = str(current)
         with stopped(old):
             desk.ok("down")
             desk.ok("restore", str(tmp_path / "backup.db"))
@@ -46,19 +45,20 @@ def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(rele
         late.ok("join", invite(desk, "late"))
         for host in (old, late):
             assert_reaches_desk(host)
-            assert host.status().version == "0.1.0"
 
 
 @pytest.mark.release
-def test_a_released_broker_folder_is_rebuilt_with_its_logins(release_0_2):
+@each_of("0.2")
+def test_a_released_broker_folder_is_rebuilt_with_its_logins(released):
     with machine("desk") as desk, machine("old") as old:
         current = desk.env["PYTHONPATH"]
         for host in (desk, old):
-            host.env["PYTHONPATH"] = str(release_0_2)
+            host.env["PYTHONPATH"] = str(released)
         desk.ok("init", "--host", "desk")
         desk.ok("up", "--with-broker", "--advertise", "127.0.0.1", "--port", str(free_port()))
         old.ok("join", invite(desk, "old"))
         reader = attach(desk, "reader", seen_from=old)
+        old.env["PYTHONPATH"] = current
         with stopped(old):
             desk.ok("down")
             desk.env["PYTHONPATH"] = current

@@ -1,15 +1,13 @@
-"""Teams, attempts, fresh tasks, erasing and attention work in both directions with a host of release 0.4.0 or later."""
+"""Teams, attempts, fresh tasks, erasing and attention work in both directions with a host of the latest release."""
 
 import pytest
 
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import mixed_fleet, since
+from tests.compat.releases import mixed_fleet
 from tests.support.e2e.calls import attach, call, send, take_ids, view, wait_injected, wait_state
 from tests.support.e2e.following import acknowledged_task, waited
 from tests.support.e2e.teams import PROFILE, grant, new_project, spawn_here, worktree_of, worktrees
-
-pytestmark = since("0.4")
 
 
 @pytest.fixture(scope="module")

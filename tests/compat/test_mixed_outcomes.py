@@ -1,23 +1,18 @@
-"""Cancelled claims and the reasons for queued messages cross between the releases and the current code."""
+"""Cancelled claims and the reasons for queued messages cross between the latest release and the current code."""
 
 import pytest
 
-from fleettrio.bench.releases import RELEASES
 from fleettrio.core.model.topology import CONTROL
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.envelope import Kind
-from tests.compat.releases import mixed_fleet, peer
+from tests.compat.releases import mixed_fleet
 from tests.support.e2e.broker_admin import ExchangeTap
 from tests.support.e2e.calls import claim_holders, send, wait_state, wait_status_text
 from tests.support.e2e.workers import attach_fake_agent
 
 
-@pytest.mark.parametrize(
-    ("released", "upgraded"),
-    [peer("0.1", "alpha"), *(peer(release, "beta") for release in RELEASES)],
-    indirect=["released"],
-)
+@pytest.mark.parametrize("upgraded", ["alpha", "beta"])
 def test_claims_and_hold_reasons_between_releases(broker, released, upgraded):
     with TmuxRoom() as room, mixed_fleet(broker, released, upgraded=upgraded, env=room.env) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
@@ -36,7 +31,6 @@ def test_claims_and_hold_reasons_between_releases(broker, released, upgraded):
         agent = attach_fake_agent(room, beta, "worker")
         room.tmux("send-keys", "-t", agent.pane, "half a thought")
         msg_id = send(alpha, "worker@beta").msg_id
-        if upgraded == "beta":
-            wait_status_text(alpha, msg_id, "not-ready")
+        wait_status_text(alpha, msg_id, "not-ready")
         room.tmux("send-keys", "-t", agent.pane, "Enter")
         wait_state(alpha, msg_id, "injected")

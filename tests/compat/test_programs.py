@@ -1,4 +1,4 @@
-"""Programs written for release 0.4.0 give the same answers, byte for byte, with that release and the working tree."""
+"""Programs written for the latest release give the same answers, byte for byte, with it and the working tree."""
 
 import json
 import os
@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.bench.releases import RELEASES
 from fleettrio.demo.examples import examples
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import end_process
 from tests.architecture.sources import ROOT
+from tests.compat.releases import LATEST, RELEASES
 from tests.support.e2e.calls import inbox
 
 ACP_PROGRAM = [sys.executable, "-P", str(Path(__file__).with_name("acp_program.py"))]
@@ -20,18 +20,18 @@ TEXTS = ['{"ok": true}', "  indented ünïcode\r\n\n", "".join(example.body.deco
 
 
 def released_example(name):
-    return subprocess.check_output(["git", "-C", ROOT, "show", f"{RELEASES['0.4']}:examples/{name}"], text=True)
+    return subprocess.check_output(["git", "-C", ROOT, "show", f"{RELEASES[LATEST]}:examples/{name}"], text=True)
 
 
 @pytest.fixture(scope="module")
-def hosts(release_0_4, current, tmp_path_factory):
+def hosts(released, current, tmp_path_factory):
     """Two standalone hosts, with the release and with the working tree."""
     home = tmp_path_factory.mktemp("home")
     (home / "src").mkdir()
     env = {"HOME": str(home), "PATH": os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])}
     profile = released_example("profiles/command.toml")
     with (
-        Fleet(None, "alpha", more=profile, env=env | {"PYTHONPATH": str(release_0_4)}) as old,
+        Fleet(None, "alpha", more=profile, env=env | {"PYTHONPATH": str(released)}) as old,
         Fleet(None, "alpha", more=profile, env=env | {"PYTHONPATH": str(current)}) as new,
     ):
         yield old["alpha"], new["alpha"]

@@ -1,4 +1,4 @@
-"""Hosts of release 0.1.0 take part in regions without any configuration. One of the relays runs release 0.2.0."""
+"""Hosts and a relay of the latest release take part in regions."""
 
 import pytest
 
@@ -10,12 +10,12 @@ from tests.support.e2e.calls import attach, call, send, take_texts, wait_state
 
 
 @pytest.fixture(scope="module")
-def fleet(broker, release_0_1, release_0_2):
+def fleet(broker, released):
     regions = Region("world"), Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world")
     fleet = RegionFleet(broker, *regions, links=[("eu", "us")], settings={"cost_aware": True})
     for name in ("alpha", "beta"):
-        fleet[name].env["PYTHONPATH"] = str(release_0_1)
-    fleet.relay("us").env["PYTHONPATH"] = str(release_0_2)
+        fleet[name].env["PYTHONPATH"] = str(released)
+    fleet.relay("us").env["PYTHONPATH"] = str(released)
     with fleet:
         yield fleet
         assert [name for name in ("alpha", "beta") if '"event": "refused"' in fleet[name].log] == []

@@ -6,12 +6,11 @@ import sys
 
 import pytest
 
-from fleettrio.bench.releases import RELEASES
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.architecture.sources import ROOT
-from tests.compat.releases import BODY, ReleasedFleet, restart_with, since
+from tests.compat.releases import BODY, RELEASES, ReleasedFleet, restart_with, since
 from tests.support.e2e.calls import attach, send, take, take_texts, wait_state
 
 
@@ -50,6 +49,7 @@ def test_a_released_home_keeps_its_agents_tokens_messages_and_claims(fleet, curr
     getattr(alpha, shutdown)()
     alpha.env["PYTHONPATH"] = str(current)
     alpha.up()
+    restart_with(beta, current)
 
     assert alpha.agent("worker@alpha").gid == gid
     assert alpha.ok("host", "list", "--json").json()["owner_fingerprint"] == hosts["owner_fingerprint"]
@@ -90,14 +90,13 @@ def assert_exchange(alpha, beta):
     assert beta.cli("claim", "task", token=worker).code == 3
 
 
-def test_the_wheel_contains_the_aliases_and_every_module(wheel):
-    python(wheel, "-c", "import fleettrio.api.schema.people")
+def test_the_wheel_contains_every_module(wheel):
     assert {file.relative_to(wheel) for file in wheel.glob("fleettrio/**/*.py")} == {
         file.relative_to(ROOT / "src") for file in ROOT.glob("src/fleettrio/**/*.py")
     }
 
 
-@since("0.1", all_in_ci=True)
+@since("0.1")
 def test_command_lines_written_by_the_released_setup_still_work(released, wheel):
     with Fleet(None, "alpha", env={"PYTHONPATH": str(wheel)}) as fleet:
         alpha = fleet["alpha"]

@@ -1,6 +1,5 @@
 """Released hosts follow the replacement of a peer, and learn the outcome of their messages to the lost machine."""
 
-from fleettrio._util.versions import predates
 from fleettrio.core.model.topology import inbox_name
 from fleettrio.identity.host import load_fleet
 from fleettrio.testing.waiting import wait_until
@@ -10,7 +9,7 @@ from tests.support.e2e.calls import attach, outcome, send, take_texts, wait_stat
 from tests.support.e2e.machines import invite, machine
 
 
-def test_a_released_host_follows_a_replacement(broker, released, release_0_1, release_0_2, current):
+def test_a_released_host_follows_a_replacement(broker, released, current):
     with (
         ReleasedFleet(broker, "alpha", "beta", "gamma", env={"PYTHONPATH": str(released)}) as fleet,
         machine("gamma") as new,
@@ -23,17 +22,11 @@ def test_a_released_host_follows_a_replacement(broker, released, release_0_1, re
         lost = send(beta, "worker@gamma").msg_id
 
         line = invite(alpha, "gamma", "--replace", "--user", fleet.logins["gamma"][0])
-        join = ("join", line, "--password-file", str(old.password_file), "--json")
-        if released == release_0_2:  # 0.1.0 has no `join`
-            assert new.cli(*join, env={"PYTHONPATH": str(released)}).json()["reason"] == "outdated"
-        new.ok(*join)
-        if released == release_0_1:
-            fleet.carry(beta)
+        new.ok("join", line, "--password-file", str(old.password_file))
 
         wait_state(beta, lost, "unconfirmed")
-        if not predates(beta.status().version, "0.4"):
-            (notice,) = take_texts(beta, None)
-            assert lost[-8:] in notice
+        (notice,) = take_texts(beta, None)
+        assert lost[-8:] in notice
         assert load_fleet(beta.paths).key("gamma", 1) == "revoked"
         wait_until("the old inbox is gone", lambda: not queue_exists(fleet, inbox_name("gamma", gid)))
         token = attach(new, "successor", seen_from=beta)

@@ -8,12 +8,14 @@ import pytest
 
 import fleettrio
 from fleettrio._util.build_id import build_id
+from fleettrio.errors import FAILED
 from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S
 from fleettrio.transports.text.frame import unframe
-from tests.compat.releases import before, since
-from tests.support.e2e.calls import call, inbox, send, take
+from tests.compat.releases import OUTDATED, each_of, installed, since
+from tests.support.e2e.calls import call, inbox, take
+from tests.support.e2e.machines import machine
 from tests.support.e2e.responders import new_agent, responding
 from tests.support.e2e.teams import new_project
 
@@ -44,28 +46,7 @@ def test_current_commands_work_and_ask_for_a_restart(host):
     assert asks_for_restart(host)
 
 
-@before("0.4")
-def test_a_failure_is_refused_and_does_not_become_a_reply(host):
-    name, token = new_agent(host)
-    msg_id = send(host, name).msg_id
-    with fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=token) as client:
-        with pytest.raises(fleettrio.CallFailed) as raised:
-            client.receive(BOUND_S).fail("no disk")
-        refused = host.cli("reply", msg_id, "--failed", "no disk", token=token)
-    assert (refused.code != 0, "fleettrio restart" in refused.err, "restart" in raised.value.hint) == (True,) * 3
-    assert not inbox(host)
-
-
-@before("0.4")
-def test_scheduled_send_that_cannot_be_awaited_is_refused_before_it_is_stored(host):
-    _, token = new_agent(host)
-    refused = host.cli("send", "human", "later", "--after", "1h", "--wait", "--json", token=token)
-    assert (refused.code, "fleettrio restart" in refused.err) == (3, True)
-    assert host.ok("inbox", "--sent", "--json", token=token).json()["total"] == 0
-
-
-@since("0.4")
-def test_commands_use_the_features_of_release_0_4(host, tmp_path):
+def test_projects_pools_and_batches_work(host, tmp_path):
     repo = new_project(tmp_path)
     worker = call(host, "attach", name="member", role="pool", cwd=repo.cwd).token
     listed = host.ok("list", "--json").json()["agents"]
@@ -90,15 +71,29 @@ def test_other_code_with_the_same_version_needs_a_restart(wheel, tmp_path):
         assert not asks_for_restart(host)
 
 
-@before("0.2")
-def test_a_missing_method_asks_for_a_restart(host):
-    refused = host.cli("metrics")
-    assert (refused.code, "fleettrio restart" in refused.err.rpartition("hint:")[2]) == (2, True)
+@each_of("0.1", OUTDATED)
+def test_daemon_below_the_floor_is_only_diagnosed_and_restarted(released, current):
+    with machine("alpha") as host:
+        host.env["PYTHONPATH"] = str(released)
+        host.ok("up")
+        name, token = new_agent(host)
+        host.env["PYTHONPATH"] = str(current)
+        for command in (("send", name, "one"), ("list",), ("send", name, "--each", "-"), ("metrics",)):
+            refused = host.cli(*command, given=b"line")
+            assert (refused.code, "fleettrio restart" in refused.err.rpartition("hint:")[2]) == (FAILED, True), refused
+        with pytest.raises(fleettrio.CallFailed) as raised:
+            fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=token)
+        assert raised.value.reason == "daemon-outdated"
+        assert asks_for_restart(host)
+
+        host.ok("restart")
+        assert not asks_for_restart(host)
+        assert take(host, token, 0) == []
 
 
 @pytest.fixture
-def installed_host(release_0_1, wheel):
-    with Fleet(None, "alpha", env={"PYTHONPATH": str(release_0_1)}) as fleet:
+def installed_host(wheel):
+    with Fleet(None, "alpha", env={"PYTHONPATH": str(installed(OUTDATED))}) as fleet:
         fleet["alpha"].env["PYTHONPATH"] = str(wheel)
         yield fleet["alpha"]
 
@@ -121,18 +116,7 @@ def test_installed_dashboard_asks_for_a_restart(installed_host):
         assert fleet_error(origin, token) is None
 
 
-@before("0.3")
-def test_send_waits_for_its_reply_and_a_batch_sends_nothing(host):
-    (name, worker), (_, lead) = new_agent(host), new_agent(host)
-    with host.popen("send", name, "one", "--wait", "--json", "--timeout", "60", token=lead) as waiting:
-        call(host, "reply", worker, re=take(host, worker)[0].msg_id, body=b"done")
-        assert (json.load(waiting.stdout)["answers"][0]["text"], waiting.wait()) == ("done", 0)
-    refused = host.cli("send", "--lines", "--wait", token=lead, given=json.dumps({"to": name, "text": "x"}).encode())
-    assert (refused.code, "fleettrio restart" in refused.err.rpartition("hint:")[2]) == (2, True)
-    assert take(host, worker, 0) == []
-
-
-@since("0.1", all_in_ci=True)
+@since("0.1")
 def test_released_command_waits_through_the_current_daemon(released):
     """A script may keep using an earlier installation."""
     with Fleet(None, "alpha") as fleet:
@@ -155,7 +139,6 @@ def test_repeated_key_prints_the_stored_reply(host):
         assert read(host.ok(*arguments, token=token).text) == "done"
 
 
-@since("0.2")
 def test_python_request_waits_for_its_reply(host):
     (name, worker), (_, lead) = new_agent(host), new_agent(host)
     with responding(host, worker), fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=lead) as client:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from fleettrio.bench.releases import RELEASES
 from fleettrio.testing.fleet import Fleet
+from tests.compat.releases import RELEASES
 
 
 @pytest.mark.parametrize(

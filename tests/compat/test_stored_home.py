@@ -10,7 +10,7 @@ from fleettrio._util.processes import arguments_of, environment_of, is_running
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import BODY, restart_with
+from tests.compat.releases import BODY, installed, restart_with
 from tests.support.e2e.calls import attach, call, send, take, take_texts, wait_state
 from tests.support.e2e.files import MIB, HeldChunks, digest_of, send_file, take_digests, wait_arrived
 from tests.support.e2e.machines import machine
@@ -49,12 +49,12 @@ def store_messages(host, home):
 
 
 @pytest.fixture(scope="module")
-def home(release_0_3, current):
+def home(current):
     """A home that the release filled and backed up before a power cut. Each test uses other parts of it."""
     with TmuxRoom() as room:
         station = Workstation(room)
         host = station.host
-        host.env["PYTHONPATH"] = str(release_0_3)
+        host.env["PYTHONPATH"] = str(installed("0.3"))
         with station:
             host.configure(more=PROFILE.format(station.work))
             host.up()
@@ -121,8 +121,8 @@ def test_full_backup_rebuilds_the_host(home, current):
         assert take_texts(new, home.reader)[BODY] == sent
 
 
-def test_transfers_continue_after_an_upgrade(broker, release_0_3, current):
-    with Fleet(broker, "alpha", "beta", env={"PYTHONPATH": str(release_0_3)}) as fleet:
+def test_transfers_continue_after_an_upgrade(broker, current):
+    with Fleet(broker, "alpha", "beta", env={"PYTHONPATH": str(installed("0.3"))}) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
         reader = attach(beta, "reader", seen_from=alpha)
         received = send_file(alpha, "reader@beta", MIB)

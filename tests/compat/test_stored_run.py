@@ -1,4 +1,4 @@
-"""The working tree finishes a run that a release has begun."""
+"""The working tree finishes the runs that a release has begun, and reads those in its backups."""
 
 import os
 import signal
@@ -9,16 +9,17 @@ from fleettrio import __version__
 from fleettrio.errors import FAILED
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import since, version_of
+from tests.compat.releases import restart_with, since, version_of
+from tests.support.e2e.machines import machine
 from tests.support.e2e.teams import new_project
-from tests.support.runs import CHECK, PROFILE, changed, review, run
+from tests.support.runs import CHECK, PROFILE, await_run, changed, review, run, shown
 
 
 def states(report):
     return [task["state"] for task in report["tasks"]]
 
 
-@since("0.5", all_in_ci=True)
+@since("0.5")
 @pytest.mark.parametrize("is_power_cut", [False, True], ids=["restart", "power cut"])
 def test_unfinished_run_continues_after_an_upgrade(released, current, tmp_path, is_power_cut):
     repo = new_project(tmp_path)
@@ -59,3 +60,46 @@ def test_unfinished_run_continues_after_an_upgrade(released, current, tmp_path, 
         code, report = review(host, repo, "--wait")
         assert (code, report["combined"]["check"]) == (0, "passed")
         assert changed(repo, "main", "run/tasks/all") == ["a", "b", "c", "d"]
+
+
+@since("0.6")
+def test_unfinished_plan_keeps_its_order_and_options(released, current, tmp_path):
+    repo = new_project(tmp_path)
+    held = f"touch {tmp_path}/began; until test -e {tmp_path}/go; do sleep 0.2; done"
+    steps = ["touch a", f"{held}; cp a b", "cp b c"]
+    plan = tmp_path / "plan.md"
+    plan.write_text("".join(f"## Task {n}: Step {n}\n\n- [ ] DO: {step}\n\n" for n, step in enumerate(steps, 1)))
+    with Fleet(None, "desk", more=PROFILE, env={"PYTHONPATH": str(released)}) as fleet:
+        host = fleet["desk"]
+        options = ("--check", CHECK, "--teardown", "true", "--attempts", "3")
+        try:
+            host.ok("run", str(plan), "--with", "scripted", *options, cwd=repo.folder)
+            wait_until("the second step is under way", (tmp_path / "began").exists, 300)
+            stored = shown(host, repo)
+            restart_with(host, current)
+            assert host.ok("run", str(plan), "--json", cwd=repo.folder).json()["added"] == []
+        finally:
+            (tmp_path / "go").touch()
+
+        code, report = review(host, repo, "--wait")
+        assert (code, [task["after"] for task in report["tasks"]]) == (0, [[], [1], [2]])
+        assert report["tasks"][0]["commit"] == stored.tasks[0].commit
+        assert changed(repo, "main", report["combined"]["branch"]) == ["a", "b", "c"]
+        view = shown(host, repo)
+        assert (view.summary.id, view.options, view.extra) == (stored.summary.id, stored.options, stored.extra)
+
+
+@since("0.5")
+def test_finished_run_in_a_released_backup_is_whole(released, tmp_path):
+    repo = new_project(tmp_path)
+    with Fleet(None, "desk", more=PROFILE, env={"PYTHONPATH": str(released)}) as fleet, machine("desk") as new:
+        old = fleet["desk"]
+        assert run(old, repo, ["DO: touch a"], "--check", CHECK).code == 0
+        await_run(old, repo)
+        old.ok("backup", str(tmp_path / "backup.db"))
+        old.stop()
+        new.ok("restore", str(tmp_path / "backup.db"))
+        new.ok("up")
+        code, report = review(new, repo, "1")
+        assert (code, [answer.strip() for answer in report["answers"]]) == (0, ["Done. All tests pass."])
+        assert changed(repo, "main", "run/tasks/all") == ["a"]

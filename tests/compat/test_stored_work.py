@@ -8,7 +8,6 @@ import pytest
 
 from fleettrio import __version__
 from fleettrio.errors import FAILED
-from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import since, version_of
 from tests.support.e2e.teams import PROFILE
@@ -22,13 +21,7 @@ echo first > base.txt; git add .; git commit -qm base"""
 WORK = "echo committed > a.txt; git add a.txt; git commit -qm work; echo draft > b.txt"
 SECRET = "hunter2"
 
-pytestmark = since("0.4")  # each release takes a minute to set up; test_release.py opens the home of each in CI
-
-
-def install(machine, installation):
-    script = f'#!/bin/sh\nPYTHONPATH={shlex.quote(str(installation))} exec {shlex.join(COMMAND)} "$@"\n'
-    machine.write("program", script, 0o700)
-    machine.sh(f"mv program {PROGRAM}")
+pytestmark = since("0.4", all_in_ci=False)  # each takes a minute to set up; test_release.py opens them all in CI
 
 
 def kill(machine, command):
@@ -40,7 +33,7 @@ def kill(machine, command):
 
 def replace_far_end(home, installation):
     """Have the link reopen with another program on box, and wait until it carries messages."""
-    install(home.box, installation)
+    home.box.use_packages(installation)
     kill(home.box, "remote tunnel")
     home.laptop.wait_ping("box")
 
@@ -123,7 +116,7 @@ def home(released, current):
         box = add_machine(net, "box")
         home = types.SimpleNamespace(laptop=laptop, box=box)
         for machine in (laptop, box):
-            install(machine, released)
+            machine.use_packages(released)
         box.write(".config/fleettrio/fleettrio.toml", PROFILE)
         allow_login(laptop, box)
         laptop.ok("connect", "box")
@@ -139,7 +132,7 @@ def home(released, current):
         home.in_transit = send(home, "reader@box", "in transit")
         kill(laptop, "up --foreground")
 
-        install(laptop, current)
+        laptop.use_packages(current)
         for machine in (laptop, box):
             machine.ok("up", "--wait-ready")
             assert machine.json("status")["version"] == __version__
@@ -203,4 +196,4 @@ def test_link_works_with_a_released_far_end(home, released, current):
         replace_far_end(home, released)
         assert home.laptop.link("box")["state"] == "up"
     finally:
-        install(home.box, current)
+        home.box.use_packages(current)

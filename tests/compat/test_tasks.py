@@ -1,4 +1,4 @@
-"""Each release takes part in tasks here: those of several turns, with questions, for `serve`, and that fail."""
+"""The latest release takes part in tasks here: those of several turns, with questions, for `serve`, and that fail."""
 
 import json
 import secrets
@@ -10,16 +10,16 @@ import pytest
 import fleettrio
 from fleettrio.errors import FAILED
 from fleettrio.testing.agents.room import TmuxRoom
+from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import BOUND_S, wait_until
-from tests.compat.releases import before, mixed_fleet, restart_with, since
+from tests.compat.releases import mixed_fleet, restart_with, since
 from tests.support.e2e.calls import attach, call, inbox, send, take, view, wait_state
-from tests.support.e2e.following import acknowledged_task
 from tests.support.e2e.hooked_agent import HookedAgent
 
 QUESTION = {"tool_name": "AskUserQuestion", "tool_input": {"questions": [{"question": "Which port?"}]}}
 MODEL = """
-    job) fleettrio send {}-helper@beta "question $$" >&2; echo Waiting.;;
+    job) PYTHONPATH={} fleettrio send {}-helper@beta "question $$" >&2; echo Waiting.;;
     *) echo "result: $body";;
 """
 
@@ -44,7 +44,7 @@ def mixed(fleet, room):
 
 def start_worker(room, host):
     name = f"w{secrets.token_hex(3)}"
-    return HookedAgent.start(room, host, name, model=MODEL.format(name))
+    return HookedAgent.start(room, host, name, model=MODEL.format(shlex.quote(host.env["PYTHONPATH"]), name))
 
 
 def start_helper(beta, worker, folder):
@@ -73,7 +73,6 @@ def test_a_release_answers_a_request_for_its_own_task_and_gets_the_final_answer(
     assert beta.status().refused == {}
 
 
-@since("0.3")
 @pytest.mark.parametrize("by_task", [False, True])
 def test_a_release_interrupts_a_task_between_turns_and_its_agents_work_for_it(mixed, tmp_path, by_task):
     beta, worker = mixed
@@ -124,17 +123,9 @@ def test_a_released_sender_exits_with_3_if_its_task_fails(fleet):
     assert not old.status().refused
 
 
-@before("0.4")
-def test_worker_is_warned_that_a_release_ignores_a_failure_after_the_acknowledgement(fleet):
-    new, old = fleet
-    task, token = acknowledged_task(old, new)
-    assert new.ok("reply", task, "--failed", "ENOSPC", "--json", token=token).json()["warnings"]
-    assert not old.status().refused
-
-
-@since("0.4")
+@since("0.4", all_in_ci=False)
 def test_a_task_that_a_release_stored_between_turns_gets_its_final_answer(broker, released, current, tmp_path):
-    with TmuxRoom() as room, mixed_fleet(broker, released, upgraded="beta", env=room.env) as fleet:
+    with TmuxRoom() as room, Fleet(broker, "alpha", "beta", env=room.env | {"PYTHONPATH": str(released)}) as fleet:
         alpha, beta = fleet
         worker = start_worker(room, alpha)
         start_helper(beta, worker, tmp_path)

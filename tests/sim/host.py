@@ -7,7 +7,6 @@ import sqlite3
 from typing import TYPE_CHECKING
 
 from fleettrio.core.control import pause
-from fleettrio.core.fleet.encryption import setting_name
 from fleettrio.core.gateway import RestoredState, Settings
 from fleettrio.core.inbound import budgets
 from fleettrio.core.model.actions import RecordEntity, RecordInbox, RecordSent, StoreAction, StoreMessage
@@ -227,7 +226,6 @@ class Host:
             receipt_delay_s=RECEIPT_DELAY_S,
             refused_copies=stored_copies(contents.settings),
             budgets=contents.settings.get(budgets.SETTING, ""),
-            opens=contents.settings.get(setting_name(FLEET), ""),
             requires_encryption=self.requires_encryption,
         )
         derived = {

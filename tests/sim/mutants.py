@@ -455,10 +455,6 @@ def _restore_nothing(_: Callable[..., None]) -> Callable[..., None]:
     return lambda *_: None
 
 
-def _believe_latest_message(_: Any) -> Any:
-    return lambda self, envelope, _: self._opens.update({envelope.host: envelope.opens or 0}) or []
-
-
 def _compare_no_fields(open_: Any) -> Any:
     def broken(self: sealing.Opener, *arguments: Any) -> Any:
         with mock.patch.object(sealing, "_VISIBLE", return_value=()):
@@ -778,7 +774,6 @@ MUTANTS = (
         _with_only(run_pool_seed, "partition", "crash"),
     ),
     Mutant("published as plaintext", ((Encryption, "readers", _returning(None)),)),
-    Mutant("downgraded by a message without opens", ((Encryption, "on_accepted", _believe_latest_message),), seed=13),
     Mutant("inner header not compared", ((sealing.Opener, "open", _compare_no_fields),), seed=5),
     Mutant("inner leaf not checked", ((sealing, "leaf_of", _match_any_leaf),), seed=42),
     Mutant("deduplicated by the wire leaf", ((Verifier, "judge", _compare_wire_leaves),), seed=6),

@@ -37,7 +37,6 @@ class Tamperer:
         if "tampering" not in world.faults.enabled or world.faults.is_healed or self._rng.random() >= CHANCE:
             return
         outer, attack = cbor2.loads(message.headers["fleet"]), self._rng.choice(TAMPERING)
-        # Leads exchange no heartbeats, so one may not know yet that the other decrypts.
         if "sealed" not in outer or (attack == "pre-upgrade-replay" and message.exchange != MSG):
             return
         if not world.faults.fires_scheduled("tampering"):

@@ -1,18 +1,25 @@
-"""Compare versions as numbers. The quick commands load this module, so it does without `re`."""
+"""Compare versions as numbers, and define the release floor."""
 
 from __future__ import annotations
 
-__all__ = ("predates",)
+import functools
 
+__all__ = ("FLOOR", "is_below_floor", "predates")
+
+FLOOR = "0.6"
+"""The previous release, which is the oldest that a peer or the local daemon may run."""
 _MAX_LENGTH = 40
 """A peer may announce any text, and `int` refuses a very long number."""
 
 
-def predates(version: str, other: str) -> bool:
-    """Return whether `version` is earlier than `other`. A text that starts with no number is neither earlier nor later.
+@functools.lru_cache(maxsize=64)
+def is_below_floor(version: str) -> bool:
+    """Return whether another host's release is too old to be given new work. An unknown one is not."""
+    return predates(version, FLOOR)
 
-    To test for a feature, pass the release that introduced it as `other`. Release 0.2.0 reports its version as 0.1.0.
-    """
+
+def predates(version: str, other: str) -> bool:
+    """Return whether `version` is earlier than `other`. A text without a number is neither earlier nor later."""
     return [] < _numbers(version) < _numbers(other)
 
 

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, TypeAlias
 
 import msgspec
 
-from fleettrio.errors import FAILED, USAGE, FleetTrioError
+from fleettrio.errors import USAGE, FleetTrioError
 
-__all__ = ("Call", "FileError", "Progress", "no_progress", "require_support")
+__all__ = ("Call", "FileError", "Progress", "no_progress")
 
 Call: TypeAlias = Callable[[str, msgspec.Struct], Any]
 """Calls a socket method, always on the same connection, and returns the result type in `schema.METHODS`."""
@@ -29,15 +28,3 @@ class FileError(FleetTrioError):
 
 def no_progress(done: int, total: int) -> None:
     """Ignore a progress report."""
-
-
-@contextlib.contextmanager
-def require_support() -> Iterator[None]:
-    """Explain the error of a daemon that was started before an upgrade, and lacks the methods for attachments."""
-    try:
-        yield
-    except FleetTrioError as problem:
-        if getattr(problem, "reason", "") != "no-such-method":
-            raise
-        text = "the running daemon is older than this program, and does not support this use of attachments"
-        raise FileError(text, reason="daemon-outdated", hint="run `fleettrio restart`", exit_code=FAILED) from None

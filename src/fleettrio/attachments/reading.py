@@ -8,7 +8,7 @@ import stat
 from collections.abc import Iterator, Sequence
 from typing import IO
 
-from fleettrio.attachments.base import Call, FileError, Progress, no_progress, require_support
+from fleettrio.attachments.base import Call, FileError, Progress, no_progress
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.schema.files import PIECE_BYTES, Attachment, Upload
 from fleettrio.wire.files import MAX_FILES
@@ -70,7 +70,6 @@ def check_count(count: int) -> None:
         raise FileError(text, reason="too-many-files", hint=hint)
 
 
-@require_support()
 def upload(call: Call, sources: Sequence[Source], progress: Progress = no_progress) -> list[Attachment]:
     """Upload files and return the `files` of a `send` or `reply`. The daemon checks their total size first."""
     check_count(len(sources))

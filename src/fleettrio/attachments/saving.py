@@ -17,7 +17,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from fleettrio.attachments.base import Call, FileError, Progress, no_progress, require_support
+from fleettrio.attachments.base import Call, FileError, Progress, no_progress
 from fleettrio.errors import FAILED
 from fleettrio.schema.files import Download, FileList, FilesOf, FileView
 from fleettrio.wire.file_names import is_safe_name
@@ -25,7 +25,6 @@ from fleettrio.wire.file_names import is_safe_name
 __all__ = ("list_files", "save")
 
 
-@require_support()
 def list_files(call: Call, message_id: str) -> FileList:
     """Return the attachments of a message and the progress of their transfer."""
     listed: FileList = call("files", FilesOf(message_id))

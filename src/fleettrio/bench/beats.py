@@ -18,7 +18,6 @@ import msgspec
 import trio
 
 from fleettrio.config.broker import BrokerSettings
-from fleettrio.core.fleet.encryption import ANNOUNCED
 from fleettrio.core.fleet.roster import HEARTBEAT_INTERVAL_S
 from fleettrio.core.model.envelopes import GatewayIdentity, control, exchange_for, gateway_of, human_of, presence
 from fleettrio.core.model.topology import control_queue
@@ -37,7 +36,7 @@ _BODY_LIMIT = 65_536
 _PREFETCH = 16
 _CAPACITY = 1_024
 _REV = 1
-_KINDS = tuple(map(str, (Kind.SEND, Kind.REPLY, Kind.PRESENCE, Kind.ROSTER_ASK, Kind.ROSTER, ANNOUNCED)))
+_KINDS = tuple(map(str, (Kind.SEND, Kind.REPLY, Kind.PRESENCE, Kind.ROSTER_ASK, Kind.ROSTER)))
 
 
 class Task(msgspec.Struct, kw_only=True):

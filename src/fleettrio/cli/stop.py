@@ -79,7 +79,7 @@ def stop(
     request = Stop(targets[0], reason, discard_ignored=discard_ignored or msgspec.UNSET)
     with connect() as client:
         queued: list[StrandedTasks] = []
-        with contextlib.suppress(CallFailed):  # an earlier daemon lacks the method, and `stop` reports any other error
+        with contextlib.suppress(CallFailed):  # `stop` reports the error
             queued = client.call("stranded", Stranded(list(targets))).queued
         if len(targets) == 1 and not (keep or discard_ignored or targets[0].startswith("group:")):
             sent: ControlResult = client.call("stop", request)

@@ -141,7 +141,6 @@ class Batch:
 
         def step(channel: Channel) -> Operation[bool]:
             if channel is not self._channel:
-                yield from channel.call("watch", Watch(limit_s=0))  # an older daemon fails before anything is sent
                 if self._posted:
                     yield from channel.call("ack", Ack(self._posted[:_MAX_ACKS]))
                 self._channel = channel
@@ -239,7 +238,7 @@ class Batch:
         watched: Watched = yield from channel.call("watch", params)
         for msg_id in ids:
             del self._unwatched[msg_id]
-        for view in watched.changes or watched.holds:  # an earlier release reports only holds
+        for view in watched.changes:
             for task in self._tasks.get(view.msg_id, ()):
                 task.tracker.update(view)
                 self.changes += task.tracker.changes()

@@ -126,6 +126,8 @@ class Link:
 
     codec_type: ClassVar[type[BaseCodec]]
     socket_type: ClassVar[type[_socket.socket]] = _socket.socket
+    checks_release = False
+    """Whether to refuse the calls for which the daemon's release is too old."""
 
     def __init__(self, connection: _socket.socket) -> None:
         self._connection = connection
@@ -173,6 +175,10 @@ class Link:
         with self._locks.setdefault(pid := os.getpid(), RLock()):
             if pid != self._pid and not self._is_closed:
                 self._reopen()
+            if self.checks_release and self.welcome.version != __version__:
+                from fleettrio.client.outdated import check_daemon
+
+                check_daemon(self.welcome.version, method, params)
             return self._call(method, params, limit_s)
 
     def _reopen(self) -> None:

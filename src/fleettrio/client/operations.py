@@ -29,11 +29,8 @@ import msgspec
 
 from fleettrio import schema
 from fleettrio._util.locations import SOCKET_VARIABLE
-from fleettrio._util.versions import predates
-from fleettrio.client import earlier_wait
 from fleettrio.client.batch import numbered_key, status_request
 from fleettrio.client.earlier_runs import key_checks, require_known
-from fleettrio.client.earlier_send import adapt
 from fleettrio.client.effects import Invoke, Operation, Semaphore
 from fleettrio.client.errors import (
     CallFailed,
@@ -50,6 +47,7 @@ from fleettrio.client.files import AttachOptions, Files, split_options
 from fleettrio.client.lifetimes import outlast
 from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
+from fleettrio.client.projects import keep_in_project
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error, wait_error
 from fleettrio.client.tracker import Change, Tracker
 from fleettrio.client.worker import Worker
@@ -176,7 +174,7 @@ class Operations(Generic[M, K]):
         """Send a message to `name`, `name@host` or `role:NAME`, and return once it is queued for the recipient."""
         attach, fields = split_options(options)
         params = schema.Send(to=[to], body=_encode(body), key=key or _new_key(), **fields)
-        self._check(params, key)
+        self._prepare(params, key)
         notes = yield from self._files.attach(params, attach)
         result = yield from self._submit("send", params)
         return Sent.of(result.messages, [*result.warnings, *notes, *_binary_warning(body)])
@@ -205,12 +203,7 @@ class Operations(Generic[M, K]):
     def fail(self, message: M | str, text: str) -> Operation[None]:
         """Report that a task failed, which also acknowledges it. Its sender gets `worker-failed` and `text`."""
         params = schema.Reply(re=_id_of(message), body=text.encode("utf-8", "replace"), failed=True)
-        try:
-            result: schema.SendResult = yield from self.pool.call("reply", params)
-        except CallFailed as problem:
-            if problem.reason == "bad-request" and predates(self.pool.welcome.version, "0.4"):
-                problem.hint = "the daemon is too old to report a failure; run `fleettrio restart`"
-            raise
+        result: schema.SendResult = yield from self.pool.call("reply", params)
         self.pool.settle(params.re)
         for warning in result.warnings:
             logging.getLogger("fleettrio.client").warning("%s", warning)
@@ -230,12 +223,12 @@ class Operations(Generic[M, K]):
         shown: schema.Shown = yield from self.pool.call("cancel", schema.Cancel(msg_id, interrupt))
         return dataclasses.replace(Sent.of(shown.messages), interrupted=tuple(shown.interrupted))
 
-    def _check(self, request: schema.Send, key: str) -> None:
-        """Refuse what the daemon cannot do. `key` is the caller's own."""
+    def _prepare(self, request: schema.Send, key: str) -> None:
+        """Refuse an invalid request, and keep a pool task in its project. `key` is the caller's own."""
         if request.rerun_failed and not key:
             text, hint = "rerun_failed needs a key; nothing was sent", "pass the key of the first call"
             raise CallFailed(text, hint=hint, reason="usage", exit_code=USAGE)
-        adapt(request, self.pool.welcome.version)
+        keep_in_project(request)
 
     def _respond(
         self, method: str, params: schema.Reply | Answer, msg_id: str, warnings: Iterable[str] = ()
@@ -293,17 +286,11 @@ class Operations(Generic[M, K]):
         options.setdefault("wants_reply", True)
         attach, fields = split_options(options)
         params = schema.Send(to=[to], body=_encode(body), key=awaited.key, depth=self._depth, **fields)
-        self._check(params, key)
+        self._prepare(params, key)
         outlast(params, _limit(timeout_s))
         yield from self._files.attach(params, attach)
         params.call = timeout_s != 0
-        try:
-            views = (yield from self._submit("send", params, awaited.deadline)).messages
-        except CallFailed as problem:
-            if problem.reason != "bad-request":
-                raise
-            params.call = msgspec.UNSET  # a daemon that was started before an upgrade does not know it
-            views = (yield from self._submit("send", params, awaited.deadline)).messages
+        views = (yield from self._submit("send", params, awaited.deadline)).messages
         return (yield from self._await_reply(awaited, views))
 
     def wait(
@@ -338,7 +325,7 @@ class Operations(Generic[M, K]):
         options.setdefault("wants_reply", True)
         attach, fields = split_options(options)
         template = schema.Send(to=[to], body=b"", depth=self._depth, call=timeout_s != 0, **fields)
-        self._check(template, key)
+        self._prepare(template, key)
         outlast(template, _limit(timeout_s), in_batch=True)
         if template.rerun_failed:
             bodies = list(bodies)
@@ -415,11 +402,8 @@ class Operations(Generic[M, K]):
             if not (tracker.open and has_time):
                 raise wait_error(tracker, awaited.key)
             limit_s = _poll_s(awaited.deadline)
-            params = schema.Wait(tracker.ids, limit_s=limit_s, questions=bool(on_question), max_answers=1)
-            params.changes = not predates(self.pool.welcome.version, "0.4")
+            params = schema.Wait(tracker.ids, limit_s=limit_s, questions=bool(on_question), max_answers=1, changes=True)
             waited: schema.Waited = yield from channel.call("wait", params)
-            if waited.finished is None:
-                yield from earlier_wait.complete(waited, tracker.until, channel.call)
             tracker.add_waited(waited)
             if waited.answers:  # it is leased to this connection, so it must not give way to one from the inbox
                 (reply,) = waited.answers
@@ -433,7 +417,7 @@ class Operations(Generic[M, K]):
                 self.pool.check_process()
             has_time = time.monotonic() < awaited.deadline
         self._returned.append(reply.msg_id)
-        channel.post_ack(reply.msg_id, self.pool.welcome.version)
+        channel.post_ack(reply.msg_id)
         self.pool.settle(reply.msg_id)
         return self._message(reply)
 

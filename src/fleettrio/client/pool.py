@@ -28,7 +28,6 @@ from typing import Any, TypeVar
 import msgspec
 
 from fleettrio import __version__
-from fleettrio._util.versions import predates
 from fleettrio.client.effects import Acquire, Offload, Operation, Ready, Semaphore, Sleep, run
 from fleettrio.client.errors import (
     STATUS_HINT,
@@ -42,6 +41,7 @@ from fleettrio.client.errors import (
 )
 from fleettrio.client.forks import close_in_children
 from fleettrio.client.link import CALL_TIMEOUT_S, CHUNK, open_socket, timeout_error
+from fleettrio.client.outdated import check_daemon
 from fleettrio.client.protocol import Codec
 from fleettrio.errors import FAILED
 from fleettrio.schema import Empty, Hello, Welcome
@@ -126,9 +126,9 @@ class Channel:
                 raise DaemonEnded(f"the daemon stopped during a request ({self.pending})", hint=STATUS_HINT)
         return result
 
-    def post_ack(self, msg_id: str, version: str) -> None:
+    def post_ack(self, msg_id: str) -> None:
         """Acknowledge a message without waiting, so that a cancellation cannot separate this from returning it."""
-        self._post(self._codec.request("ack", Ack([msg_id], msgspec.UNSET if predates(version, "0.5") else True)))
+        self._post(self._codec.request("ack", Ack([msg_id], background=True)))
 
     def notify(self, method: str, params: msgspec.Struct) -> None:
         """Send a short request that gets no response, without blocking. The connection is spent if that fails."""
@@ -385,14 +385,14 @@ class Pool:
         channel.is_spent = True
         try:
             welcome: Welcome = yield from channel.call("hello", Hello(self._token, __version__))
+            check_daemon(welcome.version)
             if not welcome.gid:
                 hint = "run `fleettrio token create --name NAME` at a terminal, and set FLEETTRIO_TOKEN to the token"
                 raise NoIdentity(welcome.caller_problem, hint=hint, reason="no-identity", exit_code=FAILED)
             if self._daemon_pid not in (None, welcome.pid):
                 deadline = min(deadline, time.monotonic() + min(_BROKER_S, self.reconnect_s))
                 pause_s = 2 * _RETRY_S
-                # Every worker does this at once, and `status` lists them all, so ask only an older daemon for it.
-                while (welcome.broker or (yield from channel.call("status", Empty())).broker) == "connecting":
+                while welcome.broker == "connecting":
                     if (left_s := deadline - time.monotonic()) <= 0:
                         break
                     yield Sleep(min(pause_s, left_s))

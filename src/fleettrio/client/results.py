@@ -32,7 +32,7 @@ class Sent:
     state: str
     deliveries: tuple[MessageView, ...] = dataclasses.field(repr=False)
     warnings: tuple[str, ...] = dataclasses.field(default=(), repr=False)
-    """Problems that did not prevent the send, such as a recipient that cannot decrypt."""
+    """Problems that did not prevent the send, such as an ssh link that is down."""
     encrypted: bool | None = dataclasses.field(default=None, repr=False)
     """Whether it was encrypted end to end; None if it has not left this host."""
     interrupted: tuple[str, ...] = dataclasses.field(default=(), repr=False)
@@ -42,8 +42,6 @@ class Sent:
     def of(cls, views: Sequence[MessageView], warnings: Sequence[str] = ()) -> Sent:
         first = views[0]
         deliveries = tuple(view for view in views if not view.is_head)
-        if first.encryption_warning:
-            warnings = (*warnings, first.encryption_warning)
         return cls(first.msg_id, first.trace_id, first.state, deliveries, tuple(warnings), first.encrypted)
 
 

@@ -156,7 +156,7 @@ class Tracker:
 
     def add_waited(self, waited: Waited) -> list[InboxMessage]:
         """Record a result of `wait`, and return the replies that are new."""
-        assert waited.finished is not None, "`client.earlier_wait` completes the result of an earlier release"
+        assert waited.finished is not None
         for view in waited.messages:
             if view_key(view) not in self.views and not view.is_head:
                 self.open.add(view_key(view))
@@ -185,7 +185,7 @@ class Tracker:
 
 def _reason_of(view: MessageView, with_queued: bool) -> tuple[str, str]:
     """Return what a message waits for, as a code and a text. A longer elapsed time is not a new reason."""
-    code = view.wait_reason or (view.reason if view.state == "held" else "")  # an earlier release reports only holds
+    code = view.wait_reason
     if code in ("unavailable", "no-member"):  # the detail has a reset time, but no elapsed time
         return code, view.detail
     text = view.sentence if with_queued and is_queued(view) else view.detail if code else ""

@@ -164,7 +164,7 @@ class Worker:
                     down_since = 0.0
                 except (DaemonMissing, ConnectionLost, CallFailed) as problem:
                     if isinstance(problem, CallFailed) and problem.reason not in _TRANSIENT:
-                        raise _explained(problem) from None
+                        raise
                     if not down_since:
                         down_since = time.monotonic()
                         log.warning("the worker is waiting for the daemon: %s", problem)
@@ -331,12 +331,6 @@ def reply_body(message: InboxMessage, value: object) -> bytes:
     if len(body) > _MAX_BODY:
         raise ValueError(f"the handler's reply of {len(body)} bytes is too large; attach it as a file")
     return body
-
-
-def _explained(problem: CallFailed) -> CallFailed:
-    if problem.reason == "no-such-method":
-        problem.hint = "the daemon is too old to serve a worker; run `fleettrio restart`"
-    return problem
 
 
 @contextlib.contextmanager

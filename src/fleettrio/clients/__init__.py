@@ -1,1 +1,1 @@
-"""Import paths from release 0.1.0. New code should use `fleettrio.client` and `fleettrio.integrations`."""
+"""The permanent module name of the hook program."""

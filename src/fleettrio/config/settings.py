@@ -121,8 +121,8 @@ class HostSection(msgspec.Struct, frozen=True):
     id: str = ""
     """The host's name in the fleet. If empty, it is derived from the machine's host name."""
     encryption: Literal["auto", "required"] = "auto"
-    """With `auto`, a host whose release cannot decrypt gets unencrypted messages. With `required`, no messages are
-    exchanged with such a host.
+    """Messages are encrypted with either value. `required` also keeps a client's error text out of the unencrypted
+    announcement that an agent is unavailable.
     """
     same_project: bool = False
     """Make `send --same-project` the default for senders that are in a git repository."""

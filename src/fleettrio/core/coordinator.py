@@ -25,7 +25,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from fleettrio.core.fleet.encryption import Encryption
+from fleettrio.core.fleet.encryption import check_can_decrypt
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
@@ -229,9 +229,7 @@ class Coordination:
         loader: RowLoader,
         outbound: Sender,
         calls: CallRegistry,
-        encryption: Encryption,
     ) -> None:
-        self._encryption = encryption
         self._leads = leads
         self.link = link
         self._links = links
@@ -349,8 +347,8 @@ class Coordination:
         self.link.record_activity(now.mono)
         envelope = event.message.envelope
         try:
-            self._encryption.check(envelope)
-            return [*self._route(event, now), *self._encryption.on_accepted(envelope, now)]
+            check_can_decrypt(event)
+            return self._route(event, now)
         except MalformedEnvelope as error:
             reason, detail = "malformed", str(error)
         except Refused as refused:

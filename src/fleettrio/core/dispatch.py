@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 
 from fleettrio.core.control.server import ControlServer
-from fleettrio.core.fleet.encryption import Encryption
+from fleettrio.core.fleet.encryption import check_can_decrypt
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.deduplication import find_existing
@@ -58,7 +58,6 @@ class Dispatcher:
         loader: RowLoader,
         control_server: ControlServer,
         refusals: Refusals,
-        encryption: Encryption,
         *,
         messages: Mapping[str, MessageHandler],
         responses: Mapping[str, ResponseHandler],
@@ -71,7 +70,6 @@ class Dispatcher:
         self._loader = loader
         self._control_server = control_server
         self._refusals = refusals
-        self._encryption = encryption
         self.messages: dict[str, MessageHandler] = {
             Kind.SEND: self.enqueue,
             Kind.REPLY: self.enqueue,
@@ -92,8 +90,8 @@ class Dispatcher:
     def dispatch(self, event: Arrived, now: Now) -> list[Action]:
         """Pass a message to its handler, turning `Refused` and `MalformedEnvelope` into a refusal."""
         try:
-            self._encryption.check(event.message.envelope)
-            return [*self._route(event, now), *self._encryption.on_accepted(event.message.envelope, now)]
+            check_can_decrypt(event)
+            return self._route(event, now)
         except MalformedEnvelope as error:
             return self._refuse(event, "malformed", str(error), now)
         except Refused as refused:

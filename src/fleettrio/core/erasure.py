@@ -9,8 +9,7 @@ Rules:
 2. An erasure is stored before anything is removed, and outlives the message. One that arrives later is not delivered,
    and its text is not stored (`daemon.store.erasing`).
 3. A host confirms only after scrubbing. It is asked until it does: whenever it comes online, and with backoff between.
-4. A host that has not announced `ERASES` is not asked.
-5. Until the first erasure, messages pay nothing for this: the delivery policy is added only then.
+4. Until the first erasure, messages pay nothing for this: the delivery policy is added only then.
 """
 
 from __future__ import annotations
@@ -48,10 +47,8 @@ from fleettrio.wire.files import contents_of
 from fleettrio.wire.gids import is_msg_id, new_msg_id
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("ERASES", "EraseRequested", "Erasures", "ScrubFailed", "Scrubbed", "origin_of", "redacted")
+__all__ = ("EraseRequested", "Erasures", "ScrubFailed", "Scrubbed", "origin_of", "redacted")
 
-ERASES = "ERASE"
-"""Listed among a host's kinds."""
 PROCEDURE = "erase"
 FIRST_RETRY_S, MAX_RETRY_S = 0.2, 600.0
 MAX_CALLS = 16
@@ -237,7 +234,7 @@ class Erasures:
             return []
         self._retries.back_off(("erase", host), FIRST_RETRY_S, MAX_RETRY_S, now)
         actions: list[Action] = []
-        for erasure in due[:MAX_CALLS] if self._roster.announces(host, ERASES) else ():
+        for erasure in due[:MAX_CALLS]:
             seed = f"{self._me.gid} {erasure.msg_id} {next(self._numbers)}".encode()
             msg_id = new_msg_id(now.wall, hashlib.blake2b(seed, digest_size=10).digest())
             args, then = {"id": erasure.msg_id, "files": erasure.files}, partial(self._answered, erasure.name, host)

@@ -28,7 +28,6 @@ from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.topology import InboxQueue
-from fleettrio.core.receipts.incoming import REPORT
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.core.tasks.open_tasks import Task, was_received
 from fleettrio.core.wiring import Components
@@ -51,7 +50,7 @@ class Gateway:
         self.roster = components.roster
         self.link = components.link
         self.links = components.links
-        self.bundler = Bundler(self.roster, components.outbox.get, lambda host: REPORT in self.fleet.grants(host))
+        self.bundler = Bundler(self.roster, components.outbox.get)
         self.ssh = components.ssh
         self.encryption = components.encryption
         self.coordinator_encryption = components.coordinator_encryption

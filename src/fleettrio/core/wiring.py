@@ -33,13 +33,12 @@ from fleettrio.core.control.server import ControlServer
 from fleettrio.core.control.trace import Traces
 from fleettrio.core.coordinator import Coordination, CoordinatorReceiptQueue, LeadDirectory
 from fleettrio.core.dispatch import Dispatcher
-from fleettrio.core.erasure import ERASES, Erasures
+from fleettrio.core.erasure import Erasures
 from fleettrio.core.files.receiving import FileReceiver
 from fleettrio.core.files.sending import FileSender
 from fleettrio.core.files.transfers import Transfers
-from fleettrio.core.fleet.bundling import BUNDLES
 from fleettrio.core.fleet.directory import Directories
-from fleettrio.core.fleet.encryption import ANNOUNCED, Encryption, setting_name
+from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.epochs import Epochs
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.links import Links
@@ -53,7 +52,6 @@ from fleettrio.core.inbound.fleet_files import FleetFileCarrier
 from fleettrio.core.inbound.gate import Decision, Gate, Policy, check_expiry
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
-from fleettrio.core.inbound.reply_copies import TAKES_COPIES
 from fleettrio.core.inbound.supervision import Supervision
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import (
@@ -86,7 +84,6 @@ from fleettrio.core.notify.outages import OutageAlerts
 from fleettrio.core.notify.outcomes import OutcomeNotices
 from fleettrio.core.notify.rights import RightsNotices
 from fleettrio.core.notify.stalls import Stalls
-from fleettrio.core.outbound.attempts import TAKES_ATTEMPTS
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.broadcast import Broadcasts
 from fleettrio.core.outbound.pool import TASK, Pools
@@ -94,7 +91,7 @@ from fleettrio.core.outbound.pool_members import Members
 from fleettrio.core.outbound.resend import Resender
 from fleettrio.core.outbound.resting import Rests
 from fleettrio.core.outbound.scheduler import REMIND, SEND, Scheduler
-from fleettrio.core.outbound.send import TAKES_FRESH, Sender
+from fleettrio.core.outbound.send import Sender
 from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.receipts.confirms import ConfirmHandler
 from fleettrio.core.receipts.dead_letters import DeadLetterReporter
@@ -120,16 +117,17 @@ from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
 from fleettrio.core.tasks.workers import Workers
 from fleettrio.ids import Gid, HostId, MsgId, Now
-from fleettrio.wire.bodies import TEAMS
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("Components",)
 
+_ABILITIES = ("SEALED", "REPLY_COPY", "FRESH", "ATTEMPTS", "TEAMS", "ERASE", "BUNDLES")
+"""The words that release 0.6.0 looks for among a host's kinds."""
+
 
 def _announced_kinds(settings: Settings) -> tuple[str, ...]:
-    abilities = ANNOUNCED, TAKES_COPIES, TAKES_FRESH, TAKES_ATTEMPTS, TEAMS, ERASES, BUNDLES
-    return *SUPPORTED_KINDS, *abilities, announced_limit(settings.body_limit), *announced_words(settings)
+    return *SUPPORTED_KINDS, *_ABILITIES, announced_limit(settings.body_limit), *announced_words(settings)
 
 
 class Components:
@@ -212,10 +210,9 @@ class Components:
         self.link = BrokerLink(self.timers, standalone=settings.standalone, is_behind_link=settings.is_behind_link)
         self.ssh = SshRoutes(settings, self.roster, self.link)
         self.coordinator_link = BrokerLink(self.timers, standalone=not self.leads.is_configured, is_coordinator=True)
-        self._build_encryption(settings, restored)
-        self.links = Links(
-            self.link, self.coordinator_link, settings.bridged, self.encryption, self.coordinator_encryption
-        )
+        self.encryption = Encryption(lambda: self.trust.fleet)
+        self.coordinator_encryption = Encryption(lambda: self.leads.fleet)
+        self.links = Links(self.link, self.coordinator_link, settings.bridged)
         self.outbox = Outbox(restored.sent, self.roster, self.calls, self.timers, callbacks=self)
         self.coordinator_receipts = CoordinatorReceiptQueue(
             self.leads.me, Links(self.coordinator_link), self.timers, self.roster, by_kind={}, callbacks=self
@@ -231,23 +228,6 @@ class Components:
         )
         self.ledger = Ledger(self.roster, self.receipts, self.timers, settings.limits, self._delivery_unconfirmed)
         self.loader = RowLoader(self.ledger, self.outbox)
-
-    def _build_encryption(self, settings: Settings, restored: RestoredState) -> None:
-        self.encryption = Encryption(
-            settings.me.host,
-            lambda: self.trust.fleet,
-            setting_name(settings.me.fleet_id),
-            settings.opens,
-            restored.peers,
-            is_required=settings.requires_encryption,
-        )
-        self.coordinator_encryption = Encryption(
-            settings.me.host,
-            lambda: self.leads.fleet,
-            setting_name(self.leads.me.fleet_id, is_coordinator=True),
-            settings.coordinator.opens if settings.coordinator else "",
-            is_required=settings.requires_encryption,
-        )
 
     def _build_inbound(self, settings: Settings, restored: RestoredState) -> None:
         self.depths = Depths(settings.me, self._count_injection, self.delegations.by_gid)
@@ -443,7 +423,6 @@ class Components:
             self.offsets,
             predates_store=self.inbox.intake.predates_store,
             on_refused_response=self._response_refused,
-            on_oversize=self._oversize_refused,
             stored_copies=settings.refused_copies,
         )
         self.resender = Resender(
@@ -475,11 +454,9 @@ class Components:
             self.timers,
             self.presence,
             self.offsets,
-            self.encryption,
             trace_id=settings.trace_id,
             on_heartbeat=self._heartbeat_arrived,
             on_peer_online=self.retries.peer_online,
-            on_forget=self._forget_encryption,
         )
         self.outbound = Sender(
             me,
@@ -620,7 +597,6 @@ class Components:
             self.links,
             self.timers,
             self.epochs,
-            self.encryption,
             kinds=_announced_kinds(settings),
             profiles=self._profile_names,
         )
@@ -655,7 +631,6 @@ class Components:
             self.loader,
             self.outbound,
             self.calls,
-            self.coordinator_encryption,
         )
 
     def _build_notify(self, settings: Settings, restored: RestoredState) -> None:
@@ -768,8 +743,6 @@ class Components:
                 self.files.start,
                 self.erasures.start,
                 self.peer_tracker.records.on_store_recovered,
-                self.encryption.record,
-                self.coordinator_encryption.record,
             ),
         )
 
@@ -814,9 +787,6 @@ class Components:
         self.reconciler.receipt_refused(host, now)
         self.follower.refused(host, now)
 
-    def _oversize_refused(self, envelope: Envelope, now: Now) -> list[Action]:
-        return self.follower.refused_as_oversize(envelope, now)
-
     def _is_withdrawal(self, row: SentRow) -> bool:
         return self.pools.may_hand_out(row)
 
@@ -830,9 +800,6 @@ class Components:
         self.follower.host_changed(message.envelope.host, now)  # a bridged host has no heartbeats to show a restart
         return actions
 
-    def _forget_encryption(self, host: HostId) -> list[Action]:
-        return [*self.encryption.forget(host), *self.coordinator_encryption.forget(host)]
-
     def _dispatcher(self, settings: Settings) -> Dispatcher:
         receipts = (Kind.INJECTED, Kind.FAILED, Kind.OUTCOME, Kind.NO_WAITER, Kind.TOO_LATE)
         return Dispatcher(
@@ -842,7 +809,6 @@ class Components:
             self.loader,
             self.control_server,
             self.refusals,
-            self.encryption,
             messages={Kind.ASK: self.responder.arrive},
             responses={Kind.ANSWER: self.pending_asks.receive_answer},
             control={

@@ -32,7 +32,7 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.agents import steering
 from fleettrio.core.control import pause
-from fleettrio.core.fleet import encryption, epochs, inactive
+from fleettrio.core.fleet import epochs, inactive
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.inbound import budgets
 from fleettrio.core.model import actions as do
@@ -367,21 +367,20 @@ def _gateway_identity(identity: Identity, fleet_id: FleetId) -> GatewayIdentity:
     )
 
 
-def _coordinator(config: Config, identity: Identity, stored: Mapping[str, str]) -> CoordinatorSettings | None:
+def _coordinator(config: Config, identity: Identity) -> CoordinatorSettings | None:
     """Return this host's coordinator settings, or None if it has no coordinator or lacks that fleet file."""
     section, fleet = config.coordinator, load_fleet(config.paths.of_coordinator)
     if not section.uris or fleet is None:
         return None
     me = _gateway_identity(identity, fleet.fleet_id)
-    opens = stored.get(encryption.setting_name(fleet.fleet_id, is_coordinator=True), "")
-    return CoordinatorSettings(me=me, coord_id=section.coord_id, lead=section.lead, fleet=fleet, opens=opens)
+    return CoordinatorSettings(me=me, coord_id=section.coord_id, lead=section.lead, fleet=fleet)
 
 
 def build_gateway(
     config: Config, identity: Identity, contents: StoreContents, now: WallMs, profiles: Profiles
 ) -> Gateway:
     """Build this host's gateway from its configuration, its identity and the contents of its store."""
-    me, coordinator = _gateway_identity(identity, identity.fleet_id), _coordinator(config, identity, contents.settings)
+    me, coordinator = _gateway_identity(identity, identity.fleet_id), _coordinator(config, identity)
     is_missing = bool(config.coordinator.uris) and coordinator is None
     no_coordinator = "the coordinator's fleet file has not been imported yet" if is_missing else ""
     entities = {entity.gid: entity for entity in contents.entities}
@@ -414,7 +413,6 @@ def build_gateway(
             inactive_agents=contents.settings.get(inactive.SETTING, ""),
             delegates=contents.settings.get(delegates.SETTING, ""),
             budgets=contents.settings.get(budgets.SETTING, ""),
-            opens=contents.settings.get(encryption.setting_name(me.fleet_id), ""),
             requires_encryption=config.host.encryption == "required",
             same_project=config.host.same_project,
             allows_steering=config.host.remote_steering,

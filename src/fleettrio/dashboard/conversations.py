@@ -35,8 +35,6 @@ def read_overview(client: Client, filters: Mapping[str, object], *, is_first: bo
         return _values(client, client.call("overview", params))
     except CallFailed as error:
         values = _values(client, client.call("overview", {}))
-        if is_only_folded:  # the running daemon is an earlier release
-            return values
         return values | {"conversations": [], "scheduled": [], "filter_error": Problem.of(error)}
 
 
@@ -44,12 +42,7 @@ def _values(client: Client, overview: Overview) -> dict[str, object]:
     """Add the request of each conversation whose latest message is a reply or a notice."""
     gateway = f"gateway@{client.welcome.host}"
     replies = [message.msg_id for message in overview.conversations if message.re or message.sender == gateway]
-    try:
-        requests = client.call("requests", RequestsOf(replies)).requests if replies else []
-    except CallFailed as error:
-        if error.reason != "no-such-method":  # the running daemon may be an earlier release
-            raise
-        requests = []
+    requests = client.call("requests", RequestsOf(replies)).requests if replies else []
     return {**msgspec.structs.asdict(overview), "requests": requests, "filter_error": None}
 
 

@@ -16,6 +16,7 @@ import msgspec
 
 from fleettrio import __version__
 from fleettrio.client.connection import CallFailed, Client, ConnectionLost, DaemonEnded, DaemonMissing
+from fleettrio.client.outdated import check_daemon
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.schema import Hello
 
@@ -65,9 +66,7 @@ class Daemon:
                 hint = "start `fleettrio dashboard` in a terminal of your own, and keep that terminal open"
                 text = f"only this host's operator can use the dashboard: {why}"
                 raise CallFailed(text, hint=hint, reason="not-a-person", exit_code=FAILED)
-            try:
-                client.call("hello", Hello(self._token, __version__, background=True))
-            except CallFailed as error:
-                text, hint = "the running daemon is older than the dashboard", "run `fleettrio restart`"
-                raise CallFailed(text, hint=hint, reason="daemon-outdated", exit_code=FAILED) from error
+            check_daemon(welcome.version)
+            client.checks_release = True  # for runs
+            client.call("hello", Hello(self._token, __version__, background=True))
             return job(client)

@@ -57,8 +57,8 @@ def change_task(
 ) -> Done:
     """Follow up on a task or drop it, and say what has happened."""
     named = _parse(reference)
-    change = ChangeTask(named.host, named.run, named.n, action, text, key)
-    return Done(change.summary(client.call("run.change", change)))
+    done: Done = client.call("run.change", ChangeTask(named.host, named.run, named.n, action, text, key))
+    return done
 
 
 def _parse(reference: str) -> OneTask:

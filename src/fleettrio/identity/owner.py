@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping
-from pathlib import Path
+from collections.abc import Callable, Iterator
 
 import msgspec
 
@@ -24,7 +23,6 @@ __all__ = (
     "add_host",
     "change_grants",
     "create_fleet",
-    "outrank",
     "owned_fleet",
     "remove_host",
     "replacing_generation",
@@ -229,44 +227,9 @@ def revising(paths: Paths, now: WallMs) -> Iterator[tuple[Fleet, Callable[[Fleet
     """
 
     def sign(changed: Fleet) -> Fleet:
-        if changed.revoked != fleet.revoked:
-            _write_unverified(paths, [host for host in changed.hosts if changed.trusts(host)])
         revision = msgspec.structs.replace(changed, rev=fleet.rev + 1, not_after=WallMs(now + FLEET_LIFE_MS))
         return _install(paths, revision, owner)
 
     with locked(paths.keys_dir):
         owner, fleet = owned_fleet(paths)
         yield fleet, sign
-
-
-def outrank(paths: Paths, announced: Mapping[HostId, int], now: WallMs) -> bool:
-    """Sign the fleet again if a host may hold another revision with the same number, and return whether it did.
-
-    Releases before 0.3.0 announce no digest and ignore a revision whose number they have, so they would miss the
-    revocation of a restored owner. Each is therefore checked once after a revocation: it must be seen with a lower
-    revision, or else is given a higher one. `announced` has the revisions of the hosts heard so far, with 0 for those
-    that announce a digest.
-    """
-    if not announced.keys() & _read_unverified(paths):
-        return False
-    with revising(paths, now) as (fleet, sign):
-        unverified = _read_unverified(paths)
-        seen = {host for host in unverified & announced.keys() if announced[host] <= fleet.rev}
-        if is_doubtful := any(announced[host] == fleet.rev and fleet.trusts(host) for host in seen):
-            sign(fleet)
-        if seen:
-            _write_unverified(paths, unverified - seen)
-        return is_doubtful
-
-
-def _unverified_file(paths: Paths) -> Path:
-    return paths.keys_dir / "unverified-hosts"
-
-
-def _read_unverified(paths: Paths) -> set[HostId]:
-    data = read_private(_unverified_file(paths), FLEET_FILE_LIMIT) or b""
-    return set(map(HostId, data.decode(errors="replace").split()))
-
-
-def _write_unverified(paths: Paths, hosts: Collection[HostId]) -> None:
-    write_private(_unverified_file(paths), "\n".join(sorted(hosts)).encode(), replace=True)

@@ -13,7 +13,9 @@ import traceback
 from pathlib import Path
 
 from fleettrio._util.locks import take_lock
-from fleettrio.config.paths import resolve_paths
+from fleettrio.client.connection import CallFailed, Client
+from fleettrio.client.outdated import check_daemon
+from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.runner.main import Runner
 
@@ -21,12 +23,23 @@ from fleettrio.runs.runner.main import Runner
 def main() -> None:
     folder = Path(sys.argv[1])
     token = sys.stdin.readline().strip()
+    paths = resolve_paths(os.environ)
+    _require_current_daemon(paths, token)
     with take_lock(folder / "runner", wait_s=30):
-        runner = Runner(resolve_paths(os.environ), token, RunStore(folder))
+        runner = Runner(paths, token, RunStore(folder))
         threading.excepthook = functools.partial(_crash, runner)
         threading.Thread(target=_work, args=(runner,), daemon=True).start()
         sys.stdin.read()
         runner.halt(0)
+
+
+def _require_current_daemon(paths: Paths, token: str) -> None:
+    """Exit before the first write, since a daemon that predates an upgrade would misread the run."""
+    with Client.connect(paths.socket, token) as client:
+        try:
+            check_daemon(client.welcome.version, "run.start")
+        except CallFailed as error:
+            sys.exit(f"{error}; {error.hint} on {client.welcome.host}")
 
 
 def _work(runner: Runner) -> None:

@@ -140,7 +140,6 @@ __all__ = (
     "MessageView",
     "Metrics",
     "NotSent",
-    "Ordered",
     "Orphan",
     "Ping",
     "Pong",
@@ -158,7 +157,6 @@ __all__ = (
     "Sent",
     "SentMany",
     "SentStatus",
-    "SentWord",
     "Show",
     "Shown",
     "Spawn",
@@ -205,8 +203,3 @@ METHODS: base.Methods = {
     **attention.METHODS,
     **metrics.METHODS,
 }
-
-
-# Names from release 0.1.0.
-Ordered = ControlResult
-SentWord = SentStatus

@@ -12,7 +12,6 @@ from fleettrio.schema.sends import SendResult
 __all__ = ("METHODS", "Answer", "Ask")
 
 
-# Defaults are omitted because a daemon of release 0.1.0, which may still be running, rejects `key`.
 class Ask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
     """Ask a question and wait for the answer. The recipient must be listening, unless it sent a model's task."""
 

@@ -86,7 +86,7 @@ class Welcome(msgspec.Struct):
     is_nobody: bool = False
     """Whether the caller is unidentified and not known to be an agent, like a script with no terminal or token."""
     broker: str = ""
-    """As in `status`, which also lists every agent and so costs far more. Empty before release 0.4."""
+    """As in `status`, which also lists every agent and so costs far more."""
 
 
 Methods = dict[str, tuple[type[msgspec.Struct], type[msgspec.Struct]]]

@@ -25,7 +25,7 @@ class HostErasure(msgspec.Struct):
 
     host: str
     state: str
-    """`erased`, `pending`, `failed`, `unsupported` (an earlier release) or `unreachable`, which is not tried again."""
+    """`erased`, `pending`, `failed` or `unreachable`, which is not tried again."""
     detail: str = ""
     """The reason, for display."""
     kept: list[str] = []

@@ -10,7 +10,6 @@ from fleettrio.schema.base import Done, Empty, Line, Methods
 from fleettrio.schema.links import LinkView
 
 __all__ = (
-    "CANNOT_DECRYPT",
     "CLOCK_WARN_MS",
     "KEPT_OFF",
     "BridgeView",
@@ -29,8 +28,6 @@ __all__ = (
 
 KEPT_OFF = "kept-off"
 """The value of `Status.broker` while the daemon deliberately stays disconnected, as in safe mode."""
-CANNOT_DECRYPT = ("unsupported", "rolled-back")
-"""The values of `HostView.encryption` for a host that runs a release without encryption."""
 
 
 class BridgeView(msgspec.Struct):
@@ -65,7 +62,7 @@ class HostView(msgspec.Struct, kw_only=True):
     profiles: list[str] = []
     """Names of the host's spawn profiles."""
     paused: str = ""
-    """Who paused delivery on the host; empty if it is not paused or does not say (bridged, or before 0.3.0)."""
+    """Who paused delivery on the host; empty if it is not paused or is bridged."""
     bridge: BridgeView | None = None
     """Null unless the host is reached through the bridge."""
     fleet_rev: int | None = None
@@ -75,9 +72,7 @@ class HostView(msgspec.Struct, kw_only=True):
     fleet_conflict: bool = False
     """Whether the host's fleet file conflicts with the local one. For this host: it has conflicting revisions."""
     encryption: str = ""
-    """`encrypted`, `unknown` (never seen; messages are encrypted), `unsupported` (an earlier release; messages are
-    unencrypted, or fail if encryption is required) or `rolled-back` (messages fail). Empty for this host and for
-    untrusted ones."""
+    """`encrypted`, or empty for this host and for untrusted ones."""
     link: str = ""
     """The state of the ssh link that this host opens to it, as in `LinkView.state`. Empty if there is none."""
     link_problem: str = ""
@@ -140,7 +135,7 @@ class Status(msgspec.Struct, kw_only=True):
     outstanding: int
     """Number of sent messages that have no final outcome yet."""
     unanswered: int | None = None
-    """Number of sent requests that were delivered and await their reply. Null before release 0.4.0."""
+    """Number of sent requests that were delivered and await their reply."""
     refused: dict[str, int]
     """Number of rejected incoming messages since start-up, by reason."""
     problems: list[str]
@@ -152,7 +147,7 @@ class Status(msgspec.Struct, kw_only=True):
     checks: list[Check] = []
     """The failing checks from which `problems` is derived."""
     build: str = ""
-    """A checksum of the daemon's source files at start-up. Empty before release 0.3.0."""
+    """A checksum of the daemon's source files at start-up."""
     files_bytes: int = 0
     """The space that stored attachments use."""
     links: list[LinkView] = []

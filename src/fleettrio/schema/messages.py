@@ -101,7 +101,7 @@ class MessageView(msgspec.Struct, kw_only=True):
     encrypted: bool | None = None
     """Whether this host sent the message encrypted end to end. Null if it has not left this host, or was received."""
     encryption_warning: str = ""
-    """Why the message was sent unencrypted, for display. A broadcast has it only on its parent record."""
+    """Says so if an earlier release sent the message unencrypted."""
     files: list[FileView] = []
     """The attachments. Set only on the sender's and the recipient's own hosts."""
     waits_for: str = ""
@@ -124,7 +124,6 @@ class MessageView(msgspec.Struct, kw_only=True):
     """True if `rerun_failed` would send it again: it failed or expired, and nobody works on it. Set only by waits."""
 
 
-# Requests with fields newer than release 0.1.0 omit their defaults, because its daemon may still be running.
 class Wait(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Wait for replies to, or the delivery of, messages that the caller sent."""
 

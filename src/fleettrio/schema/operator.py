@@ -7,7 +7,7 @@ import msgspec
 from fleettrio.schema.base import Empty, Methods
 from fleettrio.schema.messages import MessageView
 
-__all__ = ("ActivitySummary", "Beside", "Notified", "Notify", "NotifyChannel", "Way")
+__all__ = ("ActivitySummary", "Notified", "Notify", "NotifyChannel")
 
 
 class ActivitySummary(msgspec.Struct, kw_only=True):
@@ -52,8 +52,3 @@ METHODS: Methods = {
     "beside": (Empty, ActivitySummary),
     "notify": (Notify, Notified),
 }
-
-
-# Names from release 0.1.0.
-Beside = ActivitySummary
-Way = NotifyChannel

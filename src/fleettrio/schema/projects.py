@@ -121,7 +121,7 @@ class PackWork(msgspec.Struct, forbid_unknown_fields=True):
     is_partial: bool = False
     """Whether the caller's repository is a partial clone, for which the pack must not be thin."""
     side_work: bool | msgspec.UnsetType = msgspec.UNSET
-    """Add the branches, stashes and abandoned commits of a spawned agent's worktree. See `Member.sends_side_work`."""
+    """Add the branches, stashes and abandoned commits of a spawned agent's worktree."""
     limit: _Size | msgspec.UnsetType = msgspec.UNSET
     """The size of the largest pack. The caller's daemon sets it."""
 

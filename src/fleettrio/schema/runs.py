@@ -1,8 +1,9 @@
 """Start, review and change runs. Each method runs on the host that it names.
 
-Another host requires the `manage` grant. The methods are for the operator, but an agent may use `run.list`, `run.show`,
-`run.task` and `run.diff` for the project that its working directory is in. Every call is safe to repeat. Long texts in
-results are cut, with a mark.
+Another host requires the `manage` grant. It must also have the same release, except for `run.list`, `run.stop` and a
+`run.show` without tasks. The methods are for the operator, but an agent may use `run.list`, `run.show`, `run.task` and
+`run.diff` for the project that its working directory is in. Every call is safe to repeat. Long texts in results are
+cut, with a mark.
 """
 
 from __future__ import annotations
@@ -95,7 +96,7 @@ class PreparedRun(msgspec.Struct):
     survives_reboot: bool
     """Whether the host's daemon starts by itself."""
     features: list[str] = []
-    """The fields of `RunRequest` and `ExtraOptions` that the host honours. A host of 0.5.0 lists none."""
+    """`FEATURES`. Both ends of a run have the same release, so a caller need not consult it."""
     logout_fix: str = ""
     """The command that the host needs, if a logout there would stop its daemon."""
 
@@ -124,7 +125,7 @@ class RunOptions(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class ExtraOptions(msgspec.Struct, kw_only=True):
-    """The options that were added after 0.5.0, which refuses unknown fields in `RunOptions`."""
+    """The other options of `fleettrio run`. New ones belong here, because clients refuse new fields in `RunOptions`."""
 
     teardown: Path = ""
     warm: bool = False
@@ -186,10 +187,7 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     """Identifies the caller's clone and task file. It is `CLONE/FILE`, and only that list can update the run."""
     rules: GitRules | None = None
     format: Line = ""
-    """How the file was read: `list`, `sections`, `steps`, `taskmaster`, `beads` or `ralph`.
-
-    This field, those below and `NewTask.after` need the feature `plans`.
-    """
+    """How the file was read: `list`, `sections`, `steps`, `taskmaster`, `beads` or `ralph`."""
     in_order: bool = False
     """Whether `--in-order` has chained the tasks."""
     list_name: Line = ""
@@ -489,10 +487,6 @@ class ChangeTask(msgspec.Struct, forbid_unknown_fields=True):
     key: Line = ""
     """An idempotency key for a follow-up."""
 
-    def summary(self, result: Done) -> str:
-        """Say what the change has done. An older host does not say that itself."""
-        return result.detail or f"task {self.n} {'is dropped' if self.action == 'drop' else 'continues'}"
-
 
 class PackRun(msgspec.Struct, forbid_unknown_fields=True):
     """Pack a run's results. The last three fields are as for `work.pack`."""
@@ -522,6 +516,11 @@ class DownloadRun(msgspec.Struct, forbid_unknown_fields=True):
     transfer: Line
     offset: Annotated[int, Meta(ge=0, le=2**53)]
     length: Annotated[int, Meta(ge=1, le=PIECE_BYTES)]
+
+
+def serves_stop(method: str, params: object) -> bool:
+    """Return whether a call finds, stops or watches a run. Only these work between different releases."""
+    return method in ("run.list", "run.stop") or (isinstance(params, ShowRun) and not params.first)
 
 
 METHODS: Methods = {

@@ -25,7 +25,6 @@ __all__ = (
     "Sent",
     "SentMany",
     "SentStatus",
-    "SentWord",
 )
 
 
@@ -203,7 +202,7 @@ class Sent(msgspec.Struct, omit_defaults=True):
     messages: list[SentStatus] = []
     error: NotSent | None = None
     warnings: list[str] = []
-    """As in `SendResult`, followed by the `encryption_warning` of each message that has one."""
+    """As in `SendResult`."""
 
 
 class SentMany(msgspec.Struct):
@@ -221,7 +220,3 @@ METHODS: Methods = {
     "reply": (Reply, SendResult),
     "retry": (Retry, SendResult),
 }
-
-
-# Names from release 0.1.0.
-SentWord = SentStatus

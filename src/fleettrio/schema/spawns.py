@@ -10,18 +10,7 @@ from msgspec import Meta
 from fleettrio.schema.base import Commit, Line, Methods, Path
 from fleettrio.schema.messages import MessageView
 
-__all__ = (
-    "BRANCH_PREFIX",
-    "ControlResult",
-    "Ordered",
-    "Orphan",
-    "Permit",
-    "Prune",
-    "Pruned",
-    "Spawn",
-    "StartPoint",
-    "Stop",
-)
+__all__ = ("BRANCH_PREFIX", "ControlResult", "Orphan", "Permit", "Prune", "Pruned", "Spawn", "StartPoint", "Stop")
 
 BRANCH_PREFIX = "fleettrio/"
 """With the agent's name and the start of its global id, the branch of its worktree."""
@@ -136,7 +125,3 @@ METHODS: Methods = {
     "spawn": (Spawn, ControlResult),
     "stop": (Stop, ControlResult),
 }
-
-
-# Names from release 0.1.0.
-Ordered = ControlResult

@@ -49,7 +49,7 @@ class DialogView(msgspec.Struct, kw_only=True):
     text: str
     """What the agent asks for, sanitised. Empty if only `output` shows it."""
     incomplete: bool = False
-    """Whether `text` was cut, at 128 KiB. A host of release 0.3.0 cuts it at 16 KiB."""
+    """Whether `text` was cut, at 128 KiB."""
 
 
 class Peeked(msgspec.Struct, kw_only=True):
@@ -91,7 +91,7 @@ class Peeked(msgspec.Struct, kw_only=True):
     active_at: int = 0
     """The time of its last activity: the start of its task, a model's or script's output, or a tool's start or end.
 
-    It is 0 if none is known, or if the agent's host runs release 0.4.0 or earlier.
+    It is 0 if none is known.
     """
 
 

@@ -59,8 +59,8 @@ class Member(msgspec.Struct, kw_only=True):
     """Why its host cannot be asked now."""
     is_foreign: bool = False
     """Whether it works in another project than the caller, or is a stopped namesake whose project is in doubt."""
-    sends_side_work: bool = False
-    """Whether its host's release supports `side_work` in `work.pack`."""
+    sends_side_work: bool = True
+    """Always true: every host supports `side_work` in `work.pack`."""
 
 
 class Members(msgspec.Struct):

@@ -8,7 +8,6 @@ from collections.abc import Mapping
 
 import msgspec
 
-from fleettrio._util.versions import predates
 from fleettrio.config.settings import default_host_id
 from fleettrio.ssh.description import Description
 from fleettrio.ssh.links import Link
@@ -147,10 +146,9 @@ def grant_changes(own: bool | None, plan: Plan, me: Description, peer: Descripti
     owner = me if plan.is_owner else peer
     mine = owner.members[plan.host].grants
     theirs = owner.members[plan.peer].grants
-    can_limit = not predates(owner.version, "0.5")
 
     def over(host: str, target: Description) -> frozenset[str]:
-        limited = ["pause", *(f"spawn:{profile}" for profile in target.profiles)] if can_limit else []
+        limited = ["pause", *(f"spawn:{profile}" for profile in target.profiles)]
         return frozenset({f"manage:{host}", *(f"{grant}@{host}" for grant in limited)})
 
     if own or (own is None and "own" in mine & theirs):
@@ -164,11 +162,7 @@ def grant_changes(own: bool | None, plan: Plan, me: Description, peer: Descripti
         removed = control_of(owner, plan.peer, plan.host) - {"own"}
         # The other host keeps its control over the hosts that it manages.
         managed = [host for host in owner.members if host != plan.host and f"manage:{host}" in theirs]
-        kept = limited_to(managed, theirs)
-        if can_limit or not kept:
-            changes.append(GrantChange(plan.peer, kept - theirs))
-        else:
-            removed -= fleet_wide_control(theirs)
+        changes.append(GrantChange(plan.peer, limited_to(managed, theirs) - theirs))
         changes.append(GrantChange(plan.peer, removed, removes=True))
         member = plan.peer if plan.is_owner else plan.host
         changes.append(GrantChange(member, owner.members[member].grants & {"own"}, removes=True))

@@ -28,7 +28,7 @@ class UnreadableOutput(Exception):
 def check_complete(text: str) -> None:
     """Raise `SteeringError` if the permission request with this text cannot be read in full."""
     if is_incomplete(text):
-        detail = "it is too long to be shown in full, so it needs `approve --incomplete` (release 0.4.0 or later)"
+        detail = "it is too long to be shown in full, so it needs `approve --incomplete`"
         raise SteeringError("request-incomplete", detail)
 
 

@@ -44,16 +44,13 @@ __all__ = (
     "CALL",
     "DENY",
     "INTERRUPT",
-    "MAX_FATES",
     "MAX_OUTCOMES",
     "PEEK",
     "STEER_GRANTS",
-    "TEAMS",
     "TURN",
     "Directory",
     "EntityPresence",
     "Failed",
-    "Fate",
     "GatewayPresence",
     "Injected",
     "OutageEntry",
@@ -80,8 +77,6 @@ __all__ = (
 MAX_OUTCOMES = 256
 """Maximum number of messages listed in one OUTCOME, QUERY or RECALL."""
 
-TEAMS = "TEAMS"
-"""The word by which a host announces host calls, and the later fields of SPAWN and STOP, among its kinds."""
 _AN_OBJECT = msgspec.Meta(description="a commit id", pattern=r"^[0-9a-f]{40}(?:[0-9a-f]{24})?\Z")
 
 # --- presence -----------------------------------------------------------------------------------
@@ -103,7 +98,7 @@ class GatewayPresence(Body, frozen=True, kw_only=True):
     roster_rev: Annotated[int, a_number]
     trust_rev: Annotated[int, a_number]
     trust_digest: Annotated[bytes, bytes_up_to(64)] = b""
-    """The digest of the host's fleet file. Releases before 0.3.0 do not send it."""
+    """The digest of the host's fleet file."""
     entities: Annotated[int, a_number]
     """How many entities the host has."""
     profiles: Words = ()
@@ -113,7 +108,6 @@ class GatewayPresence(Body, frozen=True, kw_only=True):
     leaving: Annotated[bool, a_flag] = False
     """True in the final heartbeat of a daemon that is shutting down."""
     pauses: Annotated[tuple[PauseEntry, ...], list_of(1024)] = ()
-    """Releases before 0.3.0 do not send them."""
 
 
 class OutageEntry(Record, frozen=True, kw_only=True):
@@ -310,7 +304,7 @@ class SpawnBody(Body, frozen=True, kw_only=True):
     worktree: Annotated[bool, a_flag] = False
     salt: Annotated[bytes, a_salt]
     start: StartPoint | None = None
-    """Where the worktree starts, if not at the HEAD of `cwd`. It is sent only to a host that announces `TEAMS`."""
+    """Where the worktree starts, if not at the HEAD of `cwd`."""
 
 
 class StopBody(Body, frozen=True, kw_only=True):
@@ -323,7 +317,7 @@ class StopBody(Body, frozen=True, kw_only=True):
     as_member: Annotated[bool, a_flag] = False
     """Whether a group was named, so that only an agent of this requester and project, without tasks, is stopped."""
     project: Annotated[str, a_word] = ""
-    """The requester's root commit, if any. The last three are sent only to a host that announces `TEAMS`."""
+    """The requester's root commit, if any."""
 
 
 class PauseBody(Body, frozen=True, kw_only=True):
@@ -368,7 +362,7 @@ class RpcBody(OpenBody, frozen=True, kw_only=True):
 PEEK, TURN, INTERRUPT, APPROVE, DENY = "peek", "turn", "interrupt", "approve", "deny"
 """The operations of STEER. `TURN` returns the id of the running turn to a requester that may interrupt it."""
 CALL = "call"
-"""The operation of a host call, which runs one of the daemon's methods. Release 0.3.0 refuses it."""
+"""The operation of a host call, which runs one of the daemon's methods."""
 STEER_GRANTS = {PEEK: "peek", TURN: "interrupt", INTERRUPT: "interrupt", APPROVE: "approve", DENY: "approve"}
 _NO_TASK = MsgId("")
 
@@ -386,7 +380,7 @@ class SteerBody(Body, frozen=True, kw_only=True):
     request: Annotated[str, a_word] = ""
     """The permission request to decide."""
     incomplete: Annotated[bool, a_flag] = False
-    """Whether to approve it even if its text was cut. Release 0.3.0 neither sends nor checks this."""
+    """Whether to approve it even if its text was cut."""
     withdraw: Annotated[bool, a_flag] = False
     """Interrupt `task` only if the agent is unavailable, and end it with the outage's reason."""
     method: Annotated[str, a_word] = ""
@@ -400,8 +394,3 @@ class SteeredBody(OpenBody, frozen=True, kw_only=True):
     result: Annotated[Mapping[str, Any], a_map] | None = None
     reason: Annotated[str, a_word] = ""
     detail: Annotated[str, a_line] = ""
-
-
-# Names from release 0.1.0.
-Fate = OutcomeEntry
-MAX_FATES = MAX_OUTCOMES

@@ -20,7 +20,6 @@ __all__ = (
     "MAX_BRANCH",
     "MAX_CAUSAL",
     "MAX_PATHS",
-    "MOST_PATHS",
     "Causal",
     "is_branch",
     "is_object_id",
@@ -101,7 +100,3 @@ def read_causal(field: bytes | None) -> Causal | None:
         return Causal.from_bytes(field) if field is not None else None
     except MalformedEnvelope:
         return None
-
-
-# Names from release 0.1.0.
-MOST_PATHS = MAX_PATHS

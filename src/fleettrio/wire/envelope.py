@@ -34,7 +34,6 @@ __all__ = (
     "MAX_BUDGET",
     "MAX_KEY_GEN",
     "MESSAGE_KINDS",
-    "NOTICE_KINDS",
     "RECEIPT_KINDS",
     "VERSION",
     "Envelope",
@@ -48,7 +47,7 @@ __all__ = (
 VERSION = 1
 """Schema major version."""
 FRESH = "fresh"
-"""The `when` of a task that needs a new conversation. Earlier releases refuse it, but would ignore a field."""
+"""The `when` of a task that needs a new conversation."""
 
 _SEND = Kind.SEND
 """Looking up a member of an enum is slow on Python 3.11."""
@@ -217,7 +216,3 @@ def decode_envelope(header: bytes) -> Envelope:
     range. Raises `UnsupportedVersion` for a newer major version.
     """
     return _LAYOUT.read(header)
-
-
-# Names from release 0.1.0.
-NOTICE_KINDS = RECEIPT_KINDS

@@ -10,13 +10,11 @@ __all__ = (
     "FILE_KINDS",
     "MESSAGE_KINDS",
     "NEVER_PLAIN",
-    "NOTICE_KINDS",
     "RECEIPT_KINDS",
     "Kind",
     "default_lifetime_ms",
     "format_duration_ms",
     "longest_lifetime_ms",
-    "span_text",
 )
 
 
@@ -67,7 +65,7 @@ RECEIPT_KINDS = frozenset({Kind.INJECTED, Kind.FAILED, Kind.NO_WAITER, Kind.TOO_
 CONTROL_KINDS = frozenset(Kind) - MESSAGE_KINDS - RECEIPT_KINDS - {Kind.PRESENCE, Kind.CHUNK}
 FILE_KINDS = frozenset({Kind.CHUNK, Kind.WANT, Kind.NO_FILES})
 NEVER_PLAIN = FILE_KINDS | {Kind.STEER, Kind.STEERED}
-"""Kinds that are sealed for every host. The releases that cannot decrypt do not know them."""
+"""Kinds that are refused unless they are sealed."""
 
 _SECOND = 1000
 _MINUTE = 60 * _SECOND
@@ -109,8 +107,3 @@ def format_duration_ms(span_ms: int) -> str:
     units = ((_DAY, "d"), (_HOUR, "h"), (_MINUTE, "min"))
     size, unit = next((u for u in units if span_ms >= u[0] and span_ms % u[0] == 0), (_SECOND, "s"))
     return f"{span_ms // size} {unit}"
-
-
-# Names from release 0.1.0.
-NOTICE_KINDS = RECEIPT_KINDS
-span_text = format_duration_ms

@@ -111,7 +111,7 @@ class Probe(Packet, frozen=True, kw_only=True):
     """The indexes of the data connections that the sender has open to the receiver's broker."""
     known: Annotated[tuple[Version, ...], list_of(MAX_REGIONS)] = ()
     fleet: Digest = b""
-    """The digest of the sender's fleet file. Release 0.2.0 sends none."""
+    """The digest of the sender's fleet file."""
     refuses: Annotated[str, a_word] = ""
     """Why the sender refuses the receiver's probes, if it does."""
 
@@ -159,7 +159,7 @@ class LinkState(Flooded, frozen=True, kw_only=True):
     parent: Parent = ""
     neighbours: Annotated[tuple[Adjacency, ...], list_of(MAX_REGIONS)] = ()
     fleet: Digest = b""
-    """The digest of the fleet file that every host of the region has, or has queued. Release 0.2.0 sends none."""
+    """The digest of the fleet file that every host of the region has, or has queued."""
 
 
 class PresenceBatch(Flooded, frozen=True, kw_only=True):

@@ -48,10 +48,7 @@ MAX_OVERHEAD = 256 * 1024
 KEY_LIFETIME_S = 600.0
 
 UNOBTAINABLE_CLAIM = "upgrade-fleettrio-to-read-encrypted-messages:x"
-"""Makes a release without encryption fail the message instead of delivering ciphertext.
-
-A recipient that is known to decrypt gets it too, because its host may be rolled back while the message is queued.
-"""
+"""The `claim` of every outer header. A host that cannot decrypt fails the message instead of delivering ciphertext."""
 _VISIBLE = attrgetter(
     "kind", "msg_id", "trace_id", "sender", "sender_salt", "to", "host", "key_gen", "ts", "expires_at", "re", "turn_id"
 )

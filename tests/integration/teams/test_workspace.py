@@ -61,20 +61,20 @@ def test_no_name_reaches_a_clone_or_hides_another(laptop, repo, tree):
     assert (tree.git("tag"), repo.git("tag")) == ("new", "")
 
 
-def test_what_stays_behind_is_named_also_for_an_earlier_release(laptop, repo):
+def test_what_stays_behind_is_named_even_if_the_tags_cannot_be_sent(laptop, repo):
     repo.write(0, _env="A=1", build__a_o="")
     (repo.folder / "gone/__pycache__").mkdir(parents=True)
     (repo.folder / "gone/__pycache__/a.pyc").touch()
     notes = []
     with laptop.client() as client:
 
-        def earlier(method, params):
+        def failing(method, params):
             if method == "project.name":
-                raise FileError("too old", reason="unknown-kind")
+                raise FileError("no room", reason="disk-full")
             return client.call(method, params)
 
-        send_project(earlier, repo.cwd, Spawn(profile="shell", host="box"), laptop.paths, notes.append)
-    assert [note.rpartition(": ")[2] for note in notes[1:]] == [".env, build/", "too old"]
+        send_project(failing, repo.cwd, Spawn(profile="shell", host="box"), laptop.paths, notes.append)
+    assert [note.rpartition(": ")[2] for note in notes[1:]] == [".env, build/", "no room"]
 
 
 def test_set_up_runs_in_the_sandbox_without_a_token(laptop, box, repo, name):

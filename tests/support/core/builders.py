@@ -14,7 +14,6 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from fleettrio._accel import leaf_of
-from fleettrio.core.fleet.encryption import setting_name
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.inbound.deduplication import known_leaf
 from fleettrio.core.model import actions as do
@@ -206,7 +205,6 @@ class Host:
             activity=self.settings.get("activity", ""),
             inactive_agents=self.settings.get("inactive-agents", ""),
             budgets=self.settings.get("budgets", ""),
-            opens=self.settings.get(setting_name(FLEET), ""),
             requires_encryption=self.requires_encryption,
             allows_steering=self.allows_steering,
             known_rights=self.settings.get(f"rights:{FLEET}", "") if self.tells_of_rights else None,

@@ -2,7 +2,6 @@
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.outcome import outcome_of
-from fleettrio.core.outbound.attempts import TAKES_ATTEMPTS
 from fleettrio.core.outbound.handoffs import attempts_of
 from tests.support.core.builders import World
 from tests.support.core.models import Model
@@ -41,10 +40,8 @@ class ModelPool:
         self.world.settle()
         self.wait(2)
 
-    def downgrade_beta(self):
-        """Stop beta from announcing that it supports attempts."""
-        presence = self.beta.gateway.components.presence
-        presence._kinds = tuple(kind for kind in presence._kinds if kind != TAKES_ATTEMPTS)
+    def run_on_beta(self, version):
+        self.beta.gateway.components.presence._version = version
         self.wait(1)
 
     def holder(self, task):

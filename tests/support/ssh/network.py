@@ -58,6 +58,12 @@ class SshMachine(Node):
     def json(self, *words, **env):
         return self.ok(*words, "--json", **env).json()
 
+    def use_packages(self, installation):
+        """Make the user's own fleettrio run the code in this folder."""
+        script = f'#!/bin/sh\nPYTHONPATH={shlex.quote(str(installation))} exec {shlex.join(COMMAND)} "$@"\n'
+        self.write("program", script, 0o700)
+        self.sh("mv program .fleettrio/bin/fleettrio")
+
     def link(self, host):
         return next(each for each in self.json("connect")["links"] if each["host"] == host)
 

@@ -89,11 +89,11 @@ def test_what_is_left_to_do(peer, options, joins, replaces):
     assert (found.founds, found.is_owner, found.joins, found.replaces) == (False, True, joins, replaces)
 
 
-def connected(own, grants, version="0.5.0"):
+def connected(own, grants):
     """Return the owner's description after box has connected to it. The fleet also has a third host."""
     members = {**MEMBERS, "third": Member(DEFAULT_GRANTS, frozenset())}
     members = {host: but(one, grants=one.grants | grants.get(host, set())) for host, one in members.items()}
-    owner = but(OWNER, members=members, version=version, profiles=("coder",))
+    owner = but(OWNER, members=members, profiles=("coder",))
     for change in grant_changes(own, plan(BOX, owner, "desk"), BOX, owner):
         before = members[change.host].grants
         after = before - change.grants if change.removes else before | change.grants
@@ -118,9 +118,8 @@ def test_one_way_narrows_a_hubs_earlier_grants_to_the_hosts_that_it_manages():
     assert control_of(owner, "desk", "third") == {"own", "manage:third", "pause@third", "spawn:coder@third"}
 
 
-@pytest.mark.parametrize(("own", "version"), [(None, "0.5.0"), (False, "0.4.0")])
-def test_earlier_grants_stay_unless_they_can_be_narrowed_on_request(own, version):
-    assert connected(own, {"desk": EARLIER}, version).members["desk"].grants == DEFAULT_GRANTS | EARLIER
+def test_earlier_grants_stay_unless_they_are_narrowed_on_request():
+    assert connected(None, {"desk": EARLIER}).members["desk"].grants == DEFAULT_GRANTS | EARLIER
 
 
 def test_own_is_remembered():

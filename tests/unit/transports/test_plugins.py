@@ -23,7 +23,7 @@ ENV: Mapping[str, str] = {}
 MODULE = """
 import trio
 from fleettrio.errors import ConfigError
-from fleettrio.local.port import AgentState, Delivery, DeliveryOutcome, Reserved
+from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, Reserved
 
 class Good:
     name, wakes = "good", True

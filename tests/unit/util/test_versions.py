@@ -5,8 +5,8 @@ import itertools
 import pytest
 
 from fleettrio import __version__
-from fleettrio._util.versions import predates
-from fleettrio.bench.releases import RELEASES
+from fleettrio._util.versions import FLOOR, predates
+from tests.compat.releases import LATEST, RELEASES
 
 
 def test_versions_are_ordered_by_number():
@@ -22,3 +22,7 @@ def test_equal_or_unknown_version_is_neither_earlier_nor_later(version):
 
 def test_every_release_predates_the_working_tree():
     assert all(predates(release, __version__) for release in RELEASES)
+
+
+def test_the_floor_is_the_latest_release():
+    assert FLOOR == LATEST

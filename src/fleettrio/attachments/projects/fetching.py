@@ -98,9 +98,9 @@ def _fetch(call: Call, repo: ScratchRepository, member: Member, progress: Progre
     notes = []
     transfer = secrets.token_hex(16)
     try:
-        packed = _download(call, repo, member, transfer, progress, side_work=member.sends_side_work)
+        packed = _download(call, repo, member, transfer, progress, side_work=True)
     except FleetTrioError as error:  # a large file that the agent has reset away must not block the rest
-        if not member.sends_side_work or getattr(error, "reason", "") not in _PACK_FAILURES:
+        if getattr(error, "reason", "") not in _PACK_FAILURES:
             raise
         transfer = secrets.token_hex(16)
         packed = _download(call, repo, member, transfer, progress, side_work=False)

@@ -47,7 +47,7 @@ _HINTS = {
     "redirect": "redirects are not followed; set `rendezvous` in bridge.toml to the final URL",
     "not-found": "check `rendezvous` in bridge.toml, including its secret prefix",
     "rejected": "check the limits of the rendezvous and of any proxy in front of it",
-    "unsupported": "upgrade the rendezvous, and check that any proxy in front of it allows the request's method",
+    "unsupported": "check that any proxy in front of the rendezvous allows the request's method",
     "busy": "try again later; if it persists, check the rendezvous and any proxy in front of it",
     "store-full": "free disk space on the rendezvous, let the destinations poll, "
     "or run `fleettrio-bridge purge HOST/HANDLE`",

@@ -31,7 +31,7 @@ fresh_option = click.option(
 
 
 def fresh_setting(fresh: bool | None) -> bool | msgspec.UnsetType:
-    """Leave the field out unless the option was given, because an earlier daemon would refuse it."""
+    """Leave the field out unless the option was given."""
     return msgspec.UNSET if fresh is None else fresh
 
 

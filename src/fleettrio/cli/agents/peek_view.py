@@ -10,7 +10,6 @@ from fleettrio.cli.common.body import quote_body
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.fleet_view import format_outage, format_place
 from fleettrio.cli.common.output import print_json, width
-from fleettrio.client.errors import CallFailed
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -40,14 +39,9 @@ class Sections:
 
 def show_agent(connect: Callable[..., Link], agent: str, *, lines: int = 40, as_json: bool = False) -> int:
     """Print one report about an agent."""
-    params = {"agent": agent, "lines": lines}
+    params = {"agent": agent, "lines": lines, "displayed": sys.stdout.isatty()}
     with connect() as client:
-        try:
-            peeked: Peeked = client.call("peek", {**params, "displayed": True} if sys.stdout.isatty() else params)
-        except CallFailed as problem:
-            if problem.reason != "bad-request":
-                raise
-            peeked = client.call("peek", params)  # a daemon of release 0.3.0 does not know `displayed`
+        peeked: Peeked = client.call("peek", params)
     if as_json:
         print_json(peeked)
     else:

@@ -135,7 +135,7 @@ def _choose(client: Client, names: tuple[str, ...]) -> list[str]:
         if "@" in name or ":" in name:
             chosen += (address.removesuffix(f"@{host}") for address in _members(client, name))
         elif name in agents:
-            with contextlib.suppress(CallFailed):  # only for its warnings, which an earlier daemon lacks
+            with contextlib.suppress(CallFailed):  # only for its warnings
                 _members(client, name)
             chosen.append(name)
         else:

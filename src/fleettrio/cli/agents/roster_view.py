@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from fleettrio._util.versions import predates
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.fleet_view import (
     format_host_status,
@@ -32,8 +31,7 @@ def show_roster(connect: Callable[..., Link], *, as_json: bool = False) -> int:
     """Print the fleet's agents, where they work, and its hosts."""
     with connect() as client:
         fleet: Fleet = client.call("list", {})
-        may_peek = client.welcome.is_person and not predates(client.welcome.version, "0.4")
-        found: Places | None = client.call("places", {}) if may_peek else None
+        found: Places | None = client.call("places", {}) if client.welcome.is_person else None
     places = {place.gid: place for place in found.places} if found else {}
     if as_json:
         agents = [as_dict(one) | (as_dict(places[one.gid]) if one.gid in places else _NO_PLACE) for one in fleet.agents]

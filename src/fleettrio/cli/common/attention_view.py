@@ -17,13 +17,13 @@ _INDENT = " " * 4
 
 
 def fetch_attention(client: Link) -> Attention | None:
-    """Return the list, or None if the caller is not the operator or the daemon is of an earlier release."""
+    """Return the list, or None if the caller is not the operator or the daemon cannot give it."""
     if not client.welcome.is_person:
         return None
     try:
         attention: Attention = client.call("attention", {})
     except CallFailed as error:
-        if error.reason not in ("no-such-method", "token-socket", "store"):  # `status` reports these as problems
+        if error.reason not in ("daemon-outdated", "token-socket", "store"):  # `status` reports these as problems
             raise
         return None
     return attention

@@ -58,6 +58,7 @@ def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = Tr
             if time.monotonic() >= deadline:
                 raise
         time.sleep(0.1)
+    client.checks_release = True
     set_reader(is_operator=client.welcome.is_person)
     if warns and client.welcome.version != __version__:
         advice = "install the same version here" if os.environ.get(SOCKET_VARIABLE) else "run `fleettrio restart`"
@@ -97,13 +98,7 @@ def attach_with_env(client: Client, request: Attach, env: Mapping[str, str]) -> 
     from fleettrio._util.environment import encode_environment, inheritable
 
     encoded = encode_environment(inheritable(env))
-    try:
-        attached: Attached = client.call("attach", msgspec.structs.replace(request, env=encoded or msgspec.UNSET))
-    except CallFailed as error:
-        if error.reason != "bad-request" or not encoded:
-            raise
-        attached = client.call("attach", request)  # a daemon that was started before an upgrade does not know `env`
-        print("note: the running daemon is older and uses its own environment; restart it", file=sys.stderr)
+    attached: Attached = client.call("attach", msgspec.structs.replace(request, env=encoded or msgspec.UNSET))
     return attached
 
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from fleettrio.client.link import Link
-    from fleettrio.schema import AgentView, Fleet, HostView, LeadView, Status, Unavailable
+    from fleettrio.schema import AgentView, HostView, LeadView, Status, Unavailable
     from fleettrio.schema.attention import AttentionItem
     from fleettrio.schema.operator import ActivitySummary
 
@@ -108,7 +108,7 @@ def _print_mail(activity: ActivitySummary) -> None:
 
 
 def print_header(status: Status) -> None:
-    """Print the host, fleet, broker state, message counts and the peers that get plaintext."""
+    """Print the host, fleet, broker state and message counts."""
     fleet = "no fleet" if status.fleet_id.startswith("solo-") else f"fleet {status.fleet_id}"
     echo(f"{status.host} · {fleet} · broker: {format_broker(status)}", indent="  ")
     if status.fleet.coordination:
@@ -118,20 +118,6 @@ def print_header(status: Status) -> None:
     echo(
         f"{status.waiting} queued on this host · {status.outstanding} sent and pending{unanswered}{files}", indent="  "
     )
-    if peers := _unencrypted_peers(status.fleet):
-        echo(one_line(f"unencrypted until fleettrio is updated there: {', '.join(peers)}", 500), indent="  ")
-
-
-def _unencrypted_peers(fleet: Fleet) -> list[str]:
-    """Name the hosts and contacts that get plaintext. Those that get nothing are among the daemon's problems."""
-    if fleet.requires_encryption:
-        return []
-    hosts = [host for host in fleet.hosts if host.encryption == "unsupported"]
-    leads = fleet.coordination.encryption if fleet.coordination else {}
-    return [
-        *(host.host + (f" (version {host.version})" if host.version else "") for host in hosts),
-        *(f"lead.{coord_id}" for coord_id, support in leads.items() if support == "unsupported"),
-    ]
 
 
 def format_lead(lead: LeadView) -> str:

@@ -13,7 +13,6 @@ from __future__ import annotations
 import sys
 import time
 
-from fleettrio._util.versions import predates
 from fleettrio.cli.common.body import (
     file_lines,
     flush,
@@ -24,7 +23,7 @@ from fleettrio.cli.common.body import (
     write_body,
 )
 from fleettrio.cli.common.display import one_line
-from fleettrio.cli.common.output import ProgressLine, echo, for_reader, format_time, note, print_error, print_json, warn
+from fleettrio.cli.common.output import ProgressLine, echo, for_reader, format_time, note, print_error, print_json
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
 from fleettrio.client.tracker import Tracker, is_queued, view_key
 from fleettrio.errors import worst_code
@@ -34,9 +33,7 @@ from fleettrio.states import state_label, state_word
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
-    from typing import Any
 
-    from fleettrio.client.effects import Operation
     from fleettrio.client.link import Link
     from fleettrio.client.tracker import Change
     from fleettrio.schema import InboxMessage, MessageView, Waited
@@ -49,7 +46,6 @@ __all__ = (
     "print_retry_hints",
     "reconnect",
     "wait_for",
-    "warn_unencrypted",
     "worst_exit",
 )
 
@@ -92,15 +88,6 @@ def print_retry_hints(messages: Iterable[MessageView]) -> None:
         sys.stdout.flush()
         note(f"{short}: a full inbox refused the broadcast; a new one would reach the other recipients twice")
         note(f"hint: fleettrio send --retry {short}, once the inbox has room")
-
-
-def warn_unencrypted(messages: Iterable[MessageView], printed: set[str] | None = None) -> None:
-    """Warn about the messages that were sent unencrypted, once for each cause. Skip and update those in `printed`."""
-    printed = set() if printed is None else printed
-    for message in messages:
-        if message.encryption_warning and message.encryption_warning not in printed:
-            printed.add(message.encryption_warning)
-            warn(one_line(message.encryption_warning, 600))
 
 
 def print_question(question: InboxMessage) -> None:
@@ -163,7 +150,6 @@ class Waiter:
         self._as_json = as_json
         self._initial_status = {view_key(view): describe(view) for view in sent}
         """Initial status lines, kept to avoid printing them twice."""
-        self._warnings: set[str] = set()
         self._has_one_reply = len(sent) == 1 or all(view.claim for view in sent)
         self._cursor = 0
         self._started = time.monotonic()
@@ -177,7 +163,6 @@ class Waiter:
         """Call `wait` repeatedly until no message is pending or the monotonic `deadline` passes."""
         tracker = self._tracker
         has_time = time.monotonic() < deadline or any(view.answered_by for view in tracker.pending)  # a repeated key
-        warn_unencrypted(tracker.views.values(), self._warnings)
         while tracker.open and has_time:
             self._show_state()
             is_shown = self.line.is_enabled or any(map(is_queued, tracker.pending))
@@ -194,20 +179,8 @@ class Waiter:
 
     def _call(self, limit_s: float) -> Waited:
         until, is_framed = self._tracker.until, not self._as_json
-        request = {"ids": self._tracker.ids, "until": until, "limit_s": limit_s, "framed": is_framed}
-        if not predates(self._client.welcome.version, "0.4"):
-            request["changes"] = True
+        request = {"ids": self._tracker.ids, "until": until, "limit_s": limit_s, "framed": is_framed, "changes": True}
         waited: Waited = self._client.call("wait", request, limit_s + 25.0)
-        if waited.finished is None:
-            from fleettrio.client import earlier_wait, effects
-
-            def call(method: str, params: Any) -> Operation[Any]:
-                yield from ()
-                return self._client.call(method, params)
-
-            effects.run(
-                earlier_wait.complete(waited, until, call, framed=is_framed and not self._client.welcome.is_person)
-            )
         return waited
 
     def _print_progress(self, waited: Waited) -> None:
@@ -218,7 +191,6 @@ class Waiter:
         for view in waited.messages:
             if view.pool and view.gid and view.gid != self._tracker.views[view_key(view)].gid:
                 note(f"{view.short} to {view.recipient}")
-        warn_unencrypted(waited.messages, self._warnings)  # a queued message is sent during the wait
         replies = self._tracker.add_waited(waited)
         warn_if_incomplete(replies)
         for reply in () if self._as_json else replies:

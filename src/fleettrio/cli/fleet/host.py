@@ -38,7 +38,6 @@ from fleettrio.identity import keys, owner
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT
 from fleettrio.ids import HostId
 from fleettrio.schema import Done, ForgetHost
-from fleettrio.schema.fleet import CANNOT_DECRYPT
 from fleettrio.wire.fingerprint import fingerprint, words
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet
 from fleettrio.wire.gids import NAME_RULE, is_name
@@ -126,8 +125,6 @@ def list_hosts(as_json: bool) -> None:
             advice = " (needs a manual import)" if row.needs_import else ""
             advice += " (conflicting; see `fleettrio doctor`)" if row.conflict else ""
             click.echo(f"  revision: {'unknown' if row.rev is None else row.rev}{advice}")
-        if row.encryption in CANNOT_DECRYPT:
-            click.echo(f"  encryption: {row.encryption} (see `fleettrio doctor`)")
         if row.coord_id:
             click.echo(f"  contact id: {row.coord_id}")
     if any(row.needs_import for row in table.hosts):
@@ -349,9 +346,6 @@ def forget(host_id: str) -> None:
     """Remove a host and its agents from the local roster.
 
     This does not change whether HOST is trusted. It reappears when it is next online.
-
-    Also forgets that HOST, or a contact's host of that name, could decrypt. If it was rolled back to a release without
-    encryption, messages are then sent to it unencrypted instead of failing, unless `[host] encryption` is "required".
     """
     with connect() as client:
         done: Done = client.call("forget_host", ForgetHost(host_id))

@@ -20,6 +20,7 @@ from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import note, print_json
 from fleettrio.cli.fleet.host_logins import reconcile_logins
 from fleettrio.cli.fleet.join import read_password_file
+from fleettrio.client.outdated import check_daemon
 from fleettrio.config.addresses import is_loopback
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
@@ -33,7 +34,7 @@ from fleettrio.identity.keys import read_host_key
 from fleettrio.identity.owner import owned_fleet, replacing_generation
 from fleettrio.ids import HostId, WallMs
 from fleettrio.schema import Empty, Status
-from fleettrio.wire.fleet import DEFAULT_GRANTS, STEERING_GRANTS, Fleet, extra_grants
+from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet
 from fleettrio.wire.gids import NAME_RULE, is_name
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
 
@@ -128,7 +129,7 @@ def invite(
         new_gen=new_gen,
     )
     line = invitation.line()
-    me = _require_daemon(needs_current=replace or own or bool(extra_grants(granted or ())))
+    me = _require_daemon()
     issue(config.paths, invitation, granted, own=own)  # first, so that the daemon removes the login in any case
     if managed:
         reconcile_logins(config)  # withdraws the login of an earlier line
@@ -180,17 +181,14 @@ def _check_managed_address(settings: Settings, address: BrokerUri) -> None:
         raise ConfigError([problem], hint=f"run `fleettrio up --with-broker {options}`, then invite the host again")
 
 
-def _require_daemon(*, needs_current: bool) -> str:
+def _require_daemon() -> str:
     """Check that the daemon can admit the new host as invited, and return this host's id."""
     with connect() as client:
+        check_daemon(client.welcome.version)
         status: Status = client.call("status", Empty())
     if status.broker != "connected":
         message = "this host's daemon answers the new host, but it is not connected to the broker"
         raise BrokerUnavailable(message, hint="fleettrio up --wait-ready")
-    if needs_current and not status.build:
-        grants = ", ".join(sorted(STEERING_GRANTS))
-        problem = f"the running daemon is of an earlier release, which lacks --replace and the grants {grants}"
-        raise ConfigError([problem], hint="fleettrio restart")
     return status.host
 
 

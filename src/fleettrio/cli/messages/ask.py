@@ -15,7 +15,7 @@ from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.on_host import connect_for
 from fleettrio.cli.common.options import DURATION, BodyArgument, file_option, json_option
 from fleettrio.cli.common.output import note, print_error, print_json
-from fleettrio.cli.common.wait import Waiter, warn_unencrypted, worst_exit
+from fleettrio.cli.common.wait import Waiter, worst_exit
 from fleettrio.client.connection import Client, ConnectionLost
 from fleettrio.errors import STOPPED, is_failure
 from fleettrio.schema import MessageView, SendResult, Wait, Waited
@@ -118,7 +118,6 @@ def answer(message_id: str, body: str | None, file: str | None, as_json: bool) -
 
 
 def _report(view: MessageView, *, as_json: bool) -> int:
-    warn_unencrypted([view])
     code = worst_exit([view])
     if code:
         print_error(f"{view.short} to {view.recipient}: {view.sentence}", f"fleettrio show {view.short}")

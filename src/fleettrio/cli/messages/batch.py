@@ -38,11 +38,11 @@ from fleettrio.cli.messages.send_lines import LineResult, bad_line, parse_line
 from fleettrio.client.batch import Batch, Task, not_sent, status_request
 from fleettrio.client.connection import CallFailed, ConnectionLost, DaemonMissing
 from fleettrio.client.earlier_runs import dropped_notes
-from fleettrio.client.earlier_send import adapt
 from fleettrio.client.effects import run
 from fleettrio.client.lifetimes import outlast
 from fleettrio.client.link import RECONNECT_S
 from fleettrio.client.pool import Pool
+from fleettrio.client.projects import keep_in_project
 from fleettrio.client.tracker import NO_BODY, Change, contest_of
 from fleettrio.config.paths import resolve_socket
 from fleettrio.errors import FAILED, UNKNOWN, WAITING
@@ -177,7 +177,6 @@ class Runner:
         """Whether every line has had its final result."""
         self._as_json = as_json
         self._is_person = welcome.is_person
-        self._version = welcome.version
         self._source = source
         self._stream = source.stream if source else None
         """The input, until it ends."""
@@ -208,8 +207,6 @@ class Runner:
         except KeyboardInterrupt:
             note("stopped waiting; no message was cancelled")
         except (ConnectionLost, DaemonMissing, CallFailed) as problem:
-            if isinstance(problem, CallFailed) and problem.reason == "no-such-method":
-                raise
             print_error(str(problem), problem.hint)
             self._finish()
             return problem.exit_code
@@ -282,11 +279,7 @@ class Runner:
         if isinstance(request, ValueError):
             self.batch.refuse(number, bad_line(request, is_text=self._is_text))
             return
-        try:
-            adapt(request, self._version)
-        except CallFailed as problem:
-            self.batch.refuse(number, bad_line(problem))
-            return
+        keep_in_project(request)
         warn_unless_utf8(request.body, f"the body on line {number}", can_attach=True)
         if self._is_text:
             self._texts[number] = clean(request.body)

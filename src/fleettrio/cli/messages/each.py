@@ -16,7 +16,6 @@ from typing import Any
 import click
 import msgspec
 
-from fleettrio._util.versions import predates
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.messages.batch import Input, Requests, Runner
@@ -26,8 +25,8 @@ from fleettrio.cli.messages.saved_keys import forget_batch, key_for_file, new_ke
 from fleettrio.cli.messages.task_input import KeyedTask, TaskInput, Tasks
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.client.earlier_runs import key_checks, require_known
-from fleettrio.client.earlier_send import adapt, outdated
 from fleettrio.client.line_keys import MAX_PREFIX
+from fleettrio.client.outdated import check_daemon
 from fleettrio.errors import USAGE
 from fleettrio.schema import BodyOf, Send
 from fleettrio.schema.keys import OpenKeys, OpenTask
@@ -56,7 +55,7 @@ def send_each(
         raise click.UsageError(f"with --each, --key can have at most {MAX_PREFIX} characters")
     template = Send(body=b"", **fields, directory=reportable_directory(required=False))
     with connect() as client:  # fail before any input is read
-        adapt(template, client.welcome.version)
+        check_daemon(client.welcome.version)
     with contextlib.ExitStack() as files:
         stream = sys.stdin.buffer if path == "-" else files.enter_context(open(path, "rb"))
         tasks = TaskInput(stream, is_literal=is_literal)
@@ -112,8 +111,6 @@ def _requests(template: Send, tasks: Tasks) -> Requests:
 
 def _earlier_bodies(client: Client, key: str) -> dict[str, bytes]:
     """Return the text of each task that was sent in this batch, by its key. It is empty if it is no longer stored."""
-    if predates(client.welcome.version, "0.5"):
-        raise outdated(client.welcome.version, "a list in --each without --literal")
     bodies = {}
     for task in client.call("open_keys", OpenKeys(key, all=True)).tasks:
         bodies[task.key] = b""
@@ -123,4 +120,4 @@ def _earlier_bodies(client: Client, key: str) -> dict[str, bytes]:
 
 
 def _open_tasks(client: Client, key: str) -> list[OpenTask]:
-    return [] if predates(client.welcome.version, "0.4") else client.call("open_keys", OpenKeys(key)).tasks
+    return list(client.call("open_keys", OpenKeys(key)).tasks)

@@ -15,7 +15,7 @@ __all__ = ("erase",)
 _BEYOND_REACH = (
     "clients' transcripts and terminals, saved attachments, replies that quote it, notifications, backups, "
     "the commit messages and fetched branches of runs, "
-    "and copies in the broker's queues, which are encrypted unless they are for an earlier release"
+    "and copies in the broker's queues, which are encrypted"
 )
 
 

@@ -10,7 +10,7 @@ import click
 import msgspec
 
 from fleettrio._util.sizes import format_size
-from fleettrio.attachments.base import FileError, require_support
+from fleettrio.attachments.base import FileError
 from fleettrio.attachments.handover import handover_instructions
 from fleettrio.attachments.saving import list_files, save
 from fleettrio.cli.common.connect import connect
@@ -89,7 +89,7 @@ def files(message_id: str | None, to: str | None, timeout: float, prune: bool, y
 
 
 def _prune(yes: bool, as_json: bool) -> int:
-    with connect() as client, require_support():
+    with connect() as client:
         pruned: FilesPruned = client.call("files.prune", PruneFiles(yes), 300.0)
     if as_json:
         print_json(pruned)

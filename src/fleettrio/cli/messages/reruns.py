@@ -12,7 +12,6 @@ from fleettrio.cli.messages.line_input import is_file, read_chunks, scan
 from fleettrio.cli.messages.send_lines import parse_line
 from fleettrio.client.connection import Client
 from fleettrio.client.earlier_runs import key_checks, require_known
-from fleettrio.client.earlier_send import adapt
 
 __all__ = ("checked_rerun",)
 
@@ -25,7 +24,6 @@ def checked_rerun(client: Client, stream: BinaryIO) -> Iterator[BinaryIO]:
         for _, line in scan(stream, read_messages):
             with contextlib.suppress(ValueError):  # it is reported in its turn
                 request = parse_line(line, rerun_failed=True)
-                adapt(request, client.welcome.version)
                 yield request.key, request.body
 
     with contextlib.ExitStack() as files:

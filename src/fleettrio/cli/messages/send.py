@@ -14,7 +14,6 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from fleettrio._util.versions import predates
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect, try_connect
 from fleettrio.cli.common.group import SectionedCommand
@@ -43,7 +42,6 @@ from fleettrio.cli.messages.sending import (
     submit,
 )
 from fleettrio.client.connection import CallFailed, Client
-from fleettrio.errors import FAILED
 from fleettrio.limits import MAX_ATTEMPTS, MAX_BUDGET
 from fleettrio.schema import Coord, Retry, SendResult
 from fleettrio.send_options import SEND_OPTIONS
@@ -191,7 +189,6 @@ def send(
             result = submit(client, "coord", coord_request)
         else:
             after_s = _delay_s(after)
-            _check_can_wait(client, wait, after_s)
             is_call = wait == "answer" and timeout > 0
             timeout += 0 if "timeout" in _explicit_params() else after_s
             options["wait_s"] = max(0.0, timeout - after_s) if wait else 0.0
@@ -294,13 +291,6 @@ def _retry_with_kept_body(client: Client, message_id: str) -> SendResult:
     return submit(client, "retry", Retry(message_id, body))
 
 
-def _check_can_wait(client: Client, wait: str | None, after_s: float) -> None:
-    """Refuse to schedule a message that the daemon would then report as missing."""
-    if wait and after_s and predates(client.welcome.version, "0.4"):
-        text = "the running daemon is older than this command, and cannot wait for a scheduled message"
-        raise CallFailed(text, hint="run `fleettrio restart`", reason="daemon-outdated", exit_code=FAILED)
-
-
 def _check_coord_usage(arguments: tuple[str, ...]) -> None:
     """Reject arguments and options that `--coord` does not support."""
     if len(arguments) > 1:
@@ -369,7 +359,7 @@ def reply(
             raise click.UsageError("--exec cannot be combined with BODY, --file, --failed or attachments")
         return reply_with_output(message_id, program, key, as_json=as_json)
     if not check_attach_options(attach, attach_git, base, [body] if body else []):
-        fields = {"failed": True} if failed else {}  # the daemon of an earlier release refuses it
+        fields = {"failed": True} if failed else {}
         return report(send_reply(connect, message_id, read_body(body, file, True), key, **fields), as_json=as_json)
     if failed:
         raise click.UsageError("--failed cannot be combined with attachments; send them in a separate message")

@@ -22,8 +22,8 @@ from fleettrio.cli.messages.json_input import read_messages
 from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, scan
 from fleettrio.client.batch import MAX_BYTES, MAX_MESSAGES, not_sent
 from fleettrio.client.connection import CallFailed, Client, ConnectionLost
-from fleettrio.client.earlier_send import adapt
 from fleettrio.client.lifetimes import outlast
+from fleettrio.client.projects import keep_in_project
 from fleettrio.config.decoding import describe_error
 from fleettrio.errors import UNKNOWN, USAGE, FleetTrioError, worst_code
 from fleettrio.schema import NotSent, Send, SendMany, Sent, SentMany, SentStatus
@@ -86,12 +86,12 @@ def send_lines(client: Client, stream: BinaryIO, repeat: Repeat, *, rerun_failed
         for number, line in lines:
             try:
                 request = parse_line(line, rerun_failed=rerun_failed)
-                adapt(request, client.welcome.version)
-            except (ValueError, CallFailed) as problem:
+            except ValueError as problem:
                 _send(client, batch, summary)
                 batch = []
                 _report(summary, number, bad_line(problem))
                 continue
+            keep_in_project(request)
             warn_unless_utf8(request.body, f"the body on line {number}", can_attach=True)
             outlast(request, 0.0, in_batch=True)
             if not request.key:
@@ -134,10 +134,8 @@ def _send(client: Client, batch: list[tuple[int, Send]], summary: Summary) -> No
             _report(summary, number, result)
 
 
-def bad_line(problem: ValueError | CallFailed, *, is_text: bool = False) -> Sent:
+def bad_line(problem: ValueError, *, is_text: bool = False) -> Sent:
     """Return the result of a line that was refused here."""
-    if isinstance(problem, CallFailed):
-        return not_sent(problem, problem.reason)
     hint = "" if is_text else _HINT
     return Sent(error=NotSent("bad-line", str(problem), hint, USAGE))
 

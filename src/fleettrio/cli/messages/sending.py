@@ -5,12 +5,11 @@ from __future__ import annotations
 import os
 import time
 
-from fleettrio import __version__
 from fleettrio._util.locations import home_folders, socket_path
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, is_unattended
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
-from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, warn_unencrypted, worst_exit
+from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, worst_exit
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing
 from fleettrio.errors import UNKNOWN, worst_code
 
@@ -88,11 +87,6 @@ def send_message(
     needs_directory = bool(fields.get("paths")) or fields.get("on_stale") == "drop"
     request = send_fields(to=to, body=body, expires=expires, call=is_call, **fields)
     request["directory" if no_causal else "cwd"] = reportable_directory(required=needs_directory)
-    if client.welcome.version != __version__:
-        from fleettrio.client.earlier_send import unknown_fields
-
-        for name in unknown_fields(request, client.welcome.version):
-            del request[name]
     try:
         return submit(client, "send", request)
     except CallFailed as problem:
@@ -201,7 +195,6 @@ def submit(client: Link, method: str, request: Params) -> SendResult:
 def report(result: SendResult, *, as_json: bool) -> int:
     """Print the status of a send and return the exit code. A queued message counts as success."""
     _print_warnings(result)
-    warn_unencrypted(result.messages)
     if as_json:
         print_json(result)
     else:

@@ -29,7 +29,7 @@ def change_tasks(session: Session, run: RunSummary, numbers: list[int], again: s
             if rest := numbers[index + 1 :]:
                 note(f"not changed either: {task_list(rest)}")
             raise
-        note(change.summary(done))
+        note(done.detail)
 
 
 def _check(session: Session, run: RunSummary, numbers: list[int], *, is_follow_up: bool) -> None:

@@ -65,5 +65,4 @@ def remarks_of(task: RunTask) -> Iterator[str]:
 
 
 def _notes_of(task: RunTask) -> list[str]:
-    """A host of 0.5.0 reports only the files."""
-    return [note for note in task.notes if note in _NOTES] or ["tests-changed"] * bool(task.tests_changed)
+    return [note for note in task.notes if note in _NOTES]

@@ -208,6 +208,7 @@ def _wait(session: Session, run: RunSummary) -> None:
     sys.stdout.flush()
     explained = ""
     try:
+        next(session.watch(run.host, run.id, first=1))  # refuses another release now, and not after the wait
         for view in session.watch(run.host, run.id):
             if view.summary.state in ("finished", "refused"):
                 break

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 from pathlib import Path
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -157,19 +158,11 @@ def run(
     file: str,
     in_order: bool,
     as_list: bool,
-    settle: bool,
     host: str,
     profiles: list[str],
-    models: dict[str, str],
-    allow: tuple[str, ...],
-    terminal: bool,
-    reserve: int,
     setup: str,
     check: str,
-    teardown: str,
     no_base_check: bool,
-    warm: bool,
-    parallel_checks: int,
     skip_permissions: bool,
     idle_timeout_s: float,
     task_timeout_s: float,
@@ -181,6 +174,7 @@ def run(
     dry_run: bool,
     wait: bool,
     as_json: bool,
+    **extra: Any,
 ) -> int:
     """Turn a plan or a list of tasks into checked branches.
 
@@ -197,7 +191,8 @@ def run(
     """
     if name and name != run_name(name):
         raise click.UsageError(f"--name must be fit for a branch name, such as {run_name(name)}")
-    check_allowed(filter(None, allow))
+    extra["allow"] = [*filter(None, extra["allow"])]
+    check_allowed(extra["allow"])
     is_file = file != "-" and Path(file).is_file()
     data = load(file)
     place = place_of(Path(file), Path()) if is_file else Place()
@@ -216,8 +211,6 @@ def run(
         task_timeout_s=task_timeout_s,
         attempts=attempts,
     )
-    extra = {"teardown": teardown, "warm": warm, "parallel_checks": parallel_checks, "settle": settle}
-    extra |= {"terminal": terminal, "allow": [*filter(None, allow)], "models": models, "reserve": reserve}
     source_of = click.get_current_context().get_parameter_source
     plan = RunPlan(
         name=name or (place.plan_name if is_plan else place.list_name),
@@ -242,7 +235,7 @@ def run(
         session = stack.enter_context(contextlib.closing(Session()))
         with progress_bar("sending the project") as progress:
             prepared = send_run(session.call, repo, plan, note, progress)
-        needs_tmux = any(each.is_builtin and (terminal or not each.is_headless) for each in prepared.profiles)
+        needs_tmux = any(each.is_builtin and (extra["terminal"] or not each.is_headless) for each in prepared.profiles)
         if prepared.host == session.host and needs_tmux:
             with reporting() as reporter:
                 ensure_tmux(reporter)

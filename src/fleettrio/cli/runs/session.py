@@ -115,12 +115,12 @@ class Session:
             for warning in warnings:
                 warn(warning)
 
-    def watch(self, host: str, run_id: str, deadline: float = math.inf) -> Iterator[RunView]:
-        """Yield the run's state repeatedly until `deadline`, and wait for a host that is away."""
+    def watch(self, host: str, run_id: str, deadline: float = math.inf, *, first: int = 0) -> Iterator[RunView]:
+        """Yield `run.show`'s result repeatedly until `deadline`, and wait for a host that is away."""
         pause = _FIRST_POLL_S
         while True:
             try:
-                yield self.call("run.show", ShowRun(host, run_id, 0))
+                yield self.call("run.show", ShowRun(host, run_id, first))
             except CallFailed as error:
                 if not is_transient(error):
                     raise

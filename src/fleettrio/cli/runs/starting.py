@@ -18,7 +18,6 @@ from fleettrio.cli.runs.questions import Questions
 from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.view import counted, status_of, task_list
 from fleettrio.errors import FleetTrioError
-from fleettrio.runs.host.updates import nothing_to_do
 from fleettrio.runs.laptop.fetching import read_run
 from fleettrio.runs.laptop.finding import forget
 from fleettrio.runs.laptop.sending import RunPlan, start_run
@@ -92,13 +91,7 @@ def _remove(session: Session, repo: ScratchRepository, host: str, started: Start
 def report(
     plan: RunPlan, prepared: PreparedRun, started: StartedRun, view: RunView, *, is_local: bool, as_json: bool
 ) -> None:
-    """Print what has started, and then what needs attention. Fail if only cancelled tasks were asked for."""
-    if "source" not in prepared.features and not started.is_new:  # 0.5.0 does not report them
-        titles = {task.title for task in plan.tasks.tasks}
-        tasks = (task for task in view.tasks if task.state == "cancelled" and task.combined != "dropped")
-        started.cancelled = [task.n for task in tasks if task.title in titles]
-        if started.cancelled and not (started.added or started.dropped or started.repeated):
-            raise nothing_to_do(started.name)
+    """Print what has started, and then what needs attention."""
     for line in _describe(plan, started, view, prepared, is_local=is_local):
         advise(line, indent="  ", file=sys.stderr if as_json else None)
     sys.stdout.flush()
@@ -177,13 +170,11 @@ def _describe_rights(view: RunView, prepared: PreparedRun) -> Iterator[str]:
     builtin = {profile.name for profile in prepared.profiles if profile.is_builtin} & agents
     if builtin and view.options.skip_permissions:
         yield f"agents may do anything that your account on {host} can, without asking"
-    elif builtin and any(agent.about for agent in view.agents):
+    elif builtin:
         commands = {"set-up": view.options.setup, "the check": view.options.check}
         names = [*(name for name, command in commands.items() if command), *(f"`{each}`" for each in view.extra.allow)]
         granted = f"agents may also run {one_line(' and '.join(names), 2_000)}; " * bool(names)
         yield f"{granted}other requests are denied; --allow CMD permits more"
-    elif builtin:  # the host has 0.5.0
-        yield "agents may edit their checkouts, and run what their clients allow; other requests are denied"
     if configured := sorted(agents - builtin):
         yield f"agents of {', '.join(configured)} may do what their profile allows; requests are denied"
     if view.options.setup or view.options.check:

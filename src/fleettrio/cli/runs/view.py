@@ -73,9 +73,8 @@ def verdict_of(view: RunView) -> str:
 
 
 def conversation_of(detail: TaskDetail) -> Iterator[tuple[str, str]]:
-    """Yield a heading and the text of each answer and follow-up, in order. A host of 0.5.0 has only the last answer."""
-    answers = detail.answers if any(detail.answers) else [*[""] * len(detail.follow_ups), detail.task.answer or ""]
-    for request, answer in itertools.zip_longest(["", *detail.follow_ups], answers, fillvalue=""):
+    """Yield a heading and the text of each answer and follow-up, in order."""
+    for request, answer in itertools.zip_longest(["", *detail.follow_ups], detail.answers, fillvalue=""):
         yield "follow-up", request
         yield "answer", answer
 

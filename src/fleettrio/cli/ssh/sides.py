@@ -18,7 +18,7 @@ from fleettrio.ssh.links import operator_script
 from fleettrio.ssh.probe import Machine
 from fleettrio.ssh.shell import ConnectError, Login, ScriptFailed, last_lines
 
-__all__ = ("Here", "There")
+__all__ = ("Here", "There", "too_old")
 
 
 class Here:
@@ -56,10 +56,7 @@ class There:
             output = self._login.run(where, f"exec {shlex.join((*machine.command, 'remote', 'describe'))}")
         except ScriptFailed as error:
             if machine.is_users_own and error.code == USAGE:
-                message = f"the fleettrio that is installed on {where} ({machine.program}) is too old for `connect`"
-                raise ConnectError(
-                    "too-old", message, "upgrade it, or remove it so that `connect` installs one"
-                ) from None
+                raise too_old(where, machine) from None
             if machine.is_users_own or error.errors.startswith("error: "):
                 raise _explain(["remote"], where, error.code, error.errors) from None
             return Description(node=machine.node)
@@ -77,6 +74,12 @@ class There:
             return self._login.run(f"`fleettrio {words[0]}` on {where}", script, [given.encode()])
         except ScriptFailed as error:
             raise _explain(words, where, error.code, error.errors) from None
+
+
+def too_old(where: str, machine: Machine) -> ConnectError:
+    """Return the error for an installation of the user's own, which `connect` never upgrades."""
+    message = f"the fleettrio that is installed on {where} ({machine.program}) is too old for `connect`"
+    return ConnectError("too-old", message, "upgrade it, or remove it so that `connect` installs one")
 
 
 def _explain(words: Iterable[str], where: str, code: int, errors: str) -> ConnectError:

@@ -8,12 +8,12 @@ from collections.abc import Callable
 
 import msgspec
 
-from fleettrio._util.versions import predates
+from fleettrio._util.versions import is_below_floor, predates
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.output import ProgressLine, echo, note, warn
 from fleettrio.cli.ssh.links import apply_link
-from fleettrio.cli.ssh.sides import Here, There
+from fleettrio.cli.ssh.sides import Here, There, too_old
 from fleettrio.client.errors import CallFailed
 from fleettrio.config.paths import Paths
 from fleettrio.config.store_support import require_store_support
@@ -70,6 +70,8 @@ class _Steps:
             warn(f"a start-up file of your shell on {where} hangs or exits, so its variables there may be missing")
         if machine.git_problem:
             warn(f"on {self._request.destination}, {machine.git_problem}")
+        if machine.is_users_own and is_below_floor(peer.version):
+            raise too_old(self._request.destination, machine)
         if peer.build or not machine.has_state:  # a host whose program is damaged cannot say who it is until the repair
             self._plan(me, peer)
         installs = not machine.is_users_own and peer.build != me.build and not predates(me.version, peer.version)
@@ -147,9 +149,7 @@ class _Steps:
         control = control_of(owner, name, plan.host)
         surplus = one_line(f"{name} can still control this host's agents: it has {', '.join(sorted(control))}", 600)
         if control and self._request.own is False:
-            hint = (
-                f"upgrade fleettrio on {name}, or remove those grants there; [host] remote_steering = false blocks some"
-            )
+            hint = "remove those grants on the fleet owner's host; [host] remote_steering = false blocks some"
             raise ConnectError("not-one-way", f"connected, but {surplus}", hint)
         echo(f"connected to {name}; the link returns by itself after sleep")
         if control and "own" not in control:
@@ -163,8 +163,6 @@ class _Steps:
             echo(f"on {name}, address the agents of this host as NAME@{plan.host}")
         if plan.joins and (others := sorted(owner.members.keys() - {plan.host, name})):
             echo(f"note: the fleet also has {', '.join(others)}; `fleettrio doctor` lists their rights over this host")
-        if predates(peer.version, "0.5"):
-            note(f"{name} runs an earlier release, so `pause` and a lead's `spawn` need fleet-wide grants there")
         if plan.founds and "daemon" not in platform_manager(self._paths, os.environ).installed():
             echo("to have the link return after this machine reboots, run `fleettrio service install`")
         if peer.system == "Darwin":

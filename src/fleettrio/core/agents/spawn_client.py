@@ -28,7 +28,7 @@ from fleettrio.core.state.outbox import GRACE_MS, SCAN_INTERVAL_S, Outbox
 from fleettrio.core.state.outcomes import is_open
 from fleettrio.errors import FAILED, MalformedEnvelope
 from fleettrio.ids import Gid, MsgId, Now, Seconds, SpawnId, WallMs
-from fleettrio.wire.bodies import TEAMS, SpawnBody, StopBody
+from fleettrio.wire.bodies import SpawnBody, StopBody
 from fleettrio.wire.envelope import Kind, decode_envelope, default_lifetime_ms, encode_envelope
 from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.plain import dump_plain
@@ -79,8 +79,7 @@ class SpawnClient:
         if isinstance(sender, Fail):
             return [sender]
         invalid_body = None if event.brief is None else self._outbound.recipients.check_body(event.call, event.brief)
-        too_old = self._check_release(event) if event.start else None
-        if failed := too_old or self._check_profile(event) or invalid_body:
+        if failed := self._check_profile(event) or invalid_body:
             return [failed]
         spawn_id = derive_gid(self._me.fleet_id, event.host, event.salt)
         step = self._outbound.next_hop(sender)
@@ -137,8 +136,7 @@ class SpawnClient:
         sender = requester(event.call, self._roster, event.sender, Kind.STOP)
         if isinstance(sender, Fail):
             return [sender]
-        too_old = self._check_release(event) if event.discard_ignored or event.as_member else None
-        if failed := self._check_is_agent(event) or too_old:
+        if failed := self._check_is_agent(event):
             return [failed]
         body = StopBody(
             gid=event.gid,
@@ -157,13 +155,6 @@ class SpawnClient:
             fields=(("spawn_id", SpawnId(event.gid)),),
         )
         return self._control_client.send(event.call, request, now)
-
-    def _check_release(self, event: SpawnRequested | StopRequested) -> Fail | None:
-        """Fail a request with a field that its host has not announced, and so might ignore."""
-        if self._roster.announces(event.host, TEAMS):
-            return None
-        text = f"{event.host} does not support this request: it needs fleettrio 0.4.0 or later"
-        return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {event.host}")
 
     def _check_profile(self, event: SpawnRequested) -> Fail | None:
         """Fail early if the profile is not among those that the target host has announced."""

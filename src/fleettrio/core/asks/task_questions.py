@@ -1,7 +1,7 @@
 """Task questions: those that a model asks the sender of one of its open tasks. They need no listener.
 
 Rules:
-1. The asker's host names the task in the question's `turnId`. Earlier releases treat that as any other id.
+1. The asker's host names the task in the question's `turnId`.
 2. The recipient's host keeps the question for an operator or a model, provided that it sent the task and has no reply.
    A script gets it only while it is listening.
 3. A model is woken once for each question, by a notice from its gateway. The notice is withdrawn with the question.

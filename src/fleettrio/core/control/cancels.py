@@ -11,7 +11,6 @@ Rules:
 2. A cancel is resent whenever the host comes online, and with exponential backoff in between.
 3. Cancels are also resent ahead of each new call to the host, so that the new call does not build on the effect of a
    cancelled one.
-4. Hosts of release 0.1.0 apply a cancel but do not acknowledge it, so it is resent until it is too old.
 """
 
 from __future__ import annotations

@@ -27,6 +27,7 @@ from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import FAILED, NO_BROKER, MalformedEnvelope
 from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId
 from fleettrio.wire.envelope import Envelope, default_lifetime_ms, encode_envelope
+from fleettrio.wire.kinds import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("ControlClient", "ControlRequest", "ImmediateSender")
@@ -70,9 +71,7 @@ class ImmediateSender:
         if is_live and self._links.knows_presence(host, now) and self._roster.is_offline(host, now.wall):
             text = f"{host} is not responding; it may be offline, or still reconnecting after a sleep"
             return Fail(call, NO_BROKER, "host-silent", text, f"`fleettrio ping {host}`")
-        if text := self._roster.unsupported_kind_error(host, kind):
-            return Fail(call, FAILED, "unknown-kind", text, f"update fleettrio on {host}")
-        return None
+        return self._roster.check_release(call, host, now.wall) if kind in (Kind.ASK, Kind.SPAWN) else None
 
     def send(
         self,

@@ -8,7 +8,7 @@ Rules:
    so only a message's other host gets its size and details, which can name claims and files or quote a screen.
 2. A response has at most 200 rows, messages first. `cut` is set if rows were omitted.
 3. One response is accepted from each queried host. Hosts that miss the deadline are listed as `silent`. Hosts that are
-   offline or do not support TRACE are listed there without being queried.
+   offline are listed there without being queried.
 4. Nothing is stored, because the request is read-only and its client waits for the result.
 """
 
@@ -100,10 +100,8 @@ class Traces:
         return [self._links.publish(ForControl(), envelope, b"") for envelope in requests]
 
     def _can_answer(self, host: HostId, now: Now) -> bool:
-        peer = self._roster.peers.get(host)
-        is_supported = peer is None or not peer.kinds or Kind.TRACE in peer.kinds
         is_offline = self._links.knows_presence(host, now) and self._roster.is_offline(host, now.wall)
-        return is_supported and not is_offline and self._links.link_for(host, Kind.TRACE).is_open
+        return not is_offline and self._links.link_for(host, Kind.TRACE).is_open
 
     def on_traced(self, message: VerifiedEnvelope, _: Now) -> list[Action]:
         """Add a host's response to the calls that wait for it, and complete those that have all responses."""

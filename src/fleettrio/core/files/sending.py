@@ -30,7 +30,6 @@ from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import HostId, Now, Seconds, TraceId
 from fleettrio.wire.files import (
     FILE_MISSING,
-    FILES_UNROUTABLE,
     PUSH_BYTES,
     WINDOW_CHUNKS,
     Chunk,
@@ -66,7 +65,6 @@ class _Transfer(msgspec.Struct):
     """An estimate in bytes, for display."""
     is_pushing: bool = False
     """Every chunk has been queued unasked, and none has been dropped."""
-    is_requested: bool = False
 
 
 class FileSender:
@@ -201,7 +199,7 @@ class FileSender:
         contents = transfer.contents
         if any(r.file >= len(contents) or r.first + r.count > contents[r.file].chunk_count for r in want.ranges):
             raise MalformedEnvelope("body: a requested chunk does not exist")
-        transfer.is_requested, transfer.sent = True, max(transfer.sent, want.received)
+        transfer.sent = max(transfer.sent, want.received)
         self._queue(
             key, ((contents[r.file], index) for r in want.ranges for index in range(r.first, r.first + r.count))
         )
@@ -283,10 +281,8 @@ class FileSender:
             return []
         was_active, row = key in self.active, self._outbox.rows.get(key)
         self._drop(key, transfer)
-        # A host declares its queue before it asks, so only then does a missing route mean a relay without attachments.
-        if was_active and row and (result == FILE_MISSING or (result == "unroutable" and transfer.is_requested)):
-            reason = FILE_MISSING if result == FILE_MISSING else FILES_UNROUTABLE
-            return self._no_files(key, chunk.host, row.trace_id, reason, now)
+        if was_active and row and result == FILE_MISSING:
+            return self._no_files(key, chunk.host, row.trace_id, FILE_MISSING, now)
         return []
 
     def _on_rested(self, name: tuple[str, ...], _: Now) -> list[Action]:

@@ -3,8 +3,7 @@
 Invariants:
 1. No message waits for others, and those for one inbox keep their order.
 2. Only small, persistent messages with nearly the same expiry are bundled.
-3. Whoever may read a bundle can unpack it: its host is online on this broker, and it and every known dead-letter
-   reporter have announced `BUNDLES`.
+3. A bundle's host is online on this broker, and its release is not below the floor.
 4. The broker counts a bundle as one message. A full inbox therefore gets none, and a host gets no more while
    `MAX_IN_TRANSIT` bundled messages await its receipt.
 """
@@ -20,10 +19,8 @@ from fleettrio.core.model.rows import Key, SentRow, SentState
 from fleettrio.ids import HostId, Now
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("BUNDLES", "MIN_MEMBERS", "Bundler")
+__all__ = ("MIN_MEMBERS", "Bundler")
 
-BUNDLES = "BUNDLES"
-"""Listed among a host's kinds. Earlier releases would refuse a bundle as malformed."""
 MIN_MEMBERS = 4
 MAX_BODY = 4_096
 MAX_IN_TRANSIT = 4_096
@@ -37,26 +34,17 @@ _IN_TRANSIT = frozenset(
 class Bundler:
     """Groups the publishes of one host."""
 
-    def __init__(
-        self, roster: Roster, find_sent: Callable[[Key], SentRow | None], may_report: Callable[[HostId], bool]
-    ) -> None:
+    def __init__(self, roster: Roster, find_sent: Callable[[Key], SentRow | None]) -> None:
         self._roster = roster
         self._find_sent = find_sent
-        self._may_report = may_report
         self._in_transit: dict[HostId, dict[Key, int]] = {}
         """The sizes of each host's recent bundles, by the key of the last member."""
 
     def group(self, batch: Sequence[Publish], now: Now) -> list[list[int]]:
         """Return the indexes of the messages in each AMQP message, in the order in which to publish them."""
-        candidates = _candidates(batch)
-        roster = self._roster
-        may_bundle = len(candidates) < len(batch) and not any(
-            peer.kinds and BUNDLES not in peer.kinds and self._may_report(host) and host not in roster.bridged
-            for host, peer in roster.peers.items()
-        )
         groups = []
-        for group in candidates:
-            if may_bundle and len(group) >= MIN_MEMBERS and self._reserve(batch[group[-1]].sent[0], len(group), now):
+        for group in _candidates(batch):
+            if len(group) >= MIN_MEMBERS and self._reserve(batch[group[-1]].sent[0], len(group), now):
                 groups.append(group)
             else:
                 groups += [[index] for index in group]
@@ -69,7 +57,7 @@ class Bundler:
         entity = roster.remote_entities.get(last.gid)
         if entity is None or entity.full or host not in roster.on_this_broker:
             return False
-        if not roster.announces(host, BUNDLES) or roster.is_offline(host, now.wall):
+        if roster.is_offline(host, now.wall) or roster.outdated(host, now.wall):
             return False
         sizes = self._in_transit.setdefault(host, {})
         if sum(sizes.values()) + count > MAX_IN_TRANSIT:

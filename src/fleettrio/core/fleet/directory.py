@@ -14,7 +14,6 @@ from collections.abc import Callable
 
 import msgspec
 
-from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.epochs import Epochs
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -50,7 +49,6 @@ class Directories:
         links: Links,
         timers: Timers,
         epochs: Epochs,
-        encryption: Encryption,
         *,
         kinds: tuple[str, ...],
         profiles: Callable[[], tuple[str, ...]],
@@ -60,7 +58,6 @@ class Directories:
         self._links = links
         self._timers = timers
         self._epochs = epochs
-        self._encryption = encryption
         self._kinds = kinds
         self._profiles = profiles
         self._checked_rev = -1
@@ -152,8 +149,7 @@ class Directories:
             has_left=False,
         )
         stored = RecordPeerEntities(host, self._roster.of_host(host), replace=True)
-        learnt = self._encryption.on_new_epoch(message.envelope, now) if known.epoch != body.epoch else []
-        return [stored, self._record_seen(peer, message.envelope, now), *learnt]
+        return [stored, self._record_seen(peer, message.envelope, now)]
 
     def on_message(self, envelope: Envelope, now: Now) -> list[Action]:
         """Advance the last-seen time of the host that signed a verified parcel."""

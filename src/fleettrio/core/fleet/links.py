@@ -1,7 +1,6 @@
 """Select the link that carries a message: the fleet's broker, the coordinator's broker or the bridge.
 
-No link carries anything but receipts and recalls to a revoked host, or from this host once it is revoked. None
-carries a message to a host that may get no plaintext and cannot decrypt (`core.fleet.encryption`).
+No link carries anything but receipts and recalls to a revoked host, or from this host once it is revoked.
 """
 
 from __future__ import annotations
@@ -12,7 +11,6 @@ from typing import Protocol
 
 import msgspec
 
-from fleettrio.core.fleet.encryption import NOT_ENCRYPTED, Encryption
 from fleettrio.core.fleet.link import BrokerLink, ForSent, Purpose
 from fleettrio.core.model.actions import AtCoordinator, Fail, Publish, RecordKey
 from fleettrio.core.model.endings import HOST_REVOKED
@@ -23,7 +21,6 @@ from fleettrio.errors import FAILED, NO_BROKER, ProtocolMisuse
 from fleettrio.ids import HostId, Now
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.fleet import Fleet
-from fleettrio.wire.sealing import SEALED_KINDS
 
 __all__ = ("HOST_REVOKED", "NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "Links", "send_failure")
 
@@ -35,8 +32,6 @@ def send_failure(call: int, problem: tuple[str, str], hint: str) -> Fail:
     """Return the failure for a link's `send_error`. `hint` is the advice for a link that is merely down."""
     if problem[0] in (HOST_REVOKED, "revoked"):
         return Fail(call, FAILED, *problem, "`fleettrio host list` shows the trusted hosts")
-    if problem[0] == NOT_ENCRYPTED:
-        return Fail(call, FAILED, *problem, "update fleettrio on that host; `fleettrio doctor` has the details")
     return Fail(call, NO_BROKER, *problem, NOT_LIVE_HINT if problem[0] == NOT_LIVE else hint)
 
 
@@ -156,7 +151,6 @@ class _Realm(msgspec.Struct):
     """What the fleet and the coordinator each have of their own."""
 
     broker: BrokerLink
-    encryption: Encryption | None
     revoked: dict[HostId, tuple[str, str]] = {}
     """The send error for each host that a revocation cuts off."""
 
@@ -165,18 +159,12 @@ class Links:
     """The links of one realm. Every message for a single host gets its link from `link_for`."""
 
     def __init__(
-        self,
-        broker: BrokerLink,
-        coordinator: BrokerLink | None = None,
-        bridged: frozenset[HostId] = frozenset(),
-        encryption: Encryption | None = None,
-        coordinator_encryption: Encryption | None = None,
+        self, broker: BrokerLink, coordinator: BrokerLink | None = None, bridged: frozenset[HostId] = frozenset()
     ) -> None:
-        """Links for receipts alone need no encryption."""
         self.broker = broker
         self.bridge = BridgeLink(bridged)
-        self._fleet = _Realm(broker, encryption)
-        self._coordinator = _Realm(coordinator or broker, coordinator_encryption)
+        self._fleet = _Realm(broker)
+        self._coordinator = _Realm(coordinator or broker)
 
     def set_fleet(self, fleet: Fleet, me: HostId, *, is_coordinator: bool = False) -> None:
         """Apply the revocations of a fleet file."""
@@ -191,17 +179,7 @@ class Links:
         if kind in OUTLASTS_TRUST:
             return None
         realm = self._coordinator if kind == Kind.COORD else self._fleet
-        if error := realm.revoked.get(host):
-            return error
-        return realm.encryption.send_error(host) if kind in SEALED_KINDS and realm.encryption else None
-
-    def barred_from_broadcast(self, hosts: set[HostId]) -> set[HostId]:
-        """Return those of the members' hosts that cannot be given a broadcast. Any trusted one can read plaintext."""
-        encryption = self._fleet.encryption
-        assert encryption is not None
-        is_plain = encryption.is_plain_broadcast(hosts - self.bridge.hosts)
-        barriers = {host: self.barrier(host, Kind.BROADCAST) for host in hosts}
-        return {host for host, error in barriers.items() if error and not (is_plain and error[0] == NOT_ENCRYPTED)}
+        return realm.revoked.get(host)
 
     def link_for(self, host: HostId, kind: str) -> Link:
         """Return the link that carries messages of `kind` to `host`."""

@@ -16,7 +16,6 @@ import hashlib
 from collections.abc import Callable, Iterable
 
 from fleettrio._util.answers import shorten
-from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.epochs import STALE_EPOCH, format_number
 from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.fleet.offsets import ClockOffsets
@@ -57,14 +56,11 @@ class PeerTracker:
         timers: Timers,
         presence: HeartbeatSender,
         offsets: ClockOffsets,
-        encryption: Encryption,
         *,
         trace_id: TraceId,
         on_heartbeat: Callable[[Peer, Now], Iterable[Action]],
         on_peer_online: Callable[[HostId, Now], list[Action]],
-        on_forget: Callable[[HostId], list[Action]],
     ) -> None:
-        """`on_forget` clears what only the operator's request may clear."""
         self._me = me
         self._roster = roster
         self._link = link
@@ -74,8 +70,6 @@ class PeerTracker:
         self._on_peer_online = on_peer_online
         self._presence = presence
         self._offsets = offsets
-        self._encryption = encryption
-        self._on_forget = on_forget
         self._trace_id = trace_id
         self._next_part: dict[HostId, tuple[int, int]] = {}
         """The revision and index of the roster part expected next from each host."""
@@ -166,8 +160,6 @@ class PeerTracker:
         if backdated is None:
             self._roster.note_seen(host)
             actions += self._on_new_heartbeat(known, now)
-        if before is None or before.epoch != body.epoch:
-            actions += self._encryption.on_new_epoch(message.envelope, now)
         if known.has_left:
             return actions
         if rev_differs:
@@ -197,8 +189,8 @@ class PeerTracker:
         return [action for host in old for action in self._forget(host)]
 
     def _forget_requested(self, event: ForgetRequested, now: Now) -> list[Action]:
-        if (cleared := self._on_forget(event.host)) or event.host in self._roster.peers:
-            return [*cleared, *self._forget(event.host), Resolve(event.call, None)]
+        if event.host in self._roster.peers:
+            return [*self._forget(event.host), Resolve(event.call, None)]
         text = f"unknown host {event.host!r}"
         return [Fail(event.call, FAILED, "no-such-host", text, "fleettrio list", tool_hint="fleet_list")]
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.ids import HostId, Now
-from fleettrio.wire.kinds import Kind
 
 __all__ = ("RepairSchedule",)
 
@@ -31,11 +30,7 @@ class RepairSchedule:
         The host that has just published the revision sets `at_once`, because other regions have not received it.
         """
         roster = self._roster
-        online = [
-            peer
-            for peer in roster.peers.values()
-            if Kind.FLEET_FILE in peer.kinds and not roster.is_offline(peer.host, now.wall)
-        ]
+        online = [peer for peer in roster.peers.values() if not roster.is_offline(peer.host, now.wall)]
         turn = 1 + sum(not roster.is_outdated(peer) and peer.host < self._host for peer in online)
         outdated = [(peer.host, roster.trust_digest) for peer in online if roster.is_outdated(peer)]
         self._due_at = {key: self._due_at.get(key, now.mono + turn * self._turn_s) for key in outdated}

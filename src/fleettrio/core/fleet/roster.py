@@ -25,12 +25,14 @@ from typing import Generic, TypeVar
 import msgspec
 
 from fleettrio._util.answers import MIN_BODY_BYTES
-from fleettrio._util.versions import predates
+from fleettrio._util.versions import is_below_floor
 from fleettrio.core.fleet.inactive import InactiveAgents
+from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.delegates import ROLE
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
 from fleettrio.core.model.rows import Entity, Peer, PeerEntity, SentRow
 from fleettrio.core.model.topology import inbox_of
+from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId, WallMs
 from fleettrio.wire.bodies import PauseEntry
 from fleettrio.wire.fleet import Fleet
@@ -40,6 +42,7 @@ from fleettrio.wire.signing import SKEW_FIX, skew_problem
 __all__ = (
     "BRIDGED",
     "HEARTBEAT_INTERVAL_S",
+    "HOST_OUTDATED",
     "MAX_EPOCH_AHEAD_MS",
     "OFFLINE_AFTER_MS",
     "NameIndex",
@@ -57,6 +60,8 @@ E = TypeVar("E", bound=Entity | PeerEntity)
 HEARTBEAT_INTERVAL_S = 5.0
 OFFLINE_AFTER_MS = int(3 * HEARTBEAT_INTERVAL_S * 1000)
 
+HOST_OUTDATED = "host-outdated"
+"""Reason code: another host runs a release that is too old for the request."""
 BRIDGED = "bridged"
 """The status shown for a bridged host and its agents, whose real status is not known."""
 MAX_ENTITIES = 4_096
@@ -199,7 +204,7 @@ class Roster:
         """The revision of the fleet file."""
         self.trust_digest = b""
         self.peer_digests: dict[HostId, bytes] = {}
-        """The fleet file digest of each peer that this process has heard. Empty for a release that sends none."""
+        """The fleet file digest of each peer that this process has heard."""
         self.peer_pauses: dict[HostId, dict[str, PauseEntry]] = {}
         """The pauses in each peer's latest heartbeat, by target."""
         local = {e.gid: e for e in entities}
@@ -225,6 +230,8 @@ class Roster:
         self.on_this_broker: set[HostId] = set()
         """The hosts whose latest heartbeat in this session came without a relay."""
         self._seen_this_session: set[HostId] = set()
+        self._heard_unbroken: set[HostId] = set()
+        """The hosts that have been heard since this host was last without its broker."""
 
     def by_name(self, name: str) -> Entity | None:
         """Return the local entity with this name, even if it is still starting."""
@@ -267,23 +274,21 @@ class Roster:
         is_online = peer is not None and not peer.has_left and wall - peer.heard_at <= OFFLINE_AFTER_MS
         return host in self.bridged or (host != self._me.host and not is_online)
 
-    def announces(self, host: HostId, word: str) -> bool:
-        """Return whether `host` is this one, or has announced an ability among its kinds."""
-        return host == self._me.host or (host in self.peers and word in self.peers[host].kinds)
+    def running_version(self, host: HostId, wall: WallMs) -> str:
+        """Return a peer's version, or an empty string if it may have been upgraded since its last heartbeat."""
+        return "" if host not in self._heard_unbroken or self.is_offline(host, wall) else self.peers[host].version
 
-    def unsupported_kind_error(self, host: HostId, kind: str) -> str:
-        """Return error text if `host` is known not to support this message kind, otherwise an empty string."""
-        peer = self.peers.get(host)
-        if peer is None or not peer.kinds or kind in peer.kinds:
-            return ""
-        return f"{host} runs fleettrio {peer.version}, which does not support {kind}"
+    def outdated(self, host: HostId, wall: WallMs) -> str:
+        """Return error text if `host` is online with a release below the floor, and so gets no new work."""
+        version = self.running_version(host, wall)
+        return (
+            f"{host} runs fleettrio {version}, which is too old to be sent new work" if is_below_floor(version) else ""
+        )
 
-    def unsupported_budget_error(self, host: HostId) -> str:
-        """Return error text if `host` runs a release that would ignore a budget, otherwise an empty string."""
-        peer = self.peers.get(host)
-        if peer is None or not predates(peer.version, "0.3"):
-            return ""
-        return f"{host} runs fleettrio {peer.version}, which does not support budgets"
+    def check_release(self, call: int, host: HostId, wall: WallMs) -> Fail | None:
+        """Return the error for a new task, question or spawn if `host` is `outdated`."""
+        text = self.outdated(host, wall)
+        return Fail(call, FAILED, HOST_OUTDATED, text, f"update fleettrio on {host}") if text else None
 
     def body_limit_of(self, host: HostId) -> int | None:
         """Return the size of the largest body that another host accepts, if it has announced that."""
@@ -562,6 +567,7 @@ class Roster:
 
     def session_closed(self) -> None:
         self.on_this_broker.clear()  # the next session's first heartbeats can arrive before it is open
+        self._heard_unbroken.clear()
 
     def apply_heartbeat(self, peer: Peer) -> tuple[Peer, bool, bool] | None:
         """Apply a heartbeat, or return None if it duplicates the previous one.
@@ -583,6 +589,7 @@ class Roster:
         self._complete_at[peer.host] = WallMs(0) if rev_differs else peer.heard_at
         is_first = known is None or known.epoch != peer.epoch or peer.host not in self._seen_this_session
         self._seen_this_session.add(peer.host)
+        self._heard_unbroken.add(peer.host)
         return merged, is_first, rev_differs
 
     def put_peer(self, peer: Peer) -> None:
@@ -625,6 +632,7 @@ class Roster:
         self.peer_digests.pop(host, None)
         self.peer_pauses.pop(host, None)
         self._seen_this_session.discard(host)
+        self._heard_unbroken.discard(host)
         for entity in self.of_host(host):
             self.remote_entities.pop(entity.gid)
 

@@ -23,10 +23,7 @@ from fleettrio.ids import Now, Tag
 from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("TAKES_COPIES", "receive_copy")
-
-TAKES_COPIES = "REPLY_COPY"
-"""Listed among a host's kinds. Earlier releases would refuse a copy."""
+__all__ = ("receive_copy",)
 
 
 def receive_copy(intake: Intake, loader: RowLoader, tag: Tag, copy: VerifiedEnvelope, now: Now) -> list[Action]:

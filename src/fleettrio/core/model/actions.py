@@ -325,6 +325,8 @@ class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """
     sealed: tuple[bytes, bytes, bytes] | None = None
     """The header, body and leaf to sign, if the executor has already sealed the message and stored `sent`."""
+    excluded: tuple[HostId, ...] = ()
+    """The hosts that must not be able to read this broadcast, because it has failed for their members."""
 
 
 class Republish(msgspec.Struct, frozen=True):

@@ -56,5 +56,5 @@ _REASONS_BY_DETAIL = {END_DETAILS[how]: reason for how, reason in END_REASONS.it
 
 
 def end_reason(reason: str, detail: str) -> str:
-    """Return the reason code of a task that has ended, if any. A host of an earlier release sends only the detail."""
+    """Return the reason code of a task that has ended, if any. An earlier release stored only the detail."""
     return reason or _REASONS_BY_DETAIL.get(detail, "")

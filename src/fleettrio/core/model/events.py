@@ -18,7 +18,6 @@ from fleettrio.core.model.rows import BridgeStage, InboxRow, JournalRow, Key, Se
 from fleettrio.core.model.topology import QueueOwner
 from fleettrio.ids import Gid, HostId, MsgId, Seconds, Tag
 from fleettrio.wire.bodies import SteeredBody
-from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.files import Content
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
@@ -210,8 +209,6 @@ class RefusedArrival(Event, frozen=True):
     tag: Tag
     owner: QueueOwner
     refusal: Refusal
-    oversize: Envelope | None = None
-    """The decrypted header of an authentic message whose body exceeds this host's limit."""
 
 
 class PublishWritten(Event, frozen=True):

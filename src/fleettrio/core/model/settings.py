@@ -56,8 +56,6 @@ class CoordinatorSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The name of the local agent that acts as the lead."""
     fleet: Fleet
     """The coordinator's fleet file, which pairs coordIds with hosts."""
-    opens: str = ""
-    """Like `Settings.opens`, for the coordinator's fleet."""
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -88,11 +86,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """What `core.model.delegates` has stored."""
     budgets: str = ""
     """The budgets of single traces when the previous process ended (`core.inbound.budgets`)."""
-    opens: str = ""
-    """Which hosts could decrypt when the previous process ended (`core.fleet.encryption`)."""
     refused_copies: tuple[str, ...] = ()
     """The refusals that earlier processes stored (`core.receipts.refused_copies`)."""
     requires_encryption: bool = False
+    """Whether to keep clients' error texts out of presence, which is not encrypted."""
     same_project: bool = False
     """Whether a role or group selects only agents in the sender's repository, unless a send says otherwise."""
     allows_steering: bool = True

@@ -22,10 +22,8 @@ from fleettrio.core.state.open_requests import MAY_BE_DELIVERED
 from fleettrio.core.state.outcomes import DELIVERIES, RECIPIENT_GONE
 from fleettrio.ids import Now
 
-__all__ = ("TAKES_ATTEMPTS", "ended_as_last_attempt", "has_attempts_left", "is_failed_attempt")
+__all__ = ("ended_as_last_attempt", "has_attempts_left", "is_failed_attempt")
 
-TAKES_ATTEMPTS = "ATTEMPTS"
-"""Listed among a host's kinds. It withdraws failed tasks, and accepts a task again (`Envelope.replaces`)."""
 _REPEATED = FAILURES | {DELIVERIES, RECIPIENT_GONE}
 
 

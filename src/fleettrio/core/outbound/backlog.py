@@ -26,7 +26,6 @@ from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.link import ForControl, LinkState
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.reply_copies import TAKES_COPIES
 from fleettrio.core.model.actions import Action, DropBody, KeepBody, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, renewed
@@ -103,8 +102,7 @@ class Backlog:
         recipient = self._roster.remote_entities.get(row.gid)
         if recipient is None or not recipient.full or row.kind != Kind.REPLY:
             return False
-        peer = self._roster.peers.get(row.to_host)
-        return peer is not None and TAKES_COPIES in peer.kinds and not self._links.barrier(row.to_host, row.kind)
+        return not self._links.barrier(row.to_host, row.kind)
 
     def watch(self, key: Key, body: bytes) -> None:
         """Take over a message that is being published, should the attempt fail for lack of a link."""

@@ -24,7 +24,7 @@ import msgspec
 
 from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.links import Links
-from fleettrio.core.fleet.roster import Roster, Target
+from fleettrio.core.fleet.roster import HOST_OUTDATED, Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordSent, with_body
 from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry, SendCall, not_attached
@@ -207,25 +207,35 @@ class Broadcasts:
 
     def _publish(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
         """Record the parent and remote rows, in the same transaction as the local rows, and then publish."""
-        apart = self._roster.bridged | self._links.barred_from_broadcast({row.to_host for row in rows})
-        actions = self._to_broker(tuple(row for row in rows if row.to_host not in apart), envelope, body, now)
+        hosts = {row.to_host for row in rows}
+        outdated = {host: (HOST_OUTDATED, text) for host in hosts if (text := self._roster.outdated(host, now.wall))}
+        apart = {
+            *self._roster.bridged,
+            *outdated,
+            *(host for host in hosts if self._links.barrier(host, envelope.kind)),
+        }
+        shared = tuple(row for row in rows if row.to_host not in apart)
+        actions = self._to_broker(shared, envelope, body, tuple(sorted(outdated)), now)
         for host in sorted(apart):
             members = tuple(row for row in rows if row.to_host == host)
             link = self._links.link_for(host, envelope.kind)
-            if error := link.send_error():
+            if error := link.send_error() or outdated.get(host):
                 actions += [action for row in members for action in self._fail(row, error[0], now, error[1])]
             else:
                 actions += [*(self._record(row, now) for row in members), link.publish_sent(members, envelope, body)]
         return actions
 
-    def _to_broker(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
+    def _to_broker(
+        self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, excluded: tuple[HostId, ...], now: Now
+    ) -> list[Action]:
         broker = self._links.broker
         if (broker.is_standalone or self._roster.is_revoked) and len(rows) == 1:  # no member needs the broker
             done = msgspec.structs.replace(rows[0], state=SentState.DONE, said_by=Source.OWN, at=now.wall)
             return [self._record(done, now)]
         if unavailable := broker.send_error():
             return [action for row in rows for action in self._fail(row, unavailable[0], now, unavailable[1])]
-        return [*(self._record(row, now) for row in rows), broker.publish_sent(rows, envelope, body)]
+        records = [self._record(row, now) for row in rows]
+        return [*records, msgspec.structs.replace(broker.publish_sent(rows, envelope, body), excluded=excluded)]
 
     def _fail(self, row: SentRow, reason: str, now: Now, detail: str = "") -> list[Action]:
         failed = msgspec.structs.replace(row, **failed_attempt_changes(row, reason, detail), at=now.wall)

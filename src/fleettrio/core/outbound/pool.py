@@ -177,7 +177,7 @@ class Pools:
         pool = ",".join(event.to)
         if (replayed := self._outbound.keys.replay_by_address(event, pool)) is not None:
             return replayed
-        if error := self.check(event):
+        if error := self.check(event, now):
             return [error]
         step = event.step or self._outbound.next_hop(self._roster.entities[event.sender])
         members = self.members.of(event.to, event.sender)
@@ -195,7 +195,7 @@ class Pools:
         records: list[Action] = [RecordSent(row, body=event.body), RecordJob(job), *([keyed] if keyed else [])]
         return [*records, *self.on_changed(row, now)]
 
-    def check(self, event: SendRequested) -> Fail | None:
+    def check(self, event: SendRequested, now: Now) -> Fail | None:
         """Return the error that rejects a task, such as an address that no agent has."""
         if error := self._outbound.recipients.check_request(event):
             return error
@@ -213,9 +213,9 @@ class Pools:
                 f"{', '.join(event.to)} matches only you or agents on bridged hosts, which cannot take a pool's tasks"
             )
             return Fail(event.call, FAILED, "no-such-recipient", text, "send it to one agent, as NAME@HOST")
-        return self._check_members(event, members)
+        return self._check_members(event, members, now)
 
-    def _check_members(self, event: SendRequested, members: list[Target]) -> Fail | None:
+    def _check_members(self, event: SendRequested, members: list[Target], now: Now) -> Fail | None:
         if event.fresh:
             refusals = [self._outbound.recipients.check_fresh(event.call, member) for member in members]
             if not (members := [member for member, refusal in zip(members, refusals, strict=True) if not refusal]):
@@ -223,17 +223,12 @@ class Pools:
         hosts = sorted({member.host for member in members})
         if problem := self.members.revocation_error(hosts):
             return send_failure(event.call, problem, "")
-        if event.attempts > 1 and not (hosts := [host for host in hosts if self._takers.takes_attempts(host)]):
-            names = ", ".join(sorted({member.host for member in members}))
-            text = f"no member of {', '.join(event.to)} is on a host that supports attempts; nothing was sent"
-            return Fail(event.call, FAILED, "attempts-unsupported", text, f"update fleettrio on {names}")
-        if not (hosts := [host for host in hosts if self._takers.takes_size(host, len(event.body))]):
+        if all(self._roster.outdated(host, now.wall) for host in hosts):
+            return self._roster.check_release(event.call, hosts[0], now.wall)
+        if not any(self._takers.takes_size(host, len(event.body)) for host in hosts):
             text = f"the body is {len(event.body)} bytes long, which exceeds the limit of every member's host"
             hint = "attach it instead: --attach FILE"
             return Fail(event.call, FAILED, "oversize", text, hint, "save it and use `attach`")
-        for host in hosts:
-            if error := self._outbound.recipients.check_host(event, host):
-                return error
         if len(self._tasks) >= MAX_TASKS or self._bytes + len(event.body) > MAX_BYTES:
             text = f"this host has queued its limit of {MAX_TASKS} pool tasks or {MAX_BYTES >> 20} MiB"
             return Fail(event.call, FAILED, "too-many", text, "wait for some to finish, or start more workers")

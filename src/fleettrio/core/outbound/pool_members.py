@@ -251,6 +251,7 @@ class Members:
             or entity.full
             or entity.unavailable
             or not self.is_reachable(target, now)
+            or self._roster.outdated(target.host, now.wall)
         ):
             return False
         if entity.waits:

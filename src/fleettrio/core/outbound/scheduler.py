@@ -178,9 +178,11 @@ class Scheduler:
         replayed = keys.replay_by_address(send, ",".join(send.to)) if send.any else keys.replay(send, send.to)
         if replayed is not None:
             return replayed
-        found = (self._pools.check(send) or []) if send.any else self._outbound.recipients.resolve(send)
+        found = (self._pools.check(send, now) or []) if send.any else self._outbound.recipients.resolve(send)
         if isinstance(found, Fail):
             return [found]
+        if error := self._outbound.recipients.check_releases(send.call, found, now):
+            return [error]
         if len(self._jobs) >= MAX_JOBS:
             text = f"this host has reached its limit of {MAX_JOBS} scheduled messages and reminders"
             return [Fail(send.call, FAILED, "too-many", text, "fleettrio cancel ID")]

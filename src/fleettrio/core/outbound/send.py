@@ -48,10 +48,8 @@ from fleettrio.wire.envelope import (
 )
 from fleettrio.wire.kinds import format_duration_ms
 
-__all__ = ("TAKES_FRESH", "Recipients", "Sender", "not_resent")
+__all__ = ("Recipients", "Sender", "not_resent")
 
-TAKES_FRESH = "FRESH"
-"""The word by which a host announces that it knows fresh tasks."""
 _IN_PROGRESS = AWAITING_CONFIRM | UNSENT_STATES | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
 
 
@@ -92,21 +90,17 @@ class Recipients:
                     pool = ", or send with {} for the first that is free"
                     hint, tool_hint = hint + pool.format("--any"), hint + pool.format("any=true")
                 return Fail(event.call, FAILED, "no-such-recipient", target.message, hint, tool_hint)
-            if error := self.check_host(event, target.host):
-                return error
             if event.fresh and (error := self.check_fresh(event.call, target)):
                 return error
             targets.append(target)
         return self._check_lifetime(event, targets[0].name) or targets
 
-    def check_host(self, event: SendRequested, host: HostId) -> Fail | None:
-        """Return an error if the release that `host` runs lacks something that the send needs."""
-        text = self._roster.unsupported_kind_error(host, event.kind)
-        if event.budget and not text:
-            text = self._roster.unsupported_budget_error(host)
-        if text:
-            return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {host}")
-        return self.check_files(event.call, host) if event.files else None
+    def check_releases(self, call: int, targets: list[Target], now: Now) -> Fail | None:
+        """Return the error for a new message if the release of a target's host is too old."""
+        for target in targets:
+            if error := self._roster.check_release(call, target.host, now.wall):
+                return error
+        return None
 
     def check_request(self, event: SendRequested) -> Fail | None:
         """Return the error that rejects a pool task whatever its addresses are."""
@@ -141,19 +135,9 @@ class Recipients:
                 return Fail(event.call, NO_BROKER, *problem, NOT_LIVE_HINT)
         return None
 
-    def check_files(self, call: int, host: HostId) -> Fail | None:
-        """Return an error if `host` cannot receive attachments."""
-        if not self._roster.unsupported_kind_error(host, Kind.CHUNK):
-            return None
-        text = f"{host} runs fleettrio {self._roster.peers[host].version}, which cannot receive attachments"
-        return Fail(call, FAILED, "files-unsupported", f"{text}; nothing was sent", f"update fleettrio on {host}")
-
     def check_fresh(self, call: int, target: Target) -> Fail | None:
         """Return an error unless `target` has announced that it can start a new conversation."""
-        entity, peer = self._roster.find(target.gid), self._roster.peers.get(target.host)
-        if peer and TAKES_FRESH not in peer.kinds:
-            text = f"{target.host} runs fleettrio {peer.version}, which cannot give a task a new conversation"
-            return Fail(call, FAILED, NOT_FRESH, text, f"update fleettrio on {target.host}")
+        entity = self._roster.find(target.gid)
         if entity and entity.renewal:
             return None
         text = f"{target.name}@{target.host} cannot start a new conversation; nothing was sent"
@@ -231,6 +215,8 @@ class Sender:
         targets = self.recipients.resolve(event)
         if isinstance(targets, Fail):
             return [targets]
+        if not scheduled and (error := self.recipients.check_releases(event.call, targets, now)):
+            return [error]
         sender = self._roster.entities[event.sender]
         if event.live and (error := self.recipients.check_online(event.call, targets, now)):
             return [error]
@@ -323,8 +309,6 @@ class Sender:
                     event.call, USAGE, "oversize", text, "attach it instead: --attach FILE", "save it and use `attach`"
                 )
             ]
-        if event.files and (failed := self.recipients.check_files(event.call, target.host)):
-            return [failed]
         is_remote = target.host != self._me.host
         if event.is_stored_first and is_remote and (barrier := self._links.barrier(target.host, Kind.REPLY)):
             return [send_failure(event.call, barrier, "")]

@@ -19,11 +19,9 @@ from fleettrio._util.answers import MAX_BODY_BYTES, MIN_BODY_BYTES
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model import outage
 from fleettrio.core.model.rows import Renewal, SentRow, SentState
-from fleettrio.core.outbound.attempts import TAKES_ATTEMPTS
 from fleettrio.core.outbound.handoffs import attempts_of, handoffs_of
 from fleettrio.core.outbound.pool_members import Members
 from fleettrio.ids import Gid, HostId, Now
-from fleettrio.wire.kinds import Kind
 
 __all__ = ("Needs", "Takers", "replaced_leaf")
 
@@ -32,7 +30,6 @@ class Needs(msgspec.Struct, frozen=True):
     """What a task's request demands of a member."""
 
     attempts: int
-    has_files: bool
     tried: frozenset[Gid]
     """The members that it had left when release 0.3.0 stored it."""
     fresh: bool = False
@@ -42,7 +39,6 @@ class Needs(msgspec.Struct, frozen=True):
     def of(request: Mapping[str, Any]) -> Needs:
         return Needs(
             attempts=request.get("attempts", 1),
-            has_files="files" in request,
             tried=frozenset(request.get("tried", ())),
             fresh=request.get("fresh", False),
             body_bytes=len(request["body"]),
@@ -56,26 +52,18 @@ class Takers:
         self._roster = roster
         self._members = members
 
-    def takes_attempts(self, host: HostId) -> bool:
-        return self._roster.announces(host, TAKES_ATTEMPTS)
-
     def takes_size(self, host: HostId, body_bytes: int) -> bool:
         """Return whether a body is within a host's limit. One that announces no limit is tried, and may refuse it."""
         return body_bytes <= MIN_BODY_BYTES or body_bytes <= (self._roster.body_limit_of(host) or MAX_BODY_BYTES)
 
     def allows(self, member: Target, needs: Needs, row: SentRow) -> bool:
         """Return whether a member may get the task of `row`."""
-        if member.gid in needs.tried or (needs.attempts > 1 and not self.takes_attempts(member.host)):
-            return False
-        if not self.takes_size(member.host, needs.body_bytes):
-            return False
-        if needs.has_files and self._roster.unsupported_kind_error(member.host, Kind.CHUNK):
+        if member.gid in needs.tried or not self.takes_size(member.host, needs.body_bytes):
             return False
         if needs.fresh and not ((entity := self._roster.find(member.gid)) and entity.renewal):
             return False
         earlier = [handoff for handoff in handoffs_of(row) if handoff.gid == member.gid]
-        may_return = all(one.state is SentState.RECALLED or one.reason in outage.REASONS for one in earlier)
-        return not earlier or (may_return and self.takes_attempts(member.host))
+        return all(one.state is SentState.RECALLED or one.reason in outage.REASONS for one in earlier)
 
     def may_refuse(self, member: Target, needs: Needs) -> bool:
         """Return whether a member is likely to keep its conversation, although the task would need a new one."""

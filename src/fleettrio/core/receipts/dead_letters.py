@@ -36,18 +36,11 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import is_gid
 from fleettrio.wire.signing import Parsed
 
-__all__ = ("BUNDLE_REFUSED", "DEAD_LETTER_REASONS", "REPORTED", "DeadLetterReporter", "build_report")
+__all__ = ("DEAD_LETTER_REASONS", "REPORTED", "DeadLetterReporter", "build_report")
 
 REPORTED = "dead-letter"
 """Name of the journal entry for a report."""
-BUNDLE_REFUSED = "bundle-refused"
-"""An earlier release rejected a whole bundle, and could not tell the sender."""
-_REASONS = {
-    "expired": "expired",
-    "maxlen": "overflow",
-    "delivery_limit": "delivery-limit",
-    BUNDLE_REFUSED: BUNDLE_REFUSED,
-}
+_REASONS = {"expired": "expired", "maxlen": "overflow", "delivery_limit": "delivery-limit"}
 """Maps the broker's `x-death` reason to the FAILED reason. `rejected` is reported by the refusing host instead."""
 DEAD_LETTER_REASONS = frozenset(_REASONS.values())
 """FAILED reasons that only a dead-letter reporter uses. A host that received the message never does."""

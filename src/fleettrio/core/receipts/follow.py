@@ -10,7 +10,6 @@ Rules:
    losses which cause no event here.
 3. A host is also asked after one of its replies or receipts was refused. Anyone can cause that, so it is rate-limited.
 4. A request to a local agent needs no query: it ends if that agent was removed or the store was restored.
-5. A host before release 0.4.0 cannot say that its reply was too large for this one, so the refusal ends the request.
 """
 
 from __future__ import annotations
@@ -22,7 +21,6 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.handlers import TimerHandlers
-from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.timers import HostRetries, Timers
 from fleettrio.core.receipts.reconcile import REFUSED_DELAY_S, Reconciler
@@ -31,9 +29,7 @@ from fleettrio.core.state.ledger import FULL_TIMER
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.open_requests import FOLLOW_MS, awaits_reply
 from fleettrio.core.state.outbox import FOLLOW_S, FOLLOW_TIMER, Outbox
-from fleettrio.core.state.outcomes import REPLY_FAILED
 from fleettrio.ids import Gid, HostId, Now, Seconds
-from fleettrio.wire.envelope import Envelope, Kind
 
 __all__ = ("FIRST_S", "Follower")
 
@@ -105,19 +101,6 @@ class Follower:
         if last <= now.mono and self._roster.is_fleet_host(host) and self._roster.needs_broker(host):
             at = self._refusal_query_at[host] = max(now.mono + FIRST_S, last + REFUSED_DELAY_S)
             self._timers.set((_REFUSED_TIMER, host), Seconds(at))
-
-    def refused_as_oversize(self, reply: Envelope, now: Now) -> list[Action]:
-        """End the request that an authentic message answers, if its host does not know of body limits."""
-        if reply.kind != Kind.REPLY or reply.re is None or self._roster.body_limit_of(reply.host):
-            return []
-
-        def then(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
-            (row,) = sent
-            if row is None or row.sender != reply.to or not may_get_reply(row):
-                return []
-            return self._outbox.end_request(row, REPLY_FAILED, "oversize", now)
-
-        return self._loader.look_up((), [(reply.re, reply.sender)], then, now)
 
     def _owing_hosts(self) -> list[HostId]:
         """Include the hosts of open messages, which may turn out to have been answered."""

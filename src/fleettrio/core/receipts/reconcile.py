@@ -373,7 +373,7 @@ class Reconciler:
 
 
 def _sent_at(item: QuestionItem) -> WallMs:
-    """Return the time by which the message is judged if it arrives. Hosts before 0.5.0 do not state it."""
+    """Return the time by which the message is judged if it arrives. The question need not state it."""
     return WallMs(item.ts or msg_id_wall_ms(MsgId(item.msg_id)))
 
 

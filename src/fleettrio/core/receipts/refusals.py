@@ -21,7 +21,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 
 from fleettrio._util.answers import shorten
-from fleettrio._util.versions import predates
 from fleettrio.core.fleet.epochs import STALE_EPOCH
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -74,14 +73,12 @@ class Refusals:
         timer: str = "refusals",
         predates_store: Callable[[int, HostId], bool] = lambda *_: False,
         on_refused_response: Callable[[HostId, Now], None] = lambda *_: None,
-        on_oversize: Callable[[Envelope, Now], list[Action]] = lambda *_: [],
         stored_copies: tuple[str, ...] = (),
     ) -> None:
         self._copies = RefusedCopies(stored_copies)
         self._predates_store = predates_store
         self._on_refused_response = on_refused_response
         self._on_untrusted_request = on_untrusted_request
-        self._on_oversize = on_oversize
         self._offsets = offsets
         self._me = me
         self._links = links
@@ -95,8 +92,7 @@ class Refusals:
         self.by_reason: Counter[str] = Counter()
 
     def refused(self, event: RefusedArrival, now: Now) -> list[Action]:
-        actions = self._on_oversize(event.oversize, now) if event.oversize else []
-        return [*actions, *self.refuse(event.tag, event.owner, event.refusal, now)]
+        return self.refuse(event.tag, event.owner, event.refusal, now)
 
     def refuse(self, tag: Tag, owner: QueueOwner, refusal: Refusal, now: Now) -> list[Action]:
         self.by_reason[refusal.reason] += 1
@@ -138,15 +134,10 @@ class Refusals:
     def standing_refusal(self, key: Key, item: Parsed, tag: Tag, *, is_redelivered: bool) -> Refusal | None:
         """Return the refusal that this very copy got before, unless an operator may have retried the copy."""
         copy = self._copies.get(key)
-        if copy is None or copy.leaf != item.leaf or (not is_redelivered and self._may_be_retry(item, tag)):
+        may_be_retry = item.headers.dead == RETRY_MARK or tag.epoch == BRIDGE_EPOCH  # the bridge marks none
+        if copy is None or copy.leaf != item.leaf or (may_be_retry and not is_redelivered):
             return None
         return Refusal.of(item.envelope, item.leaf, copy.reason, copy.detail, signature_good=True)
-
-    def _may_be_retry(self, item: Parsed, tag: Tag) -> bool:
-        """Return whether a copy is marked as a retry, or may come from the bridge or a release that marks none."""
-        peers = self._roster.peers.values() if self._roster else ()
-        has_earlier_release = any(predates(peer.version, "0.6") for peer in peers)
-        return item.headers.dead == RETRY_MARK or tag.epoch == BRIDGE_EPOCH or has_earlier_release
 
     def _update_peer(self, refusal: Refusal, now: Now) -> list[Action]:
         """Record what the refusal reveals about the peer: missing trust or clock skew."""

@@ -33,7 +33,7 @@ _SETTING_PREFIX = "refused-copy."
 FLEET_FILE_REASONS = ("unknown-host", "key-generation", "revoked", "not-authorised", "undecryptable")
 """The refusals that end once both hosts have the same fleet file."""
 RETRY_MARK = "retried"
-"""The unsigned `dead` header with which `dlq retry` republishes a dead letter, since release 0.6.0."""
+"""The unsigned `dead` header with which `dlq retry` republishes a dead letter."""
 
 
 class RefusedCopy(msgspec.Struct, frozen=True):

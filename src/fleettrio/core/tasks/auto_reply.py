@@ -4,8 +4,7 @@ Rules:
 1. The answer is followed by the task's earlier progress, since that may have been the real report.
 2. The body fits the limits of both hosts. Of a longer text it has the beginning and a mark, and the whole text is
    attached. The reply does not depend on that file: `core.files.receiving` delivers it without one that fails.
-3. An earlier release announces no limit, and fails a reply together with its file. If it rejects a reply for either
-   reason, it is sent the beginning in a reply that every host accepts.
+3. If a host rejects a reply for its size or its file all the same, it is sent the beginning, which every host accepts.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from fleettrio.core.model.actions import Action, AutoReply, StoreFile
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.envelopes import GatewayIdentity, message
 from fleettrio.core.model.rows import Entity, InboxRow, SentRow
-from fleettrio.core.state.outcomes import is_refusal, refusal_reason
+from fleettrio.core.state.outcomes import refusal_reason
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId, short_id
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope, default_lifetime_ms
@@ -90,34 +89,28 @@ class AutoReplier:
         """Return the file that `send` would attach to this answer, or nothing."""
         text = _with_progress(task, answer)
         is_too_long = len(text) > MIN_BODY_BYTES and len(text) > self._limit_for(task.from_host)
-        return text if is_too_long and self._can_attach(task.from_host) else b""
+        return text if is_too_long else b""
 
     def on_failed(self, row: SentRow, now: Now) -> list[Action]:
         """Send the beginning of a reply that was too much for its recipient's host."""
         (preview, size), entity = row.preview_and_size, self._roster.entities.get(row.sender)
         if entity is None or refusal_reason(row.reason) not in _TOO_MUCH or (size <= MIN_BODY_BYTES and not row.files):
             return []
-        keeps_waiting = is_refusal(row) and not self._roster.body_limit_of(row.to_host)  # an earlier release
-        if not (failed := decode_envelope(row.header)).auto and not keeps_waiting:
+        if not (failed := decode_envelope(row.header)).auto:
             return []
         short = short_id(row.msg_id)
-        command = f"fleettrio files {short}" if row.files and failed.auto else f"fleettrio show {short} --body"
+        command = f"fleettrio files {short}" if row.files else f"fleettrio show {short} --body"
         why = f"{row.to_host} did not accept the whole answer; to get it, run `{command}` on {self._me.host}"
         body = cut_answer(self._beginnings.get(row.key) or preview.encode(), MIN_BODY_BYTES, why)
         msg_id = new_msg_id(now.wall, row.leaf[:10])
         envelope = self._envelope(entity, row.gid, msg_id, row.trace_id, row.re, failed.depth, now)
         return self._dispatch(envelope, row.to_host, body, now)
 
-    def _can_attach(self, host: HostId) -> bool:
-        return not self._roster.unsupported_kind_error(host, Kind.CHUNK)
-
     def _limit_for(self, host: HostId) -> int:
         """Return the size of the largest body for `host`. If that is unknown, an attachment is the safer way."""
         if host == self._me.host:
             return self._body_limit
-        if announced := self._roster.body_limit_of(host):
-            return min(self._body_limit, announced)
-        return min(self._body_limit, DEFAULT_BODY_BYTES) if self._can_attach(host) else self._body_limit
+        return min(self._body_limit, self._roster.body_limit_of(host) or DEFAULT_BODY_BYTES)
 
     def _envelope(
         self, entity: Entity, to: Gid, msg_id: MsgId, trace_id: TraceId, re: MsgId | None, depth: int | None, now: Now

@@ -148,12 +148,8 @@ class Workers:
         return [*actions, Resolve(event.call, self._warnings(row))]
 
     def _warnings(self, row: InboxRow) -> tuple[str, ...]:
-        short, host = short_id(row.msg_id), row.from_host
         if not row.wants_reply:
-            return (f"{short} wants no reply, so its sender is not told of the failure",)
-        is_earlier_release = not self._roster.is_local(host) and self._roster.body_limit_of(host) is None
-        if row.state is InboxState.DRAINED and not row.answer and is_earlier_release:
-            return (f"{host} may run an earlier release, which ignores the failure of an acknowledged message",)
+            return (f"{short_id(row.msg_id)} wants no reply, so its sender is not told of the failure",)
         return ()
 
 

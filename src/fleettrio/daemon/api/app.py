@@ -139,7 +139,7 @@ async def run_local_socket(
         messages.steering,
         PruneMethods(executor, launches.launcher, functools.partial(prune_runs, runners)),
         relaunch,
-        RunMethods(config.paths, executor, host_calls, launches, runners),
+        RunMethods(config.paths, executor, host_calls, launches, runners, links),
         DeadLetterMethods(executor, trust),
         PauseMethods(executor),
         OverviewMethods(executor),

@@ -9,8 +9,6 @@ Invariants:
    a restart stays bound. Nobody addresses it, and a message to it would fail as unroutable.
 5. The entities of a revoked host are stored as well. A gid does not reveal its host, and queued messages for it can
    outlast the roster's entry.
-6. A gateway's gid, which receives the chunks of attachments, is not bound while its region's relay would drop them.
-   Their sender then learns that they are unroutable.
 """
 
 from __future__ import annotations
@@ -69,7 +67,6 @@ class RemoteBindings:
         """The number of hosts in each region that has any."""
         self._revoked: dict[str, HostId] = {}
         """The host of each entity whose host is revoked."""
-        self._without_chunks: set[str] = set()
         for key, value in stored.items():
             if key.startswith(_SETTING) and value:
                 self._place(HostId(key.removeprefix(_SETTING)), context.region if value == _LOCAL else value)
@@ -102,15 +99,6 @@ class RemoteBindings:
                 self._bind_entities(host, RosterPart.from_bytes(item.body).entities)
             elif envelope.kind == Kind.PRESENCE and not is_heartbeat:
                 self._bind_entities(host, (EntityPresence.from_bytes(item.body),))
-
-    def set_carries_chunks(self, region: str, carries: bool) -> None:
-        """Record whether the relay of another region delivers chunks to its hosts (invariant 6)."""
-        if carries == (region in self._without_chunks):
-            self._without_chunks ^= {region}
-            hosts = (host for host, known in self._hosts.items() if known.region == region)
-            bindings = _message_bindings(region, (gateway_of(self._context.fleet_id, host) for host in hosts))
-            if bindings:
-                self._context.emit(Declare((), bindings) if carries else Unbind(bindings))
 
     def expect_spawn(self, item: Parsed) -> None:
         """Bind the agent that a SPAWN will start. Its first prompt may be sent before its presence arrives."""
@@ -185,8 +173,7 @@ class RemoteBindings:
             if gid in self._undeclared:
                 del self._undeclared[gid]
                 region = self.region_of(gid)
-                is_dropped = region in self._without_chunks and gid == gateway_of(self._context.fleet_id, host)
-                if region != self._context.region and not is_dropped:
+                if region != self._context.region:
                     self._context.emit(Declare((), _message_bindings(region, (gid,))))
 
     def _remember(self, host: HostId, gids: Iterable[Gid], keep_s: float) -> None:

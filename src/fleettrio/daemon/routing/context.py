@@ -67,19 +67,9 @@ class Context:
         return next(self._serials)
 
     def sign(
-        self,
-        kind: str,
-        to: str,
-        body: bytes,
-        lifetime_ms: int,
-        trace_id: TraceId,
-        re: MsgId | None = None,
-        key_gen: int = 0,
+        self, kind: str, to: str, body: bytes, lifetime_ms: int, trace_id: TraceId, re: MsgId | None = None
     ) -> tuple[Envelope, bytes, bytes]:
-        """Sign a message from this host's gateway, and return its envelope, header and signature.
-
-        `key_gen` defaults to the current key.
-        """
+        """Sign a message from this host's gateway, and return its envelope, header and signature."""
         entropy = hashlib.blake2b(f"{self.nonce} {self.next_serial()}".encode(), digest_size=10).digest()
         envelope = Envelope(
             kind=kind,
@@ -89,7 +79,7 @@ class Context:
             sender_salt=GATEWAY_SALT,
             to=to,
             host=self.host,
-            key_gen=key_gen or self.key_gen,
+            key_gen=self.key_gen,
             ts=self.now.wall,
             expires_at=WallMs(self.now.wall + lifetime_ms),
             re=re,

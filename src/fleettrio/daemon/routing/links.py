@@ -67,11 +67,6 @@ class Link(msgspec.Struct):
     """When the neighbour's probes began to arrive without any answer to this relay's."""
 
     @property
-    def is_legacy(self) -> bool:
-        """Whether the neighbour runs release 0.2.0."""
-        return self.probe is not None and isinstance(self.probe.packet, Probe) and not self.probe.packet.fleet
-
-    @property
     def is_up(self) -> bool:
         return self.rtt_s is not None and bool(self.connections) and not self.trust_error
 
@@ -138,10 +133,10 @@ class Links:
 
     # --- sending
 
-    def send_along(self, packet: Packet, path: Path, key_gen: int = 0) -> None:
+    def send_along(self, packet: Packet, path: Path) -> None:
         """Sign a packet and send it along `path`, which starts at this region."""
         hop = Hop(path=path[:1], ttl=len(path) - 2, via=path[2:])
-        self.send(path[1], sign_packet(self._context, packet, path[-1], key_gen), hop)
+        self.send(path[1], sign_packet(self._context, packet, path[-1]), hop)
 
     def forward(self, signed: SignedPacket, hop: Hop) -> bool:
         """Send a packet in transit to its next waypoint, and return whether that was possible."""

@@ -44,10 +44,10 @@ class SignedPacket(msgspec.Struct, frozen=True):
     """Why the signer is not trusted as a relay. Empty if it is."""
 
 
-def sign_packet(context: Context, packet: Packet, to: str, key_gen: int = 0) -> SignedPacket:
+def sign_packet(context: Context, packet: Packet, to: str) -> SignedPacket:
     """Sign a packet for the region `to`. A flooded packet is addressed to its own region."""
     body = packet.to_bytes()
-    signed = context.sign(packet.kind, to, body, packet.lifetime_ms, context.nonce, key_gen=key_gen)
+    signed = context.sign(packet.kind, to, body, packet.lifetime_ms, context.nonce)
     return SignedPacket(packet, *signed, body)
 
 

@@ -74,20 +74,18 @@ class PresenceFlood:
             batch = PresenceBatch(region=context.region, epoch=epoch, seq=context.next_serial(), messages=first)
             self._links.flood(sign_packet(context, batch, context.region), self._link_state.graph)
 
-    def on_batch(self, batch: PresenceBatch, signed: SignedPacket, hop: Hop) -> list[Parsed]:
-        """Flood and publish another region's batch, unless a later one has arrived. Return what was published."""
+    def on_batch(self, batch: PresenceBatch, signed: SignedPacket, hop: Hop) -> None:
+        """Flood and publish another region's batch, unless a later one has arrived."""
         epoch, seq = self._latest.get(batch.region, (0, 0))
         if batch.epoch != self._link_state.epoch_of(batch.region) or (batch.epoch == epoch and batch.seq <= seq):
-            return []
+            return
         self._latest[batch.region] = batch.version
-        self._bindings.set_carries_chunks(batch.region, signed.envelope.opens is not None)  # release 0.2.0 has neither
         self._links.flood(signed, self._link_state.graph, hop.path)
         header = Hop(path=(*hop.path, self._context.region)).to_bytes()
         items = self._accept(verify_inner(self._context, batch.messages), batch.region)
         self._home.publish(
             Lane.CONTROL, [self._home.prepare(item.envelope, encapsulate(item), header) for item in items]
         )
-        return items
 
     def _accept(self, items: Sequence[Parsed | Refusal], region: str) -> list[Parsed]:
         """Return the valid presence messages, after learning their addresses."""

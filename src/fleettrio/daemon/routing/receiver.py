@@ -5,8 +5,6 @@ Invariants:
 2. A batch is acknowledged once the broker has settled all its messages. The response retraces the batch's route.
 3. A stream's state can be discarded at any time, because each packet names the oldest unacknowledged batch. Messages
    may then be published again, but their first copies keep their order, and recipients ignore duplicates.
-4. A relay of release 0.2.0 sends messages ahead of the fleet file that lists their key. Its data stream then waits for
-   that file, which follows on the control lane, for at most `HOLD_S`.
 """
 
 from __future__ import annotations
@@ -20,11 +18,9 @@ from fleettrio.core.model.topology import CONTROL, MSG
 from fleettrio.daemon.broker.port import PublishStatus
 from fleettrio.daemon.routing.bindings import RemoteBindings
 from fleettrio.daemon.routing.context import Context
-from fleettrio.daemon.routing.fleet_sync import HOLD_S
 from fleettrio.daemon.routing.home import HomePublisher
 from fleettrio.daemon.routing.links import Links
-from fleettrio.daemon.routing.linkstate import LinkStateDatabase
-from fleettrio.daemon.routing.packets import needs_newer_fleet_file, verify_inner
+from fleettrio.daemon.routing.packets import verify_inner
 from fleettrio.daemon.routing.reports import BROKER_FAILURES, Reports
 from fleettrio.daemon.routing.routes import Path
 from fleettrio.daemon.routing.sender import POLL_S, PREFETCH
@@ -45,8 +41,6 @@ class _Stream(msgspec.Struct):
     """Acknowledgements that the sender may not have received."""
     repeat_at: float = 0
     """When `acks` may be repeated again. Polls that were held up arrive together."""
-    hold_until: float | None = None
-    """When the stream stops waiting for a newer fleet file."""
 
 
 class Receiver:
@@ -56,14 +50,12 @@ class Receiver:
         self,
         context: Context,
         links: Links,
-        link_state: LinkStateDatabase,
         bindings: RemoteBindings,
         home: HomePublisher,
         reports: Reports,
     ) -> None:
         self._context = context
         self._links = links
-        self._link_state = link_state
         self._bindings = bindings
         self._home = home
         self._reports = reports
@@ -103,26 +95,9 @@ class Receiver:
         return stream
 
     def _publish_ready(self, stream: _Stream) -> None:
-        while (entry := stream.reorder_buffer.get(stream.next_seq)) and not self._must_wait(stream, entry[0]):
-            del stream.reorder_buffer[stream.next_seq]
+        while entry := stream.reorder_buffer.pop(stream.next_seq, None):
             stream.next_seq += 1
             self._publish(stream, *entry)
-
-    def _must_wait(self, stream: _Stream, batch: Batch) -> bool:
-        context = self._context
-        if batch.lane != Lane.DATA or self._link_state.digest_of(batch.region):
-            return False
-        if not needs_newer_fleet_file(verify_inner(context, batch.messages)):
-            return False
-        stream.hold_until = stream.hold_until or context.now.mono + HOLD_S
-        return context.now.mono < stream.hold_until
-
-    def apply_fleet(self) -> None:
-        """Publish the batches that were waiting for a newer fleet file."""
-        for streams in self._streams.values():
-            for stream in streams.values():
-                stream.hold_until = None
-                self._publish_ready(stream)
 
     def _publish(self, stream: _Stream, batch: Batch, path: Path) -> None:
         context = self._context

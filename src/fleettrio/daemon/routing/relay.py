@@ -51,7 +51,7 @@ class Relay:
         self._home = HomePublisher(context)
         self._reports = Reports(context, self._home)
         self._presence = PresenceFlood(context, self.links, self.link_state, self.bindings, self._home)
-        self._receiver = Receiver(context, self.links, self.link_state, self.bindings, self._home, self._reports)
+        self._receiver = Receiver(context, self.links, self.bindings, self._home, self._reports)
         self.fleet_sync = FleetFileSync(context, self.links, self.link_state, self._home)
         self._fleet = context.fleet
         self._senders: dict[tuple[str, Lane], Sender] = {}
@@ -122,7 +122,6 @@ class Relay:
             self.context.clear_problems()
             self.links.apply_fleet()
             self.link_state.expire()
-            self._receiver.apply_fleet()
         if self._fleet.revoked != before.revoked:
             for sender in self._senders.values():
                 sender.on_revocation()
@@ -211,7 +210,7 @@ class Relay:
             case _ if packet.region != path[0] or signed.envelope.host != self.link_state.relay_of(packet.region):
                 pass  # the region's link state has not arrived yet
             case wire.PresenceBatch():
-                self.fleet_sync.on_presence(packet.region, self._presence.on_batch(packet, signed, hop))
+                self._presence.on_batch(packet, signed, hop)
             case wire.Batch():
                 self._receiver.on_batch(packet, path)
             case wire.BatchPoll():

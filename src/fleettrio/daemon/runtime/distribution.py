@@ -35,7 +35,6 @@ from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import ConfigError, SessionLost
 from fleettrio.identity.host import update_fleet
-from fleettrio.identity.owner import outrank
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private
 from fleettrio.ids import HostId
 from fleettrio.wire.fleetfile import read_fleet
@@ -183,7 +182,6 @@ class Distributor:
 
     async def publish(self) -> None:
         """Publish a new revision to all hosts and wait briefly for the confirm. A failed attempt is repeated later."""
-        await self._outrank()
         fleet = self._executor.fleet
         if fleet.digest in self._distributed or self._executor.link.send_error() or not (data := self._read()):
             return
@@ -193,18 +191,6 @@ class Distributor:
             self._published.set()
             log.info("fleet file published", rev=fleet.rev)
             await self._executor.handle(HeartbeatDue())
-
-    async def _outrank(self) -> None:
-        """On the owner's host, see that hosts of earlier releases get the latest revocation."""
-        roster = self._executor.gateway.roster
-        announced = {
-            host: 0 if digest else roster.peers[host].trust_rev for host, digest in roster.peer_digests.items()
-        }
-        try:
-            if outrank(self._paths, announced, self._executor.clock.now().wall):
-                await self._reload()
-        except ConfigError as error:
-            log.error("fleet file not signed again", problem=str(error))
 
     async def _repair(self, host: HostId) -> None:
         """Send the file to a peer's queue or, if that is on another broker, through the relays."""

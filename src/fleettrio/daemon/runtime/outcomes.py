@@ -46,9 +46,9 @@ _SENT = {
     "expired": "in-transit",
     "unconfirmed": f"{_RECEIVED['unconfirmed']} host-removed",
     "failed": f"{_RECEIVED['failed']} bridge-full bridge-unavailable bridge-untrusted broker-blocked "
-    "broker-rebuilt broker-unreachable bundle-refused busy crash-suspect delivery-limit host-silent inbox-full "
-    "ledger-lost loop lost-with-broker nacked no-member no-route not-encrypted overflow queue-unavailable refused "
-    "spawn-failed spawn-interrupted store ttl unroutable",
+    "broker-rebuilt broker-unreachable bundle-refused busy crash-suspect delivery-limit host-outdated host-silent "
+    "inbox-full ledger-lost loop lost-with-broker nacked no-member no-route not-encrypted overflow queue-unavailable "
+    "refused spawn-failed spawn-interrupted store ttl unroutable",
 }
 
 

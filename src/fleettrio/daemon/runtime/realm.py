@@ -51,7 +51,7 @@ class Realm(Requester, Protocol):
 
     @property
     def encryption(self) -> Encryption:
-        """Which of those hosts can decrypt."""
+        """The keys for which messages to those hosts are sealed."""
 
     @property
     def may_consume(self) -> bool: ...

@@ -50,10 +50,9 @@ export function activity() {
   const { pools = [], batches = [], traffic, activity_error: problem } = state;
   const views = [...pools, ...batches].sort((a, b) => isActive(b) - isActive(a) || b.progress.started_at - a.progress.started_at);
   const [shown, more] = shorten(views, ROWS_SHOWN, "progress");
-  const hint = problem?.reason === "no-such-method" ? "run `fleettrio restart` to update the daemon" : problem?.hint;
   return [
     h("div", { class: "heading", "data-key": "heading" }, h("h2", {}, "Activity"), problem && traffic && h("span", { class: "hint" }, "out of date")),
-    problem && !state.fleet_error && h("div", { class: "card", "data-key": "problem" }, problemText({ ...problem, hint })),
+    problem && !state.fleet_error && h("div", { class: "card", "data-key": "problem" }, problemText(problem)),
     views.length > 0 && h("div", { class: "card", "data-key": "progress" },
       h("ul", { class: "progress" }, shown.map((view) => (view.members ? poolRow(view) : batchRow(view)))), more),
     traffic ? charts(traffic) : !problem && h("div", { class: "card charts", "data-key": "charts" }),

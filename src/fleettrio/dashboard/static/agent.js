@@ -45,9 +45,8 @@ function summary(agent, peek, isLive) {
 /** Say why the page has no current view of the agent. The banner already reports a lost daemon. */
 function peekProblem(peek, problem) {
   if (outage() || (!peek && !problem)) return null;
-  const hints = new Map([["no-such-method", "Run `fleettrio restart` to update the daemon."], ["not-granted", grantHint("peek")]]);
   return h("article", { class: "card", "data-key": "problem", role: "status" },
-    problem && problemText({ ...problem, hint: hints.get(problem.reason) ?? problem.hint }),
+    problem && problemText({ ...problem, hint: problem.reason === "not-granted" ? grantHint("peek") : problem.hint }),
     peek
       ? h("p", { class: "note" }, `Out of date: the task, output and queue below are from ${age(state.peeked_at)} ago.`)
       : explanation("no-peek", "Its task, output and dialogs cannot be shown. You can still send it messages and read your history with it."));

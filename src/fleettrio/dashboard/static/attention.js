@@ -73,13 +73,12 @@ export function attention() {
   const rest = Map.groupBy(items?.slice(shown.length) ?? [], (item) => kindOf(item)[1]);
   more?.append(...[...rest].map(([label, { length }]) => h("span", { class: "hint" }, `+${length} ${label}`)));
   const dismissible = shown.filter(canDismiss);
-  const hint = problem?.reason === "no-such-method" ? "run `fleettrio restart` to update the daemon" : problem?.hint;
   return [
     h("div", { class: "heading" }, h("h2", {}, "Needs attention"),
       problem && items && h("span", { class: "hint" }, "out of date"),
       more && !rest.size && h("div", { class: "actions" }, button(`Dismiss ${count(dismissible.length, "item")}`, "dismiss-items", dismissible.map((item) => item.id).join(" ")))),
     h("div", { class: "card" },
-      problem && !state.fleet_error && problemText({ ...problem, hint }),
+      problem && !state.fleet_error && problemText(problem),
       shown.length ? h("ul", { class: "needs" }, shown.map(row))
         : !problem && empty(items ? "Nothing, on this host or those that it manages." : "Asking the hosts…"),
       more),

@@ -60,7 +60,6 @@ function hostCard({ host, rows }) {
     h("div", { class: "title" },
       h("h3", {}, name(host.host)), badge(host.status), pauseBadge(host, pause),
       host.link && badge(host.link, `ssh ${host.link}`),
-      ["unsupported", "rolled-back"].includes(host.encryption) && badge(host.encryption, "no encryption"),
       h("span", { class: "hint" }, notes.filter(Boolean).join(" · ")),
       h("div", { class: "actions" }, pauseButton(pause, `@${host.host}`, `host ${host.host}`))),
     host.link_problem && h("div", { class: "note hint" }, withCode(`${host.link_problem}; ${host.link_fix}`)),

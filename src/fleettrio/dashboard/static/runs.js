@@ -149,14 +149,13 @@ function diff({ n, commit }) {
 const attempt = (one) =>
   h("div", {}, time(one.started_at), " ", name(one.agent), ": ", name(one.outcome || "working"), one.is_settlement ? " (settlement)" : !one.is_counted && " (not counted)", h("div", { class: "hint" }, name(one.detail)));
 
-/** Answer N is that to follow-up N, or for 0 to the task. An older host has only the last answer. */
-function exchange({ task, follow_ups: followUps, answers }) {
-  const known = answers.some(Boolean) ? answers : [...followUps.map(() => ""), task.answer];
+/** Answer N is that to follow-up N, or for 0 to the task. */
+function exchange({ follow_ups: followUps, answers }) {
   const ofFollowUp = (text, index) => [
     card(`follow-up-${index + 1}`, `Follow-up ${index + 1}`, verbatim(text)),
-    card(`answer-${index + 1}`, `Answer to follow-up ${index + 1}`, verbatim(known[index + 1])),
+    card(`answer-${index + 1}`, `Answer to follow-up ${index + 1}`, verbatim(answers[index + 1])),
   ];
-  return [card("answer", "Answer", verbatim(known[0])), followUps.map(ofFollowUp)];
+  return [card("answer", "Answer", verbatim(answers[0])), followUps.map(ofFollowUp)];
 }
 
 const taskDetails = ({ task, text, follow_ups, answers, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges }) => [
@@ -174,7 +173,7 @@ const taskDetails = ({ task, text, follow_ups, answers, history, output, files, 
   }), changeButtons(task)),
   card("caveat", "Not done, according to the answer", verbatim(task.caveat)),
   card("text", "Task", verbatim(text)),
-  exchange({ task, follow_ups, answers }),
+  exchange({ follow_ups, answers }),
   card("conflicts", "Files that conflict", verbatim(task.conflicts.join("\n"))),
   card("settlement", "Answer of the settlement", verbatim(settlement)),
   card("resolved", "Files whose conflicts the agent resolved", verbatim(task.resolved.join("\n"))),

@@ -57,7 +57,7 @@ def _other_format(run: Run, request: RunRequest, *, is_flat: bool) -> RunError:
     elif request.format:
         remedy = "give the file its earlier form"
     else:
-        remedy = "omit --as-list" if request.source else "update fleettrio on this machine"
+        remedy = "omit --as-list"
     stored = "a list of independent tasks" if is_flat else f"a plan ({run.format})"
     text = f"the run {run.name} has read its file as {stored}, and this command reads it differently"
     return RunError(_REASON, text, f"{remedy} to update that run, or {NEW_RUN}")

@@ -25,12 +25,12 @@ __all__ = ("DATABASE", "MIN_FREE_BYTES", "RunStore", "free_bytes", "is_disk_full
 
 DATABASE = "run.db"
 _VERSION = 2
-"""A run has version 1 until a task has predecessors or a settlement, which an earlier runner would ignore."""
+"""A run of version 1 lacks only fields that have defaults, and gets this version with its next task record."""
 _SCHEMA = (
     "CREATE TABLE run (id INTEGER PRIMARY KEY, record BLOB NOT NULL)",
     "CREATE TABLE tasks (n INTEGER PRIMARY KEY, state TEXT NOT NULL, combined TEXT, record BLOB NOT NULL)",
     "CREATE INDEX tasks_by_state ON tasks (state, combined)",
-    "PRAGMA user_version = 1",
+    f"PRAGMA user_version = {_VERSION}",
 )
 _VERDICTS = "CREATE TABLE IF NOT EXISTS verdicts (tree TEXT PRIMARY KEY, outcome TEXT NOT NULL, output TEXT NOT NULL)"
 """A cache, which is not part of the format."""
@@ -138,8 +138,7 @@ class RunStore:
         if task.is_erased:
             task.redact()
         with self.transaction():
-            if task.after or task.earlier:
-                self._query(f"PRAGMA user_version = {_VERSION}")
+            self._query(f"PRAGMA user_version = {_VERSION}")
             self._query(
                 "REPLACE INTO tasks VALUES (?, ?, ?, ?)", task.n, task.state, task.combined, msgspec.json.encode(task)
             )

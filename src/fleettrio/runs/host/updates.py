@@ -19,17 +19,13 @@ from fleettrio.schema.runs import (
     StartedRun,
 )
 
-__all__ = ("NEW_RUN", "extra_options", "nothing_to_do", "update")
+__all__ = ("NEW_RUN", "extra_options", "update")
 
 
 def extra_options(stored: ExtraOptions, request: RunRequest) -> ExtraOptions:
     """Apply the options that were given."""
-    values = msgspec.structs.asdict(stored)
-    if unknown := sorted(request.extra.keys() - values.keys()):
-        text = f"the host's release lacks the option {unknown[0][:100]!r}"
-        raise RunError("unknown-option", text, "omit it, or update fleettrio on the host")
     try:
-        return msgspec.convert(values | request.extra, ExtraOptions)
+        return msgspec.convert(msgspec.structs.asdict(stored) | request.extra, ExtraOptions)
     except msgspec.ValidationError as error:
         raise RunError("usage", f"an option of the run is invalid: {error}", "correct it", USAGE) from None
 
@@ -63,7 +59,7 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         if result.added or result.dropped or result.repeated or may_settle:
             reopen(store, run)
         elif any(not store.task(n).dropped_by for n in result.cancelled):
-            raise nothing_to_do(run.name)
+            raise _nothing_to_do(run.name)
         Repository(store.folder).include(request.files)
     return result
 
@@ -103,7 +99,7 @@ def _check_removal(graph: Graph, task: Task, listed: set[str]) -> None:
             raise RunError("built-on", problem, hint)
 
 
-def nothing_to_do(name: str) -> RunError:
+def _nothing_to_do(name: str) -> RunError:
     """Return the error for an update that would seem to start tasks which stay cancelled."""
     hint = f"add --rerun-failed to repeat its cancelled and failed tasks, tick them, or {NEW_RUN}"
     return RunError("cancelled", f"the run {name} was stopped, or has cancelled tasks; nothing was started", hint)

@@ -18,7 +18,7 @@ _MAX_BYTES = 2**20
 
 
 def origin_of(run: RunSummary, task: RunTask) -> str:
-    """Return the commit from which a task's changes are measured. A host of 0.5.0 names none."""
+    """Return the commit from which a task's changes are measured."""
     return task.origin if task.origin and is_object_id(task.origin) else run.base
 
 

@@ -37,8 +37,7 @@ class KnownRun(msgspec.Struct):
     host: str
     base: str
     source: str = ""
-    folder: str = ""
-    """The last two are as in `RunRequest`, unless 0.5.0 wrote the record."""
+    """As in `RunRequest`, unless 0.5.0 wrote the record."""
 
 
 def known_runs(repo: ScratchRepository) -> list[KnownRun]:
@@ -81,10 +80,9 @@ def find_run(
         try:
             runs += _list(call, each, project)
         except CallFailed as error:
-            if error.reason in ("not-a-person", "no-such-method") or (host and not is_transient(error)):
+            if error.reason == "not-a-person" or (host and not is_transient(error)):
                 raise
-            if error.reason != "unknown-kind":  # an earlier release has no runs
-                unreached[each] = error
+            unreached[each] = error
     for each, problem in unreached.items():
         if is_transient(problem) and not recorded and not any(name in ("", run.name) for run in runs):
             runs += _list(lambda method, params: persist(call, method, params), each, project)

@@ -13,7 +13,7 @@ from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.runs.git.rules import ATTRIBUTES_SEPARATOR, is_accepted
 from fleettrio.schema.runs import GitRules
 
-__all__ = ("branches_to_send", "changes_commits", "rules_of")
+__all__ = ("branches_to_send", "rules_of")
 
 _REMOTES = "refs/remotes/"
 _MAX_SETTING = 256
@@ -50,13 +50,6 @@ def rules_of(repo: ScratchRepository, refs: dict[str, str], commands: str = "") 
             if is_accepted(key, value) and max(len(key), len(value)) <= _MAX_SETTING
         },
     )
-
-
-def changes_commits(rules: GitRules) -> bool:
-    """Return whether a commit could differ without these rules."""
-    patterns = b"\n".join((rules.ignore, *rules.attributes.split(ATTRIBUTES_SEPARATOR)))
-    converts = rules.settings.get("core.autocrlf", "").lower() in ("true", "yes", "on", "1", "input")
-    return converts or bool(re.search(rb"(?m)^[^#\s]", patterns))
 
 
 def _url(repo: ScratchRepository, remote: str) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
@@ -16,7 +16,7 @@ from fleettrio.attachments.omissions import describe, name_list
 from fleettrio.attachments.projects.branches import resolve
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.attachments.snapshot import Snapshot, omissions_of
-from fleettrio.runs.laptop.git_rules import changes_commits, rules_of
+from fleettrio.runs.laptop.git_rules import rules_of
 from fleettrio.runs.laptop.included_files import INCLUDE, include_lists, select
 from fleettrio.runs.laptop.plan_file import is_in_head
 from fleettrio.schema.runs import MAX_REQUEST_BYTES, RunRequest
@@ -24,12 +24,12 @@ from fleettrio.schema.runs import MAX_REQUEST_BYTES, RunRequest
 __all__ = ("check_size", "notes", "with_local_state")
 
 
-def with_local_state(repo: ScratchRepository, request: RunRequest, features: Collection[str]) -> RunRequest:
-    """Add the included files to a request, and the caller's rules if the host has that feature."""
+def with_local_state(repo: ScratchRepository, request: RunRequest) -> RunRequest:
+    """Add the included files and the caller's rules to a request."""
     if problem := version_problem(repo.query("--version")):
         raise FileError(problem, reason="old-git", hint="update git on this machine")
     commands = f"{request.options.setup}\n{request.options.check}"
-    rules = rules_of(repo, request.refs, commands) if "rules" in features else None
+    rules = rules_of(repo, request.refs, commands)
     return msgspec.structs.replace(request, files=_included_files(repo, request.folder), rules=rules)
 
 
@@ -69,8 +69,6 @@ def notes(repo: ScratchRepository, request: RunRequest, file: Path | None, *, ha
         yield f"each checkout gets these ignored files: {name_list(request.files)}"
     if symlinks := select(repo, request.folder).symlinks:
         yield f"warning: {INCLUDE} does not follow symlinks, so these stay behind: {name_list(symlinks)}"
-    if request.rules is None and changes_commits(rules_of(repo, {})):
-        yield "warning: the host's fleettrio is too old to apply your own ignore rules, attributes and line endings"
     if repo.query("config", "--bool", "commit.gpgsign", empty_on=(1,)) == "true":
         yield "you sign your commits, but those of the run are unsigned"
     everything = repo.diff("diff-tree", "-r", repo.git("mktree"), repo.head)

@@ -15,12 +15,11 @@ from fleettrio.attachments.projects.pieces import persist
 from fleettrio.attachments.projects.sending import folder_in, limit_of, offer_project, upload
 from fleettrio.attachments.scope import project_scope
 from fleettrio.attachments.scratch_repository import ScratchRepository
-from fleettrio.errors import FAILED
 from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
 from fleettrio.runs.laptop.git_rules import branches_to_send
 from fleettrio.runs.laptop.project import check_size, notes, with_local_state
 from fleettrio.runs.laptop.source import source_of
-from fleettrio.runs.laptop.updating import check_ownership, earlier_profiles, merged_before, namesakes
+from fleettrio.runs.laptop.updating import earlier_profiles, merged_before, namesakes
 from fleettrio.runs.reading.task_file import TaskFile
 from fleettrio.schema.projects import ImportProject
 from fleettrio.schema.runs import (
@@ -33,9 +32,6 @@ from fleettrio.schema.runs import (
 )
 
 __all__ = ("RunPlan", "send_run", "start_run")
-
-_IMPLIED: tuple[object, ...] = (("settle", False), ("terminal", True), ("reserve", 0), ("allow", []))
-"""The values that match the behaviour of a host without the option."""
 
 
 class RunPlan(msgspec.Struct, kw_only=True):
@@ -72,13 +68,12 @@ def send_run(
     profiles = plan.profiles or ([] if plan.new else earlier_profiles(call, repo, plan.host, plan.name, source))
     prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(plan.host, profiles))
     host = prepared.host
-    extra = _extra_for(plan, prepared)
-    _check_order(plan, prepared)
     _check_host(repo, plan, host)
     branch = branches_to_send(repo)
     tips = [*dict.fromkeys((repo.head, *branch.values()))]
     offer, offered = offer_project(call, repo, host, prepared.profiles[0].name if plan.cwd else "", plan.cwd, tips)
     tags, annotated = tags_of(repo)
+    names = () if plan.new else {plan.name, plan.list_name or plan.name}
     request = RunRequest(
         name=plan.name,
         project=offer.project,
@@ -87,7 +82,7 @@ def send_run(
         tasks=plan.tasks.tasks,
         options=plan.options,
         omitted=plan.omitted,
-        profiles=plan.profiles if "source" in prepared.features else profiles,
+        profiles=plan.profiles,
         ticked=plan.tasks.ticked,
         cwd=plan.cwd,
         folder=folder_in(repo, repo.head, plan.directory),
@@ -98,20 +93,15 @@ def send_run(
         taken=_taken(repo, plan.name),
         new=plan.new,
         rerun_failed=plan.rerun_failed,
-        extra=extra,
+        extra=plan.extra,
+        source=source,
+        format="" if plan.as_list else plan.tasks.format,
+        in_order=plan.in_order,
+        list_name=plan.list_name,
+        list_keys=plan.list_keys,
+        merged=[commit for name in names for commit in merged_before(call, repo, host, name, source)],
     )
-    if "plans" in prepared.features:
-        request.format = "" if plan.as_list else plan.tasks.format
-        request.in_order = plan.in_order
-        request.list_name = plan.list_name
-        request.list_keys = plan.list_keys
-        names = () if plan.new else {plan.name, plan.list_name or plan.name}
-        request.merged = [commit for name in names for commit in merged_before(call, repo, host, name, source)]
-    if "source" in prepared.features:
-        request.source = source
-    else:
-        check_ownership(call, repo, host, request, source)
-    request = with_local_state(repo, request, prepared.features)
+    request = with_local_state(repo, request)
     encoded = repo.folder / "request"
     check_size(encoded.write_bytes(msgspec.msgpack.encode(request)))
     pack = repo.folder / "pack"
@@ -132,29 +122,8 @@ def send_run(
 def start_run(call: Call, repo: ScratchRepository, plan: RunPlan, prepared: PreparedRun) -> StartedRun:
     """Start or update the run, and record it as this repository's newest."""
     started: StartedRun = persist(call, "run.start", RunTransfer(prepared.host, prepared.transfer))
-    folder = folder_in(repo, repo.head, plan.directory)
-    remember(repo, KnownRun(started.id, started.name, prepared.host, repo.head, source_of(repo, plan.file), folder))
+    remember(repo, KnownRun(started.id, started.name, prepared.host, repo.head, source_of(repo, plan.file)))
     return started
-
-
-def _extra_for(plan: RunPlan, prepared: PreparedRun) -> dict[str, object]:
-    """Return the options that the host knows, and refuse any other that would make a difference."""
-    for name, value in plan.extra.items():
-        if name not in prepared.features and (name, value) not in _IMPLIED:
-            option = "--" + "no-" * (value is False) + name.replace("_", "-").replace("models", "model")
-            text = f"the release on {prepared.host} cannot honour {option}"
-            hint = f"omit it, or update fleettrio on {prepared.host}"
-            raise FileError(text, reason="unknown-option", hint=hint, exit_code=FAILED)
-    return {name: value for name, value in plan.extra.items() if name in prepared.features}
-
-
-def _check_order(plan: RunPlan, prepared: PreparedRun) -> None:
-    is_flat = plan.tasks.format == "list" and not any(task.after for task in plan.tasks.tasks)
-    if not is_flat and "plans" not in prepared.features:
-        text = f"the release on {prepared.host} cannot run a plan, or tasks in order"
-        flat = "omit --in-order" if plan.in_order else "add --as-list"
-        hint = f"update fleettrio on {prepared.host}, or {flat} to run each item independently"
-        raise FileError(text, reason="unknown-option", hint=hint, exit_code=FAILED)
 
 
 def _check_host(repo: ScratchRepository, plan: RunPlan, host: str) -> None:

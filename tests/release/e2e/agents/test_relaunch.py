@@ -1,11 +1,9 @@
 """`fleettrio relaunch` with fake harnesses. A reboot is simulated by ending the daemon and every agent."""
 
-import contextlib
 import json
 import os
 import shutil
 import signal
-import sqlite3
 import stat
 
 import pytest
@@ -17,7 +15,6 @@ from fleettrio.errors import FAILED, NO_DAEMON, USAGE
 from fleettrio.identity.private_files import write_private
 from fleettrio.testing.settling import statuses
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import SCHEMAS, installed
 from tests.integration.launch.conftest import git
 from tests.support.e2e.calls import attach, call, inbox, send, wait_injected, wait_state
 from tests.support.e2e.user_terminal import Workstation
@@ -406,17 +403,6 @@ def test_agents_of_release_0_3_return_with_a_warning_unless_options_were_lost(st
     a, b, coder = station.host.cli("relaunch", "--json", env=env).json()["agents"]
     assert [a["outcome"], b["differences"], coder["outcome"]] == ["resumed", ["--agents"], "resumed"]
     assert all("ANTHROPIC_BASE_URL" in one["detail"] for one in (a, coder))
-
-
-def test_release_0_3_relaunches_from_the_current_records(station):
-    saved = {"ANTHROPIC_BASE_URL": "http://127.0.0.1:1"}
-    lose_power(station, start(station, "a", env=saved | {"ANTHROPIC_API_KEY": "key"}), spawn(station))
-    station.host.env["PYTHONPATH"] = str(installed("0.3"))
-    with contextlib.closing(sqlite3.connect(station.host.paths.store)) as store:
-        store.execute(f"PRAGMA user_version = {SCHEMAS['0.3']}")  # stands for the copy that a downgrade restores
-    station.host.up()
-    assert relaunch(station) == (0, {"a": "resumed", "coder": "resumed"})
-    assert saved.items() <= environment_of(station.wait_agent("a").pid).items()
 
 
 @pytest.mark.needs_root

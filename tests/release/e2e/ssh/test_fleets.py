@@ -1,13 +1,9 @@
 """Which machines `connect` admits to which fleet, and with which grants."""
 
-import shlex
 import signal
 
 import pytest
 
-from fleettrio import __version__
-from fleettrio.testing.hosts import COMMAND
-from tests.compat.releases import installed
 from tests.support.ssh.agents import answer, attach_worker, daemon_pid, give_profile, sees
 from tests.support.ssh.network import STATE, add_machine, allow_login, network
 
@@ -16,7 +12,7 @@ MESSAGING = ["ask", "broadcast", "reply", "send"]
 
 @pytest.fixture(scope="module")
 def net():
-    with network("desk", "box", "second", "stranger", "rebuilt", "twin", "member", "old2", "old3") as found:
+    with network("desk", "box", "second", "stranger", "rebuilt", "twin", "member") as found:
         yield found
 
 
@@ -149,26 +145,6 @@ def test_member_that_joined_over_the_network_moves_to_the_link(net, desk, advert
         keys,
     )
     assert ":5671" not in member.sh("ss -tn").text
-
-
-@pytest.mark.parametrize(("name", "release"), [("old2", "0.2"), ("old3", "0.3")])  # 0.1 has no invitations
-def test_older_member_reaches_a_host_behind_a_link_but_cannot_have_a_link(net, desk, advertised, name, release):
-    old = add_machine(net, name, installed=False)
-    program = f'#!/bin/sh\nPYTHONPATH={installed(release)} exec {shlex.join(COMMAND)} "$@"\n'
-    old.write(".fleettrio/bin/fleettrio", program, 0o700)
-    assert __version__ not in old.ok("--version").text
-    old.ok("join", given=desk.ok("invite", name).out)
-    allow_login(desk, old)
-    sees(old, "worker@box")
-
-    desk.ok("disconnect", "box")
-    waiting = old.popen(old.command("send", "worker@box", "task-1", "--wait", "--timeout", "5m"))
-    reason = refusal(desk, name)
-    desk.ok("connect", "build-server.lan")
-
-    output, _ = waiting.communicate(timeout=120)
-    assert (waiting.returncode, b"task-1 on box" in output) == (0, True)
-    assert (reason, desk.cli("ping", name).code) == ("too-old", 0)
 
 
 def test_agent_can_neither_connect_nor_act_as_the_far_end(desk, box):

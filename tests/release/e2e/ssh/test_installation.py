@@ -13,9 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.bench import releases
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import installed
+from tests.compat.releases import BUILD_FILES, OUTDATED, installed
 from tests.e2e.network import IS_ROOT, UID, USER
 from tests.support.mirror import mirror_variables
 from tests.support.processes import signal_each
@@ -38,7 +37,7 @@ SCRIPT = b"import fleettrio; print(fleettrio.connect.__name__, fleettrio.__file_
 
 @pytest.fixture(scope="module")
 def net():
-    with network("laptop", "box", "jump", "third", "dated") as found:
+    with network("laptop", "box", "jump", "third", "ancient", "dated") as found:
         yield found
 
 
@@ -92,7 +91,7 @@ def add_clone(machine):
         return None if member.name.endswith(("__pycache__", ".egg-info", ".so", "_fast.c")) else member
 
     with tarfile.open(fileobj=(data := io.BytesIO()), mode="w") as tar:
-        for each in ("src", *releases.BUILD_FILES):
+        for each in ("src", *BUILD_FILES):
             tar.add(ROOT / each, f"clone/{each}", filter=tracked)
     machine.sh("tar -xf -", data.getvalue())
 
@@ -189,13 +188,14 @@ def test_installation_by_pipx_repairs_a_member_whose_copy_was_deleted(laptop, bo
     assert "/pipx/venvs/" in laptop.sh(f"{python} -", SCRIPT).text
 
 
-def test_users_own_installation_that_is_too_old_is_left_as_it_is(net, laptop):
-    dated = add_machine(net, "dated", installed=False, shell="/bin/bash")  # noqa: S604
-    dated.install("fleettrio", f'PYTHONPATH={installed("0.3")} exec {sys.executable} -BP -m fleettrio "$@"')
+@pytest.mark.parametrize(("name", "release"), [("ancient", "0.3"), ("dated", OUTDATED)])
+def test_users_own_installation_that_is_too_old_is_left_as_it_is(net, laptop, name, release):
+    dated = add_machine(net, name, installed=False, shell="/bin/bash")  # noqa: S604
+    dated.install("fleettrio", f'PYTHONPATH={installed(release)} exec {sys.executable} -BP -m fleettrio "$@"')
     dated.write(".bash_profile", "PATH=~/bin:$PATH\n")
     allow_login(laptop, dated)
     before = sorted(dated.home.rglob("*"))
 
-    refused = laptop.cli("connect", "dated", "--json")
+    refused = laptop.cli("connect", name, "--json")
 
     assert (refused.code, refused.json()["reason"], sorted(dated.home.rglob("*"))) == (3, "too-old", before)

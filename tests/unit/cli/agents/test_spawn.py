@@ -31,7 +31,10 @@ def submitted(message: schema.MessageView, gid: str = "gid-w9", brief: str = "")
 
 def test_stop_prints_final_status(cli: Cli, daemon: FakeDaemon) -> None:
     done = control_request("STOP", state="done", sentence="ended at 12:00:00; the process is still running")
-    daemon.answers |= {"stop": submitted(control_request("STOP")), "wait": schema.Waited(True, [done], [], 0)}
+    daemon.answers |= {
+        "stop": submitted(control_request("STOP")),
+        "wait": schema.Waited(True, [done], [], 0, finished=[0]),
+    }
     assert cli("stop", "w9@beta").text == "9f31c2d4  beta: ended at 12:00:00; the process is still running\n"
 
 
@@ -48,7 +51,7 @@ def test_control_request_timeout_does_not_suggest_inbox(cli: Cli, daemon: FakeDa
     daemon.answers |= {
         "spawn": submitted(waiting),
         "stop": submitted(waiting),
-        "wait": lambda _params: schema.Waited(False, [waiting], [], 0),
+        "wait": lambda _params: schema.Waited(False, [waiting], [], 0, finished=[]),
     }
     result = cli(kind.lower(), "coder@beta", "--timeout", "0.2")
     assert result.code == 6
@@ -89,6 +92,9 @@ def test_failed_send_is_printed_once(cli: Cli, daemon: FakeDaemon) -> None:
 
 def test_broadcast_to_empty_group_is_printed_once(cli: Cli, daemon: FakeDaemon) -> None:
     head = view(MSG, kind="BROADCAST", recipient="group none", sentence="nobody", is_head=True, to="g", exit_code=0)
-    daemon.answers |= {"broadcast": schema.SendResult("", [head]), "wait": schema.Waited(True, [head], [], 0)}
+    daemon.answers |= {
+        "broadcast": schema.SendResult("", [head]),
+        "wait": schema.Waited(True, [head], [], 0, finished=[0]),
+    }
     result = cli("broadcast", "--group", "none", "text", "--wait")
     assert (result.code, result.err.count("nobody")) == (0, 1)

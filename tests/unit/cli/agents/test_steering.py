@@ -155,11 +155,11 @@ def test_a_terminal_confirms_a_cut_request_only_with_the_option(cli, daemon, ter
     assert daemon.params_of("approve")[1:] == [Decide(AGENT, "r7", incomplete=True)] * len(options)
 
 
-def test_peek_on_a_terminal_also_works_with_a_daemon_that_does_not_know_displayed(cli, daemon, terminal):
-    daemon.answers["peek"] = [CallError(2, "bad-request", "unknown field", ""), peeked()]
+def test_peek_on_a_terminal_says_that_it_is_displayed(cli, daemon, terminal):
+    daemon.answers["peek"] = peeked()
     with running(cli, "peek", "worker", stdout=terminal[1]) as process:
         assert process.wait(60) == 0
-    assert daemon.params_of("peek") == [Peek("worker", displayed=True), Peek("worker")]
+    assert daemon.params_of("peek") == [Peek("worker", displayed=True)]
 
 
 @pytest.mark.parametrize("args", [("peek",), ("peek", "-f"), ("interrupt",), ("deny",), ("cancel", "--interrupt")])

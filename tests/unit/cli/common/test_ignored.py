@@ -77,7 +77,7 @@ def answering(daemon, monkeypatch):
     )
     daemon.answers |= {
         "send_many": schema.SentMany([schema.Sent()]),
-        "ask": schema.Waited(False, [view()], [], 0),
+        "ask": schema.Waited(False, [view()], [], 0, finished=[]),
         "wait": answered(),
         "upload": Uploaded("handle"),
         "confirm": schema.Done(),

@@ -17,7 +17,7 @@ QUESTION = "0190a000-0000-7000-8000-0000bbbb2222"
 
 
 def asked() -> schema.Waited:
-    return schema.Waited(False, [view(kind="ASK", exit_code=0)], [], 0)
+    return schema.Waited(False, [view(kind="ASK", exit_code=0)], [], 0, finished=[])
 
 
 def test_ask_prints_only_the_answer_to_stdout(cli: Cli, daemon: FakeDaemon) -> None:
@@ -31,7 +31,7 @@ def test_ask_prints_only_the_answer_to_stdout(cli: Cli, daemon: FakeDaemon) -> N
 @pytest.mark.parametrize(("reason", "state", "code"), [("no-waiter", "failed", 3), ("", "expired", 4)])
 def test_unanswered_question_reports_reason(cli: Cli, daemon: FakeDaemon, reason: str, state: str, code: int) -> None:
     final = view(kind="ASK", state=state, reason=reason, exit_code=code, sentence="failed: lead is not listening")
-    daemon.answers |= {"ask": asked(), "wait": schema.Waited(True, [final], [], 0)}
+    daemon.answers |= {"ask": asked(), "wait": schema.Waited(True, [final], [], 0, finished=[0])}
     result = cli("ask", "lead@alpha", "anybody?")
     assert result.code == code
     assert final.sentence in result.err
@@ -50,7 +50,7 @@ def test_interrupted_ask_reports_withdrawal(cli: Cli, daemon: FakeDaemon, signum
 
 
 def test_ask_no_wait_returns_immediately(cli: Cli, daemon: FakeDaemon) -> None:
-    daemon.answers["ask"] = schema.Waited(True, [view(kind="ASK", exit_code=0)], [], 0)
+    daemon.answers["ask"] = schema.Waited(True, [view(kind="ASK", exit_code=0)], [], 0, finished=[0])
     result = cli("ask", "lead@alpha", "when you can", "--no-wait")
     assert result.code == 0
     assert daemon.params_of("ask")[0].wait is False
@@ -61,7 +61,7 @@ def test_question_during_wait_is_printed_to_stderr(cli: Cli, daemon: FakeDaemon)
     question = message(
         b"which port?\n\x1b]0;owned\x07", QUESTION, kind="ASK", re=None, sender=HOSTILE, expires_at=2_100_000_600_000
     )
-    shown = schema.Waited(False, [view()], [], 7, [question])
+    shown = schema.Waited(False, [view()], [], 7, [question], finished=[])
     daemon.answers |= {"send": sent(), "wait": [shown, answered(b"done")], "confirm": schema.Done()}
     result = cli("send", "worker@beta", "do it", "--wait")
     assert (result.code, result.out) == (0, b"done")
@@ -75,7 +75,7 @@ def test_answer_waits_for_receipt(cli: Cli, daemon: FakeDaemon) -> None:
     delivered = view(kind="ANSWER", state="drained", exit_code=0, sentence="worker@beta has the answer")
     daemon.answers |= {
         "answer": sent(view(kind="ANSWER", exit_code=0)),
-        "wait": schema.Waited(True, [delivered], [], 0),
+        "wait": schema.Waited(True, [delivered], [], 0, finished=[0]),
     }
     result = cli("answer", "bbbb2222", "4711")
     assert result.code == 0
@@ -88,7 +88,7 @@ def test_late_answer_exits_3(cli: Cli, daemon: FakeDaemon) -> None:
     late = view(kind="ANSWER", state="failed", reason="too-late", exit_code=3, sentence="failed: no longer waiting")
     daemon.answers |= {
         "answer": sent(view(kind="ANSWER", exit_code=0)),
-        "wait": schema.Waited(True, [late], [], 0),
+        "wait": schema.Waited(True, [late], [], 0, finished=[0]),
     }
     result = cli("answer", "bbbb2222", "4711")
     assert result.code == 3
@@ -121,7 +121,7 @@ def test_wait_fails_when_turn_ends_without_reply(cli: Cli, daemon: FakeDaemon) -
     ended = view(
         state="ended", reason="no answer", exit_code=3, sentence="worker@beta ended its turn without answering"
     )
-    daemon.answers |= {"send": sent(), "wait": schema.Waited(True, [ended], [], 0)}
+    daemon.answers |= {"send": sent(), "wait": schema.Waited(True, [ended], [], 0, finished=[0])}
     result = cli("send", "worker@beta", "do it", "--wait")
     assert result.code == 3
     assert ended.sentence in result.err

@@ -93,15 +93,6 @@ def test_a_line_with_attachments_is_refused(cli, daemon, key):
     assert "--attach" in result.text
 
 
-@pytest.mark.parametrize("arguments", ["send w x --attach build.log", "reply abcd x --attach build.log", "files abcd"])
-def test_an_older_daemon_must_be_restarted(cli, daemon, arguments):
-    daemon.answers["upload"] = daemon.answers["files"] = CallError(USAGE, "no-such-method", "unknown", "")
-    result = cli(*arguments.split())
-    assert result.code == FAILED
-    assert "fleettrio restart" in result.err
-    assert methods(daemon) <= {"upload", "files"}
-
-
 @pytest.mark.parametrize(("source", "body"), [("terminal", b""), ("idle", b""), ("null", b""), ("piped", b"text")])
 def test_the_body_is_optional(cli, daemon, source, body):
     ours, theirs = pty.openpty() if source == "terminal" else os.pipe()[::-1]

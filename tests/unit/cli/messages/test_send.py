@@ -219,7 +219,7 @@ def test_agent_receives_each_reply_in_its_own_frame(cli: Cli, daemon: FakeDaemon
 
 def test_waiting_agent_receives_framed_question(cli: Cli, daemon: FakeDaemon) -> None:
     question = message(b"raw\x1b[2J", kind="ASK", re=None, framed=FRAMED, expires_at=2_100_000_600_000)
-    asked = schema.Waited(False, [view()], [], 4, [question])
+    asked = schema.Waited(False, [view()], [], 4, [question], finished=[])
     daemon.answers |= {"send": sent(), "wait": [asked, answered(b"done")], "confirm": schema.Done()}
     result = cli("send", "a", "text", "--wait")
     assert FRAMED in result.err
@@ -305,7 +305,7 @@ def test_daemon_exit_during_wait_prints_follow_up_commands(cli: Cli, daemon: Fak
 
 def test_a_failure_ends_the_wait_with_its_exit_code(cli: Cli, daemon: FakeDaemon) -> None:
     failed = view(state="expired", sentence="it expired before delivery", exit_code=4)
-    daemon.answers |= {"send": sent(), "wait": schema.Waited(True, [failed], [], 0)}
+    daemon.answers |= {"send": sent(), "wait": schema.Waited(True, [failed], [], 0, finished=[0])}
     result = cli("send", "a", "text", "--wait")
     assert result.code == 4
     assert "error: 9f31c2d4 to worker@beta: it expired" in result.err
@@ -315,7 +315,10 @@ def test_a_state_that_may_still_change_does_not_end_the_wait(cli: Cli, daemon: F
     unconfirmed = view(state="unconfirmed", sentence="injected, but no turn was seen to start", exit_code=5)
     daemon.answers |= {
         "send": sent(),
-        "wait": [schema.Waited(False, [unconfirmed], [], 0), schema.Waited(True, [unconfirmed], [message()], 1)],
+        "wait": [
+            schema.Waited(False, [unconfirmed], [], 0, finished=[]),
+            schema.Waited(True, [unconfirmed], [message()], 1, finished=[0]),
+        ],
         "confirm": schema.Done(),
     }
     result = cli("send", "a", "text", "--wait")
@@ -324,7 +327,7 @@ def test_a_state_that_may_still_change_does_not_end_the_wait(cli: Cli, daemon: F
 
 def test_an_unknown_outcome_is_exit_5_once_the_daemon_ends_the_wait(cli: Cli, daemon: FakeDaemon) -> None:
     unknown = view(state="unknown", sentence="no response from beta since 14:02", exit_code=5)
-    daemon.answers |= {"send": sent(), "wait": schema.Waited(True, [unknown], [], 0)}
+    daemon.answers |= {"send": sent(), "wait": schema.Waited(True, [unknown], [], 0, finished=[0])}
     result = cli("send", "a", "text", "--wait")
     assert result.code == 5
     assert unknown.sentence in result.err
@@ -332,7 +335,7 @@ def test_an_unknown_outcome_is_exit_5_once_the_daemon_ends_the_wait(cli: Cli, da
 
 def test_wait_delivered_ends_with_the_receipt(cli: Cli, daemon: FakeDaemon) -> None:
     injected = view(state="injected", sentence="delivered to worker@beta", exit_code=0)
-    daemon.answers |= {"send": sent(), "wait": [not_yet(), schema.Waited(True, [injected], [], 0)]}
+    daemon.answers |= {"send": sent(), "wait": [not_yet(), schema.Waited(True, [injected], [], 0, finished=[0])]}
     result = cli("send", "a", "text", "--wait=delivered")
     assert result.code == 0
     assert result.text == "9f31c2d4  worker@beta  delivered\n"
@@ -340,12 +343,14 @@ def test_wait_delivered_ends_with_the_receipt(cli: Cli, daemon: FakeDaemon) -> N
 
 
 def test_multiple_replies_are_labelled_with_sender(cli: Cli, daemon: FakeDaemon) -> None:
-    other = MSG[:-1] + "5"
+    other, reply = MSG[:-1] + "5", MSG[:-8] + "aaaa2222"
+    first = view(state="answered", exit_code=0, answered_by=message().msg_id)
+    second = view(msg_id=other, state="answered", exit_code=0, answered_by=reply)
     daemon.answers |= {
         "send": sent(view(), view(msg_id=other, recipient="b@beta")),
         "wait": [
-            schema.Waited(False, [view(msg_id=other)], [message(b"one")], 1),
-            schema.Waited(True, [], [message(b"two", MSG[:-8] + "aaaa2222", re=other)], 2),
+            schema.Waited(False, [first, view(msg_id=other)], [message(b"one")], 1, finished=[0]),
+            schema.Waited(True, [second], [message(b"two", reply, re=other)], 2, finished=[0]),
         ],
         "confirm": schema.Done(),
     }
@@ -373,7 +378,7 @@ def test_reply_delivered_elsewhere_is_printed_or_is_a_failure(cli, daemon, store
 
 def test_wait_can_finish_without_a_reply(cli: Cli, daemon: FakeDaemon) -> None:
     ended = view(state="ended", sentence="its turn ended without an answer", exit_code=0)
-    daemon.answers |= {"send": sent(), "wait": schema.Waited(True, [ended], [], 0)}
+    daemon.answers |= {"send": sent(), "wait": schema.Waited(True, [ended], [], 0, finished=[0])}
     assert cli("send", "a", "text", "--wait").code == 0
 
 
@@ -435,7 +440,7 @@ def test_token_from_environment_is_sent_in_hello(cli: Cli, daemon: FakeDaemon, m
 
 def test_wait_prints_each_new_reason_for_queueing_once(cli, daemon):
     reasons = ["draft, 2 s", "draft, 4 s", "dialog, 0 s", "draft, 3 min"]
-    waits = [schema.Waited(False, [view(state="waiting", sentence=reason)], [], 0) for reason in reasons]
+    waits = [schema.Waited(False, [view(state="waiting", sentence=reason)], [], 0, finished=[]) for reason in reasons]
     daemon.answers |= {"send": sent(), "wait": [*waits, answered(b"done")], "confirm": schema.Done()}
     result = cli("send", "a", "text", "--wait")
     assert [word for word in result.err.replace(",", "").split() if word in ("draft", "dialog")] == [

@@ -12,7 +12,10 @@ from tests.support.run_views import task, view
 
 def report(*tasks, warnings=(), **fields):
     fields = {"text": "Do it.", "follow_ups": [], "history": [], "output": "", "files": ["a.py"]} | fields
-    return as_markdown(view(*tasks, warnings=[*warnings]), [TaskDetail(task=each, **fields) for each in tasks])
+    return as_markdown(
+        view(*tasks, warnings=[*warnings]),
+        [TaskDetail(task=each, **({"answers": [each.answer or ""]} | fields)) for each in tasks],
+    )
 
 
 def test_the_report_has_each_answer_note_and_file(snapshot):

@@ -117,8 +117,8 @@ def test_a_task_shows_every_answer_and_all_output_only_of_a_failure(capsys):
         "line7",
         "line8",
     ]
-    from_older_host = printed_task(capsys, run, 2, **fields)
-    assert re.findall(r"│ (second|third|line0)", from_older_host) == ["second", "third", "line0"]
+    failed = printed_task(capsys, run, 2, answers=["", "third"], **fields)
+    assert re.findall(r"│ (second|third|line0)", failed) == ["second", "third", "line0"]
 
 
 def test_a_task_shows_its_relations_and_its_settlement(capsys, snapshot):

@@ -35,9 +35,7 @@ def test_only_a_dropped_task_with_changes_of_its_own_can_be_in_the_callers_branc
 @pytest.mark.parametrize(
     ("option", "detail", "named"),
     [
-        (["--drop"], "", ["1"]),
         (["--drop"], "task 1 is dropped, and so is task 2\x1b[2J", ["1", "2"]),
-        (["--again", "More."], "", ["1"]),
         (["--again", "More."], "task 3 was added\x1b[2J", ["3"]),
     ],
 )

@@ -2,7 +2,6 @@
 
 import shutil
 
-import msgspec
 import pytest
 
 from fleettrio.config.settings import FilesSection
@@ -18,18 +17,6 @@ DATA = some_bytes(CHUNK_BYTES + 1)
 @pytest.fixture
 def world(tmp_path):
     return FileWorld(tmp_path)
-
-
-def test_a_pool_task_skips_a_member_whose_host_cannot_receive_its_files(world):
-    alpha, beta, _ = world.hosts
-    first, second = (alpha.send("lead@beta", any=True, files=alpha.attach(DATA), wants_reply=False) for _ in range(2))
-    world.settle()
-    roster = alpha.gateway.roster
-    roster.put_peer(msgspec.structs.replace(roster.peers["beta"], kinds=("SEND",)))
-    assert beta.drain("lead") == [first]
-    world.settle()
-    assert alpha.sent_state(first) == "drained"
-    assert alpha.gateway.outbox.tasks[second].is_unassigned
 
 
 def test_a_message_cannot_be_answered_before_its_files_have_arrived(world):

@@ -292,23 +292,17 @@ def test_a_write_error_holds_the_message_until_it_clears(world, monkeypatch):
     assert beta.drain("lead") == [msg_id]
 
 
-def test_a_requested_chunk_without_a_route_fails_the_message(world):
+def test_a_chunk_without_a_route_is_requested_again(world):
     alpha, beta, _ = world.hosts
     owner = beta.owner
     beta.owner = lambda envelope: None if envelope.kind == Kind.CHUNK else owner(envelope)
     msg_id = send(world, SMALL)
     assert beta.state(msg_id, "lead") == "waiting"
     world.pass_time(3)
-    assert alpha.sent_state(msg_id) == "failed(files-unroutable)"
-
-
-def test_a_host_without_attachments_is_sent_none(world):
-    alpha, _, _ = world.hosts
-    roster = alpha.gateway.roster
-    roster.put_peer(msgspec.structs.replace(roster.peers["beta"], kinds=("SEND", "REPLY")))
-    for fields in ({}, {"any": True}):
-        alpha.send("lead@beta", files=alpha.attach(b"x"), **fields)
-        assert [action.reason for action in alpha.last if isinstance(action, do.Fail)] == ["files-unsupported"]
+    assert not alpha.sent_state(msg_id).startswith("failed")
+    beta.owner = owner
+    world.pass_time(30)
+    assert beta.drain("lead") == [msg_id]
 
 
 def test_a_store_failure_does_not_stall_a_transfer(world):

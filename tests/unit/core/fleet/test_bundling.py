@@ -5,7 +5,7 @@ import pytest
 
 from fleettrio.core.fleet import bundling
 from fleettrio.core.model import events as ev
-from tests.support.core.builders import World, pair
+from tests.support.core.builders import pair
 
 WORKER = "worker@beta"
 
@@ -53,13 +53,12 @@ def test_no_member_overtakes_a_message_that_travels_alone(other):
     assert groups(alpha) == [[0, 1, 2, 3], [4], [5, 6, 7, 8]]
 
 
-@pytest.mark.parametrize(("older", "expected"), [("beta", [1] * 4), ("gamma", [1] * 4), ("delta", [4])])
-def test_recipient_and_reporters_must_announce_bundles(older, expected):
-    world = World("alpha", "beta", "gamma", "delta", reporters=["gamma"])
-    world.open()
-    peers = world.hosts[0].gateway.roster.peers
-    peers[older] = msgspec.structs.replace(peers[older], kinds=tuple({*peers[older].kinds} - {bundling.BUNDLES}))
-    assert sizes(world.hosts[0]) == expected
+def test_host_below_the_floor_gets_no_bundle():
+    _, alpha, _ = pair()
+    send(alpha, 4)
+    peers = alpha.gateway.roster.peers
+    peers["beta"] = msgspec.structs.replace(peers["beta"], version="0.4.0")
+    assert groups(alpha) == [[0], [1], [2], [3]]
 
 
 def test_offline_host_gets_none():

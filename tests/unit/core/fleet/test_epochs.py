@@ -290,15 +290,3 @@ def test_forgotten_host_reappears_at_its_next_heartbeat() -> None:
 
 
 # --- older versions
-
-
-def test_kind_unsupported_by_the_recipients_host_fails_without_being_sent() -> None:
-    _, alpha, beta = pair()
-    alpha.receive(altered_heartbeat(beta, kinds=("REPLY", "PRESENCE"), version="0.1"))
-    alpha.pop_publishes()
-    alpha.send("worker@beta")
-    (failed,) = [result for result in alpha.results.values() if isinstance(result, do.Fail)]
-    assert failed.reason == "unknown-kind"
-    assert all(value in failed.message for value in ("beta", "0.1", "SEND"))
-    assert "beta" in failed.hint
-    assert alpha.out == []

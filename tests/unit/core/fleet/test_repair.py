@@ -41,8 +41,8 @@ def test_a_peer_that_catches_up_gets_nothing():
     assert repairs.due(at(100)) == []
 
 
-def test_the_publisher_sends_at_once_but_not_to_offline_or_released_hosts():
-    peers = peer("late", 1), peer("left", 1, has_left=True), peer("released", 1, kinds=(Kind.SEND,))
+def test_the_publisher_sends_at_once_but_not_to_offline_hosts():
+    peers = peer("late", 1), peer("left", 1, has_left=True)
     assert schedule("a", *peers)[0].due(at(0), at_once=True) == ["late"]
 
 

@@ -1,6 +1,5 @@
 """Calls and long conversations pass the loop guard, while every endless exchange is still held."""
 
-import msgspec
 import pytest
 
 from fleettrio.core.inbound import repeats
@@ -266,14 +265,6 @@ def test_budget_set_by_resuming_on_one_host_reaches_the_other(budget):
     assert deliver(world, beta, held, "two")
     assert deliver(world, alpha, beta.send("one@alpha", sender="two"), "one")
     assert 2 + ping_pong(world, alpha, beta)[0] == budget
-
-
-def test_budget_for_a_released_host_is_refused():
-    _, alpha, _ = agent_pair()
-    peers = alpha.gateway.roster.peers
-    peers["beta"] = msgspec.structs.replace(peers["beta"], version="0.1.0")
-    alpha.send("two@beta", budget=100)
-    assert [action.reason for action in alpha.last if hasattr(action, "reason")] == ["unknown-kind"]
 
 
 # --- what a waiting caller sees

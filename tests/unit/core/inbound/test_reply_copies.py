@@ -1,13 +1,10 @@
 """The reply to an open request passes a full inbox, and nothing else does."""
 
-import msgspec
 import pytest
 
-from fleettrio.core.inbound.reply_copies import TAKES_COPIES
 from fleettrio.core.model.requests import ReplyRequested
 from fleettrio.core.model.settings import InboxLimits
-from fleettrio.wire.envelope import Kind
-from tests.support.core.following import pass_time, reader_pair, withhold
+from tests.support.core.following import pass_time, reader_pair
 
 LIMIT = 3
 
@@ -118,15 +115,3 @@ def test_only_the_recipient_of_a_request_can_pass():
     beta.run(ReplyRequested(call=0, sender=beta.gid("worker"), original=request, body=b"me", msg_id=beta.new_id()))
     scene.wait()
     assert scene.stored() == LIMIT
-
-
-def test_earlier_release_gets_no_copy():
-    scene = Scene()
-    scene.fill()
-    roster = scene.beta.gateway.roster
-    kinds = tuple(kind for kind in roster.peers["alpha"].kinds if kind != TAKES_COPIES)
-    roster.put_peer(msgspec.structs.replace(roster.peers["alpha"], kinds=kinds))
-    scene.beta.reply(scene.task, "reader")
-    assert [parsed.envelope.to for parsed in withhold(scene.world, scene.beta, Kind.REPLY)] == [
-        scene.alpha.gid("human")
-    ]

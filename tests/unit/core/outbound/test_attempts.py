@@ -309,7 +309,7 @@ def test_late_reply_is_the_result_if_no_other_comes(second):
     assert task not in pool.alpha.jobs
 
 
-# --- faults and earlier releases
+# --- faults
 
 
 def test_attempts_survive_a_restart():
@@ -333,16 +333,6 @@ def test_attempt_whose_failure_could_not_be_stored_counts_once():
     pool.wait(2)
     run(pool.second)
     assert (len(pool.alpha.results[call].answers), pool.attempts(task)) == (1, [("first@alpha", "error")])
-
-
-def test_member_on_an_earlier_release_gets_no_task_with_attempts():
-    pool = ModelPool("old@beta")
-    pool.downgrade_beta()
-    pool.send(attempts=2)
-    assert pool.alpha.results[max(pool.alpha.results)].reason == "attempts-unsupported"
-    pool.join("new@alpha")
-    tasks = [pool.send(attempts=2), pool.send(attempts=2), pool.send()]
-    assert list(map(pool.holder, tasks)) == ["new", "queued", "old"]
 
 
 def test_attempts_need_a_reply():

@@ -49,14 +49,6 @@ def test_task_returns_to_the_member_that_it_was_recalled_from(host, restarts):
     assert (pool.outcome(task), pool.attempts(task)) == ("answered", [])
 
 
-def test_task_fails_if_only_a_member_on_an_earlier_release_is_left():
-    pool = ModelPool("first@beta", "second@beta")
-    pool.downgrade_beta()
-    task = recalled_from_first(pool)
-    pool.wait(2)
-    assert pool.outcome(task) == "failed(no-member)"
-
-
 @pytest.mark.parametrize("restarts", [False, True])
 def test_replayed_copies_and_recalls_deliver_nothing(restarts):
     pool = ModelPool("first@beta", "second@beta")

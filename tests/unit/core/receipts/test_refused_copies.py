@@ -171,21 +171,18 @@ async def consume(host, copy, *, is_redelivered=False, epoch=1, **headers):
 
 
 @pytest.mark.parametrize(
-    ("version", "arrival", "is_accepted"),
+    ("arrival", "is_accepted"),
     [
-        pytest.param("0.6.0", {}, False, id="duplicate"),
-        pytest.param("0.6.0", {"dead": RETRY_MARK}, True, id="dlq-retry"),
-        pytest.param("0.6.0", {"dead": RETRY_MARK, "is_redelivered": True}, False, id="redelivered-dlq-retry"),
-        pytest.param("0.6.0", {"epoch": BRIDGE_EPOCH}, True, id="bridge"),
-        pytest.param("0.5.0", {}, True, id="earlier-dlq-retry"),
-        pytest.param("0.5.0", {"is_redelivered": True}, False, id="redelivery"),
+        pytest.param({}, False, id="duplicate"),
+        pytest.param({"dead": RETRY_MARK}, True, id="dlq-retry"),
+        pytest.param({"dead": RETRY_MARK, "is_redelivered": True}, False, id="redelivered-dlq-retry"),
+        pytest.param({"epoch": BRIDGE_EPOCH}, True, id="bridge"),
     ],
 )
-async def test_a_refused_copy_is_refused_again_unless_it_may_be_a_retry(version, arrival, is_accepted):
+async def test_a_refused_copy_is_refused_again_unless_it_may_be_a_retry(arrival, is_accepted):
     world, alpha, beta, copy = refused_before_a_crash()
     assert query(world, alpha, beta, copy.envelope.msg_id) == UNKNOWN_HOST
     peers = beta.gateway.roster.peers
-    peers["alpha"] = replace(peers["alpha"], version=version)
     await consume(beta, copy, **arrival)
     assert bool(beta.deliveries) is is_accepted
     assert beta.gateway.refusal_counts == ({} if is_accepted else {"unknown-host": 1})

@@ -1,6 +1,5 @@
 """A fresh task is written only into an empty conversation, and only the fleet's own conversations are discarded."""
 
-import msgspec
 import pytest
 
 from fleettrio.core.model import actions as do
@@ -9,7 +8,6 @@ from fleettrio.core.model.calls import Offered
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.requests import AttachRequested, HookDeliveryRequested
 from fleettrio.core.model.rows import NOT_FRESH, Conversation, InboxState, Renewal, SentState
-from fleettrio.core.outbound.send import TAKES_FRESH
 from fleettrio.core.receipts.hold_reports import NOT_READY
 from fleettrio.core.tasks.conversations import STANDOFF_MS
 from fleettrio.wire.envelope import FRESH, decode_envelope
@@ -222,13 +220,6 @@ def test_a_command_needs_no_new_conversation(hosts, alpha):
 def test_an_agent_that_cannot_start_a_conversation_refuses_at_once(hosts, alpha, changes):
     Worker(hosts[0], hosts[2], conversation=Conversation.UNTRACKED, **changes)
     assert refusal(alpha, "worker@beta") == refusal(hosts[2], "worker") == NOT_FRESH
-
-
-def test_a_host_that_has_not_announced_the_option_is_refused_at_once(alpha, worker):
-    roster = alpha.gateway.roster
-    peer = roster.peers["beta"]
-    roster.put_peer(msgspec.structs.replace(peer, kinds=tuple(set(peer.kinds) - {TAKES_FRESH})))
-    assert refusal(alpha, "worker@beta") == NOT_FRESH
 
 
 def test_a_queued_task_fails_if_its_agent_becomes_a_pull_client(hosts, alpha, worker):

@@ -52,11 +52,6 @@ class Scene:
         host.open()
         self.world.pass_time(5)
 
-    def announce_only(self, keep):
-        """Let beta believe that alpha runs an earlier release."""
-        peers = self.beta.gateway.roster.peers
-        peers["alpha"] = msgspec.structs.replace(peers["alpha"], kinds=tuple(filter(keep, peers["alpha"].kinds)))
-
 
 def assert_beginning(body, text, limit):
     kept = body.partition(b"\n\n[incomplete: ")[0]
@@ -114,14 +109,6 @@ def test_the_beginning_arrives_if_a_host_has_no_room(tmp_path, full, is_local, l
     assert_beginning(scene.sender.bodies[reply], LONG, DEFAULT_BODY_BYTES)
     assert (scene.sender.ledger[reply].files, scene.sender.partial_files()) == (b"", [])
     assert scene.world.count(Kind.REPLY) == (not is_local)
-
-
-def test_a_host_without_attachments_gets_the_beginning(tmp_path):
-    scene = Scene(tmp_path)
-    scene.announce_only(lambda word: word != Kind.CHUNK and not word.startswith("BODY"))
-    body, files = scene.answer(LONG)
-    assert_beginning(body, LONG, DEFAULT_BODY_BYTES)
-    assert files == {}
 
 
 def reject(scene, reply, reason):

@@ -284,7 +284,6 @@ def _readers(parsed: Parsed, realm: Realm) -> list[tuple[str, bool]]:
 _EXPLANATIONS: dict[str, Callable[[schema.DeadLetter], str]] = {
     "expired": lambda letter: f"it expired in {letter.queue} before it was consumed",
     "rejected": lambda letter: f"the host that consumes {letter.queue} refused it and notified the sender",
-    "bundle-refused": lambda letter: f"an earlier release consumed {letter.queue}, and could not unpack its bundle",
     "maxlen": lambda letter: f"it was dropped because {letter.queue} was full",
     "delivery_limit": lambda letter: f"it reached the redelivery limit of {letter.queue}",
 }

@@ -7,7 +7,7 @@ hooks are running and which agents could read this host's key.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 import msgspec
 
@@ -15,12 +15,12 @@ from fleettrio._util.sizes import format_size
 from fleettrio.config.broker import BrokerSection
 from fleettrio.config.settings import Config, load_config, written_settings
 from fleettrio.core.fleet.link import BrokerLink, LinkState
+from fleettrio.core.fleet.roster import HOST_OUTDATED
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.rows import Entity, InboxRow, Peer
 from fleettrio.core.notify.rights import describe_rights
 from fleettrio.daemon.api.admin.bridge import bridge_checks
-from fleettrio.daemon.api.admin.encryption_checks import encryption_checks
 from fleettrio.daemon.api.admin.environment_checks import environment_problems
 from fleettrio.daemon.api.admin.fleet_checks import fleet_file_problems, replaced_key_problems
 from fleettrio.daemon.api.admin.hosts import TrustReloader
@@ -126,7 +126,6 @@ class Diagnostics:
             checks.append(Check("coordinator", True, f"{broker_status(self._gateway.coordination.link)}; {detail}"))
         checks += [check for check in (*self._ssh_checks(), *self._route_checks()) if check.ok]
         checks += [check for check in self._connection_checks() if check.ok]
-        checks += [check for check in encryption_checks(gateway) if check.ok]
         if rights := describe_rights(gateway.trust.rights()):
             checks.append(Check("rights", True, f"other hosts' rights over the agents here: {rights}"))
         checks += surplus_grants(gateway.fleet)
@@ -153,7 +152,7 @@ class Diagnostics:
             *disk_problems(self._config.paths.state_dir),
             *(check for check in self._connection_checks() if not check.ok),
             *self._peer_problems(),
-            *(check for check in encryption_checks(self._gateway) if not check.ok),
+            *self._outdated_hosts(),
             *fleet_file_problems(self._gateway, is_owner=self._config.paths.owner_key_file.exists()),
             *self._held_problems(),
             *outage_problems(self._gateway, self._executor.clock.now().wall),
@@ -318,6 +317,12 @@ class Diagnostics:
         """Return the peers to check, excluding those that the local fleet file revokes."""
         fleet = self._gateway.fleet
         return [peer for peer in self._gateway.roster.peers.values() if not fleet.is_revoked(peer.host)]
+
+    def _outdated_hosts(self) -> Iterator[Check]:
+        roster, now = self._gateway.roster, self._executor.clock.now()
+        for host in sorted(roster.peers):
+            if text := roster.outdated(host, now.wall):
+                yield Check(f"release {host}", False, text, f"update fleettrio on {host}", HOST_OUTDATED)
 
     def _peer_problems(self) -> list[Check]:
         problems = []

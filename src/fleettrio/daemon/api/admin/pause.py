@@ -71,8 +71,6 @@ class PauseMethods:
         if budget and (on or not is_trace_id(target)):
             text = "a budget can only be set by resuming a conversation, named by its trace or message id"
             raise CallError(USAGE, "usage", text, "fleettrio resume ID --budget 200")
-        if budget:
-            await self._check_budget_support(target)
         trace_id = self._executor.new_trace_id()
         remote = "" if target == ALL or is_trace_id(target) else label.removeprefix("host ")
         was_resting = not on and self._gateway.pools.members.resting(Gid(target), self._executor.clock.now())
@@ -112,13 +110,6 @@ class PauseMethods:
         rows = (row for row in self._gateway.outbox.open_rows() if target in (ALL, row.trace_id))
         holds = ((row.to_host, hold_of(row, self._gateway, now)) for row in rows)
         return {host for host, held in holds if held and not held.queued and held.reason in NEEDS_OPERATOR}
-
-    async def _check_budget_support(self, trace_id: str) -> None:
-        """Raise `CallError` if a host that takes part in the trace would ignore a budget."""
-        inbox, sent = await self._executor.store.by_trace(trace_id)
-        for host in sorted({row.from_host for row in inbox} | {row.to_host for row in sent}):
-            if text := self._gateway.roster.unsupported_budget_error(host):
-                raise CallError(FAILED, "unknown-kind", text, f"update fleettrio on {host}, or omit --budget")
 
     async def _target(self, params: schema.Pause, gid: Gid) -> tuple[str, str, list[HostId], bool]:
         """Resolve the target of a request.

@@ -69,22 +69,23 @@ class FleetView:
         remotes = gateway.roster.remote_entities.values()
         agents += [self._remote_agent(one, now) for one in remotes if one.host not in gateway.roster.revoked_hosts]
         agents.sort(key=lambda a: (a.host != me.host, a.host, a.name))
-        return schema.Fleet(me.host, me.fleet_id, hosts, agents, self._coordination(), gateway.encryption.is_required)
+        return schema.Fleet(
+            me.host, me.fleet_id, hosts, agents, self._coordination(), gateway.settings.requires_encryption
+        )
 
     def _coordination(self) -> schema.LeadView | None:
         leads = self._gateway.leads
         if not leads.is_configured:
             return None
-        support = self._gateway.coordinator_encryption.support
-        hosts = {coord_id: leads.fleet.host_of_lead(coord_id) for coord_id in leads.other_leads()}
+        others = list(leads.other_leads())
         return schema.LeadView(
             coord_id=leads.coord_id,
             lead=leads.lead_name,
             broker=broker_status(self._gateway.coordination.link),
             detail=self._gateway.coordination.link.detail,
             mailbox=self._gateway.coordination.mailbox.state or "closed",
-            others=list(hosts),
-            encryption={coord_id: str(support(host)) for coord_id, host in hosts.items() if host},
+            others=others,
+            encryption=dict.fromkeys(others, "encrypted"),
         )
 
     def _own_host(self) -> schema.HostView:
@@ -117,7 +118,6 @@ class FleetView:
         link, outage = gateway.ssh.links.get(host), None if revoked else gateway.ssh.outage(host, wall)
         status = "left" if peer.has_left else "unknown" if silent else "up"
         status = BRIDGED if host in gateway.roster.bridged else status if peer.heard_at else "never-heard"
-        is_updated = status != BRIDGED and Kind.FLEET_FILE in peer.kinds
         return schema.HostView(
             host=host,
             is_self=False,
@@ -134,8 +134,8 @@ class FleetView:
             bridge=bridge_view(gateway, host),
             fleet_rev=peer.trust_rev if peer.heard_at and status != BRIDGED else None,
             fleet_conflict=gateway.roster.has_conflict(peer),
-            fleet_updates="unknown" if status == "never-heard" else "automatic" if is_updated else "manual",
-            encryption=str(gateway.encryption.support(host)) if keys and not revoked else "",
+            fleet_updates="unknown" if status == "never-heard" else "manual" if status == BRIDGED else "automatic",
+            encryption="encrypted" if keys and not revoked else "",
             link=link.state if link else "",
             link_problem=outage.text if outage else "",
             link_fix=outage.advice if outage else "",

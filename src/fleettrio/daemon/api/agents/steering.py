@@ -23,7 +23,6 @@ from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId
 from fleettrio.integrations.harnesses.dialogs import is_incomplete
 from fleettrio.schema import steering as schema
-from fleettrio.transports.steering import SteeringError, check_complete
 from fleettrio.transports.text.sanitise import clean, clean_strings
 from fleettrio.wire.bodies import APPROVE, DENY, INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
 
@@ -176,11 +175,6 @@ class SteeringMethods:
             await self._peek(gid, host, by, 0)
         body = SteerBody(op=op, agent=gid, by=by, request=request, incomplete=params.incomplete)
         text = self._text(gid, request)
-        if op == APPROVE and is_granted and not params.incomplete:
-            try:
-                check_complete(text)  # the agent's host checks this too, unless it runs release 0.3.0
-            except SteeringError as error:
-                raise self._refusal(host, body, error.reason, str(error)) from None
         decided = await self._ask(host, body, schema.Decided, request=request, approved=op == APPROVE, text=text)
         self._dialogs.pop(gid, None)
         return decided

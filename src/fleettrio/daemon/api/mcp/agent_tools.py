@@ -14,7 +14,6 @@ from fleettrio.daemon.api.views.outages import outage_cause
 from fleettrio.ids import Gid, MsgId, WallMs
 from fleettrio.schema import AgentView, Fleet, HostView, MessageView, Traced
 from fleettrio.schema.claims import Claimed
-from fleettrio.schema.fleet import CANNOT_DECRYPT
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("claim", "list_fleet", "trace")
@@ -48,8 +47,6 @@ def _host(view: HostView) -> dict[str, Any]:
     data: dict[str, Any] = {"host": view.host, "status": view.status}
     if view.profiles:
         data["profiles"] = view.profiles
-    if view.encryption in CANNOT_DECRYPT:
-        data["encryption"] = view.encryption
     return data
 
 

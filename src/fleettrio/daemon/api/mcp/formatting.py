@@ -215,8 +215,7 @@ def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
             entry["says"] = f"{view.kind.capitalize()} sent."
         elif view.kind == Kind.SEND and view.state in ("waiting", "held"):
             entry["says"] = f"Sent; {entry['says']}"
-    result = ToolResult(data, "\n".join(_lines(data)), is_error=all_failed(views))
-    return with_warnings(result, (view.encryption_warning for view in views))
+    return ToolResult(data, "\n".join(_lines(data)), is_error=all_failed(views))
 
 
 def with_warnings(result: ToolResult, warnings: Iterable[str]) -> ToolResult:

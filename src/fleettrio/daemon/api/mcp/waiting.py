@@ -22,7 +22,6 @@ from fleettrio.daemon.api.mcp.formatting import (
     sent_entries,
     timeout_result,
     wakes,
-    with_warnings,
 )
 from fleettrio.daemon.api.mcp.own_tasks import expect_questions
 from fleettrio.errors import is_failure
@@ -142,7 +141,7 @@ class _Progress:
             result = timeout_result(sent, next_step)
         if self._gathers and self.tracker.until == "answer":
             result = _with_total(result, views)
-        return with_warnings(result, (view.encryption_warning for view in views))
+        return result
 
     def _next_step(self, pending: Sequence[MessageView]) -> str:
         ids = sorted({view.short for view in pending})

@@ -77,8 +77,7 @@ class Heads:
         me = self._gateway.settings.me.host
         if host == me:
             return bool(self._worktree_of(gid))
-        is_able = self._gateway.fleet.manages(me, host) and self._calls.has_release(host, "0.5")
-        return is_able and not self._roster.is_offline(host, self._clock.now().wall)
+        return self._gateway.fleet.manages(me, host) and not self._roster.is_offline(host, self._clock.now().wall)
 
     def _worktree_of(self, gid: Gid) -> str:
         return row.tree if (row := self._gateway.spawns.active_row(gid)) else ""

@@ -38,7 +38,7 @@ async def fit_reply(reply: Reply, host: HostId, executor: Executor) -> Reply:
     own_limit = executor.gateway.settings.body_limit
     limit = min(own_limit, roster.body_limit_of(host) or own_limit)
     files = list(reply.files or ())
-    if len(reply.body) <= limit or len(files) >= MAX_FILES or roster.unsupported_kind_error(host, Kind.CHUNK):
+    if len(reply.body) <= limit or len(files) >= MAX_FILES:
         return reply
     if not await executor.files.keep(reply.body):
         return reply

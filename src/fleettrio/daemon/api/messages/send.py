@@ -35,7 +35,6 @@ from fleettrio.daemon.api.server.jsonrpc import failure
 from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import abandon_on_cancel, mark_returned
-from fleettrio.daemon.api.views.encryption import unencrypted_warning
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_status, sent_view
 from fleettrio.daemon.api.views.queued import link_warnings
@@ -495,8 +494,6 @@ class SendMethods:
             sent.messages.append(status := sent_status(row, self._gateway))
             if status.exit_code:
                 status.rerunnable = may_rerun(row)
-            if row.is_encrypted is False and (warning := unencrypted_warning(row, self._gateway)) not in sent.warnings:
-                sent.warnings.append(warning)
         if self._gateway.ssh.down_since:
             sent.warnings += link_warnings(self._rows(result), self._gateway, now)
         return sent

@@ -16,6 +16,7 @@ import trio
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.runs.readers import READING, readable_project, refusal
+from fleettrio.daemon.api.runs.releases import UnknownRelease, check_same_release
 from fleettrio.daemon.api.runs.runners import Runners
 from fleettrio.daemon.api.server.host_calls import HostCalls, Origin
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
@@ -23,6 +24,7 @@ from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.api.teams.transfers import CALL_S, Transfers, disk_errors
 from fleettrio.daemon.launch.launcher import resolve_cwd
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.ssh.keeper import SshLinks
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.deploy.services.catalogue import platform_manager
 from fleettrio.deploy.services.logout import check_logout
@@ -37,6 +39,7 @@ from fleettrio.schema.projects import UploadProject
 __all__ = ("RunMethods",)
 
 T = TypeVar("T")
+_Step = Callable[[Any, Origin], Awaitable[msgspec.Struct]]
 
 _FIELDS = 256
 """The bytes of a piece or a diff that are not its data."""
@@ -57,8 +60,16 @@ class RunMethods:
     """Both sides: the socket methods, and the host calls that they make."""
 
     def __init__(
-        self, paths: Paths, executor: Executor, calls: HostCalls, launches: LaunchRunner, runners: Runners
+        self,
+        paths: Paths,
+        executor: Executor,
+        calls: HostCalls,
+        launches: LaunchRunner,
+        runners: Runners,
+        links: SshLinks,
     ) -> None:
+        self._executor = executor
+        self._links = links
         self._paths = paths
         self._me = executor.gateway.settings.me.host
         self._limit = executor.files.blobs.limits.message_bytes
@@ -67,7 +78,7 @@ class RunMethods:
         self._launches = launches
         self._runners = runners
         self._transfers = Transfers[_Results](paths.packs_dir / "runs")
-        handlers: dict[str, Callable[[Any, Origin], Awaitable[msgspec.Struct]]] = {
+        handlers: dict[str, _Step] = {
             "run.prepare": self._prepare,
             "run.upload": self._upload,
             "run.start": self._start,
@@ -82,7 +93,7 @@ class RunMethods:
             "run.fetched": self._fetched,
         }
         for method, (params, _) in runs.METHODS.items():
-            calls.serve(method, params, handlers[method])
+            calls.serve(method, params, functools.partial(self._serve, method, handlers[method]))
 
     def methods(self) -> dict[str, Handler]:
         action = "start, change or fetch runs"
@@ -102,7 +113,18 @@ class RunMethods:
 
     async def _forward(self, method: str, params: Any, _caller: Caller, _connection: Connection) -> Any:
         host = self._calls.host(params.host)
+        if not runs.serves_stop(method, params):
+            try:
+                check_same_release(host, self._executor, self._links)
+            except UnknownRelease:  # a harmless call says why the host cannot be reached, or outlasts its heartbeat
+                await self._calls.call(host, "run.list", runs.ListRuns(host), runs.Runs, limit_s=CALL_S)
+                check_same_release(host, self._executor, self._links)
         return await self._calls.call(host, method, params, runs.METHODS[method][1], limit_s=CALL_S)
+
+    async def _serve(self, method: str, step: _Step, params: Any, origin: Origin) -> msgspec.Struct:
+        if not runs.serves_stop(method, params):
+            check_same_release(origin.host, self._executor, self._links)
+        return await step(params, origin)
 
     async def _on_disk(self, function: Callable[..., T], *arguments: object) -> T:
         with disk_errors(self._me):

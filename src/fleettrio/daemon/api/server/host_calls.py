@@ -12,7 +12,6 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from fleettrio._util.versions import predates
 from fleettrio.core.model.actions import Steer
 from fleettrio.core.model.envelopes import gateway_of
 from fleettrio.core.model.requests import SteerRequested
@@ -77,11 +76,6 @@ class HostCalls:
         gateway = self._gateway
         limit = gateway.settings.body_limit if host == self._me.host else gateway.roster.body_limit_of(host)
         return min(limit or MAX_BODY, MAX_BODY) - _OVERHEAD
-
-    def has_release(self, host: HostId, version: str) -> bool:
-        """Return whether `host` is known to run this release or a later one."""
-        peer = self._gateway.roster.peers.get(host)
-        return host == self._me.host or bool(peer and peer.version and not predates(peer.version, version))
 
     def host(self, name: str) -> HostId:
         """Return the host that a client has named, by default this one. Raises `CallError` if it is unknown."""

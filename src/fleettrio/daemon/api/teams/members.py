@@ -25,7 +25,6 @@ from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId
 from fleettrio.schema import Empty
 from fleettrio.schema.teams import Member, Members, Team
-from fleettrio.wire.bodies import TEAMS
 from fleettrio.wire.gids import is_gid, is_name
 from fleettrio.wire.selectors import PROJECT_CHARS, parse_selector
 
@@ -40,7 +39,7 @@ class _Stopped(msgspec.Struct):
     name: str
     groups: tuple[str, ...]
     project: str = ""
-    """The start of its root commit. Release 0.4.0 does not send it."""
+    """The start of its root commit."""
 
     def is_named(self, address: str, host: str) -> bool:
         wanted, _, where = address.partition("@")
@@ -107,7 +106,6 @@ class MemberMethods:
             address=f"{target.name}@{target.host}",
             is_stopped=is_stopped,
             problem=f"{target.host} is not responding" if is_silent else "",
-            sends_side_work=self._calls.has_release(target.host, "0.5"),
         )
 
     def _is_offline(self, host: HostId) -> bool:
@@ -131,9 +129,7 @@ class MemberMethods:
 
         async with trio.open_nursery() as nursery:
             for host in {self._me, *self._roster.peers}:
-                if not self._roster.announces(host, TEAMS) or not (
-                    host in named or (anywhere and self._spawns_on(host))
-                ):
+                if not (host in named or (anywhere and self._spawns_on(host))):
                     continue
                 if host in named or not self._is_offline(host):
                     nursery.start_soon(ask, host)

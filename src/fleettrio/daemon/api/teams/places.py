@@ -18,7 +18,6 @@ from fleettrio.daemon.runtime.tasks.peek import places_of
 from fleettrio.ids import Gid, HostId
 from fleettrio.schema import Empty
 from fleettrio.schema.teams import Places
-from fleettrio.wire.bodies import TEAMS
 
 __all__ = ("PlaceMethods",)
 
@@ -51,8 +50,8 @@ class PlaceMethods:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._add_own, result)
                 for host in roster.peers:
-                    is_able = roster.announces(host, TEAMS) and not roster.is_offline(host, now)
-                    if is_able and host != me and self._gateway.fleet.may_steer(me, host, "peek"):
+                    is_online = not roster.is_offline(host, now)
+                    if is_online and host != me and self._gateway.fleet.may_steer(me, host, "peek"):
                         asked.append(host)
                         nursery.start_soon(self._ask, host, result, asked)
         return Places(result.places, sorted(asked))

@@ -74,8 +74,7 @@ class WorkMethods:
         return {"work.pack": self.pack, "work.download": self.download, "work.fetched": self.fetched}
 
     async def pack(self, params: PackWork, caller: Caller, _: Connection) -> Packed:
-        if self._calls.has_release(self._calls.host(params.host), "0.5"):
-            params.limit = self._limit
+        params.limit = self._limit
         packed = await self._forward("work.pack", params, Packed, caller)
         if packed.size > self._limit:
             text = f"the work has {format_size(packed.size)}, but this host's limit is {format_size(self._limit)}"

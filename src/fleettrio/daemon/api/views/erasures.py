@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from fleettrio.core.erasure import ERASES
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import ERASED, Erasure, InboxRow, SentRow
 from fleettrio.ids import HostId, WallMs
@@ -12,7 +11,7 @@ from fleettrio.wire.kinds import Kind
 
 __all__ = ("FAILED", "PENDING", "erasure_views")
 
-PENDING, FAILED, UNSUPPORTED, UNREACHABLE = "pending", "failed", "unsupported", "unreachable"
+PENDING, FAILED, UNREACHABLE = "pending", "failed", "unreachable"
 
 
 def erasure_views(row: InboxRow | SentRow, gateway: Gateway, now: WallMs) -> list[HostErasure]:
@@ -35,8 +34,6 @@ def _state(erasure: Erasure, host: HostId, gateway: Gateway, now: WallMs) -> tup
         return ERASED, ""
     if not roster.is_local(host) and (roster.is_cut_off(host) or not roster.is_fleet_host(host)):
         return UNREACHABLE, "it is no longer in this fleet; ask its operator to erase it"
-    if (peer := roster.peers.get(host)) and peer.version and not roster.announces(host, ERASES):
-        return UNSUPPORTED, f"it runs fleettrio {one_line(peer.version, 40)}, and is asked once it has been updated"
     if problem := gateway.erasures.problems.get((erasure.name, host)):
         return FAILED, one_line(problem, 300)
     if host in roster.bridged:

@@ -65,6 +65,8 @@ def _obstacle(member: Target, gateway: Gateway, now: WallMs) -> tuple[str, int] 
         if down := gateway.ssh.outage(member.host, now):
             return down.text, 0
         return f"host {member.host} is offline" if gateway.link.is_open else "this host has no broker connection", 0
+    if gateway.roster.outdated(member.host, now):
+        return f"fleettrio on {member.host} needs an update", 0
     address = f"{member.name}@{member.host}"
     checked = Now(mono=gateway.pools.checked_at, wall=now)
     if outage := unavailable_view(gateway.roster.find(member.gid), gateway, now):

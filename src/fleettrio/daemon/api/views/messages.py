@@ -18,7 +18,7 @@ from fleettrio.core.receipts.hold_reports import NOT_READY
 from fleettrio.core.state.receipt_queue import progress_of
 from fleettrio.core.tasks.pending import MAX_SUMMARY
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
-from fleettrio.daemon.api.views.encryption import is_ciphertext, unencrypted_warning, was_encrypted
+from fleettrio.daemon.api.views.encryption import is_ciphertext, was_encrypted
 from fleettrio.daemon.api.views.erasures import erasure_views
 from fleettrio.daemon.api.views.files import file_views, hold_text
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
@@ -110,7 +110,7 @@ def sent_view(
         bridge=str(gateway.outbox.bridge_stage(row.key) or ""),
         preview=one_line(preview, PREVIEW),
         encrypted=is_encrypted,
-        encryption_warning=unencrypted_warning(row, gateway, members) if is_encrypted is False else "",
+        encryption_warning="an earlier release sent it unencrypted" if is_encrypted is False else "",
         files=file_views(row.files) if row.files else [],
         waits_for=row.waits_for and one_line(row.waits_for, MAX_SUMMARY),
         progress=row.progress and clean(row.progress),
@@ -141,7 +141,7 @@ def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
 
 def _reason(row: SentRow) -> str:
     if row.answer is Answer.ENDED and (reason := end_reason(row.reason, row.detail)):
-        return _NO_ANSWER[row.answer] if reason == INTERRUPTED else reason  # as release 0.3.0 documents
+        return _NO_ANSWER[row.answer] if reason == INTERRUPTED else reason  # the documented reason
     return "expired" if row.expired_in_transit else row.reason or _NO_ANSWER.get(row.answer, "")
 
 

@@ -73,6 +73,7 @@ FAILED: Mapping[str, str] = {
     "loop": "the relays sent it in a loop; check `fleettrio regions route {host}`, then resend with {retry}",
     "lost-with-broker": "the question was lost when the broker connection closed; ask again",
     "nacked": "the broker queue of {who} is full; try again later",
+    "host-outdated": "it was not sent; update fleettrio on {host}, then resend with {retry}",
     "no-member": "no member of the pool can take it any more; send a new message",
     "no-route": "the relays have no route to {host}; check `fleettrio regions`, then resend with {retry}",
     "no-such-recipient": "no agent has that name; {list} shows the known agents",

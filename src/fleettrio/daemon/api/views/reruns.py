@@ -15,7 +15,7 @@ def may_rerun(row: SentRow) -> bool:
     """Return whether a message was never delivered, or its agent failed it or is gone.
 
     Any other ending was intended, such as a cancellation or an interrupt, or may have left work that goes on or was
-    done. A host of an earlier release gives no reason for an ending, so its tasks count among those.
+    done.
     """
     if row.kind != Kind.SEND or row.reason == LEDGER_LOST:
         return False

@@ -37,7 +37,7 @@ from fleettrio.core.receipts.hold_reports import NOT_READY
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import NO_REPLY_DETAILS, OTHER_COPY, REFUSED, REPLY_FAILED, WAITING_STATES
 from fleettrio.core.tasks.pending import MAX_SUMMARY
-from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
+from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext
 from fleettrio.daemon.api.views.files import progress_text
 from fleettrio.daemon.api.views.outages import is_paused_in_task, outage_sentence, unavailable_view
 from fleettrio.daemon.api.views.queued import queued_text
@@ -396,8 +396,6 @@ def _outage(agent: Entity | PeerEntity, name: str, gateway: Gateway, now: WallMs
 
 
 def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
-    if why := reached_old_host(row, gateway):
-        return f"failed: {why}"
     if not row.reason.startswith(REFUSED):
         if row.reason == HOST_REVOKED and gateway.roster.is_revoked:
             return f"failed: {REVOKED}"
@@ -405,7 +403,7 @@ def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
             return f"not delivered to {recipient}: {row.detail} holds the claim"
         if row.reason == "stale-dropped":
             return f"dropped at {row.to_host} as requested, because the code has changed: {row.detail}"
-        return f"failed: {_reason(FAILED, row, recipient, tools)}{rollback_hint(row, gateway)}"
+        return f"failed: {_reason(FAILED, row, recipient, tools)}"
     return f"{refused_by(row)} refused it: {why_refused(row, recipient, gateway, tools=tools)}"
 
 

@@ -267,7 +267,7 @@ class Consumer:
                     # The exact size is not for an unencrypted refusal.
                     detail = f"body: over the limit of {self._body_limit} bytes"
                     refusal = Refusal.of(item.envelope, item.leaf, "malformed", detail, signature_good=True)
-                    events.append(RefusedArrival(raw.tag, owner, refusal, oversize=result.envelope))
+                    events.append(RefusedArrival(raw.tag, owner, refusal))
                 case _:
                     if FAILPOINT_ARMED:
                         _failpoints(owner, item.envelope)

@@ -19,7 +19,7 @@ from fleettrio.core.model.kinds import REPORTED_KINDS
 from fleettrio.core.model.requests import ReportRequested, RepublishRequested
 from fleettrio.core.model.rows import Report
 from fleettrio.core.model.topology import DEAD_LETTERS, OPS, REPORTED_KEY
-from fleettrio.core.receipts.dead_letters import BUNDLE_REFUSED, REPORTED, build_report
+from fleettrio.core.receipts.dead_letters import REPORTED, build_report
 from fleettrio.core.receipts.incoming import REPORT
 from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, RawDelivery
 from fleettrio.daemon.runtime.calls import NEW_CALL
@@ -121,8 +121,6 @@ async def _process(letter: RawDelivery, broker: BrokerSession, realm: Realm, ver
 def _death_of(letter: RawDelivery) -> Death | None:
     """Return why a message was dead-lettered: by the broker, or as a bundle's member (`daemon.broker.bundles`)."""
     death = next(iter(read_deaths(letter.headers.x_death)), None)
-    if death and death.reason == "rejected" and letter.tag.member:
-        return msgspec.structs.replace(death, reason=BUNDLE_REFUSED)
     if death is None and letter.headers.dead.startswith("rejected "):
         return Death("rejected", letter.headers.dead.split(" ")[1], "", 1, WallMs(0))
     return death

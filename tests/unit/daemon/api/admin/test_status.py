@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from fleettrio import schema
+from fleettrio._util.versions import FLOOR
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import DetachRequested
@@ -34,12 +35,9 @@ from fleettrio.ids import Now, WallMs
 from fleettrio.schema.links import LinkView
 from fleettrio.transports.base import AgentState
 from fleettrio.wire.fleet import Fleet, FleetHost
-from fleettrio.wire.kinds import Kind
 from tests.support.core.builders import Clock, Host, fleet_of, pair
-from tests.support.core.leads import two_leads
 from tests.support.core.messages import send_task
 from tests.support.core.ssh import LINK_DOWN, linked, set_link
-from tests.support.core.views import restart_knowing
 
 ANYBODY = Caller()
 QUEUE_IN_USE = "consumer of control.beta: ACCESS_REFUSED - queue 'control.beta' in vhost '/' in exclusive use"
@@ -173,36 +171,14 @@ async def test_outdated_host_and_unreadable_links_are_reported(tmp_path) -> None
 # --- encryption
 
 
-@pytest.mark.parametrize(
-    ("opens", "is_required", "support", "reasons"),
-    [
-        (1, True, "encrypted", []),
-        (0, False, "unsupported", []),
-        (0, True, "unsupported", ["not-encrypted"]),
-        (-1, False, "rolled-back", ["rolled-back"]),
-        (-1, True, "rolled-back", ["not-encrypted"]),
-    ],
-)
-async def test_only_a_peer_that_gets_no_messages_is_a_problem(tmp_path, opens, is_required, support, reasons) -> None:
+@pytest.mark.parametrize(("version", "fixes"), [("0.5.0", ["update fleettrio on beta"]), (FLOOR, [])])
+async def test_peer_below_the_floor_is_a_problem(tmp_path, version, fixes) -> None:
     _, alpha, _ = pair()
-    restart_knowing(alpha, opens, is_required=is_required)
+    peers = alpha.gateway.roster.peers
+    peers["beta"] = msgspec.structs.replace(peers["beta"], version=version)
     async with status_api(alpha, tmp_path) as api:
-        assert [check.reason for name, check in (await api.doctor()).items() if "encryption" in name] == reasons
-        assert [(await api.host_view(name)).encryption for name in ("alpha", "beta")] == ["", support]
-        assert (await api.status()).fleet.requires_encryption is is_required
-        alpha.trust(_revoking("beta"))
-        assert not [name for name in await api.doctor() if "encryption" in name]
-
-
-@pytest.mark.parametrize(("is_required", "reasons"), [(False, {}), (True, {"encryption lead.lead-b": "not-encrypted"})])
-async def test_lead_of_an_earlier_release_is_reported(tmp_path, is_required, reasons) -> None:
-    alpha, beta, _ = two_leads(third="lead-c")
-    old = beta.signed_message(Kind.COORD, "lead.lead-a").envelope
-    alpha.gateway.coordinator_encryption.on_accepted(msgspec.structs.replace(old, opens=None), alpha.clock.now)
-    alpha.gateway.coordinator_encryption.is_required = is_required
-    async with status_api(alpha, tmp_path) as api:
-        assert (await api.status()).fleet.coordination.encryption == {"lead-b": "unsupported", "lead-c": "unknown"}
-        assert {name: check.reason for name, check in (await api.doctor()).items() if "encryption" in name} == reasons
+        assert [check.fix for check in (await api.doctor()).values() if check.reason == "host-outdated"] == fixes
+        assert [(await api.host_view(name)).encryption for name in ("alpha", "beta")] == ["", "encrypted"]
 
 
 # --- revocation

@@ -1,1 +1,0 @@
-"""Import paths from release 0.1.0. New code should use `fleettrio.transports`."""
