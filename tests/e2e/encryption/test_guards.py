@@ -146,7 +146,7 @@ def test_altered_copies_are_refused_and_the_original_arrives_once(fleet, reader)
 def test_a_kind_that_is_never_encrypted_is_malformed_if_it_claims_to_be(fleet):
     beta = fleet["beta"]
     before = beta.status().refused.get("malformed", 0)
-    forged = valid_message(fleet["alpha"], "beta", kind="ROSTER_ASK", opens=1, sealed=bytes(32))
+    forged = valid_message(fleet["alpha"], "beta", kind="ROSTER_ASK", sealed=bytes(32))
     with raw_client(fleet) as raw:
         assert dataclasses.replace(forged, exchange=CONTROL).send(raw) == "ack"
     wait_until("it is refused", lambda: beta.status().refused.get("malformed", 0) == before + 1)
@@ -155,6 +155,7 @@ def test_a_kind_that_is_never_encrypted_is_malformed_if_it_claims_to_be(fleet):
 def test_a_question_from_a_host_that_was_just_rolled_back_is_refused(fleet, reader):
     """The answer would be encrypted, and a release gives an answer to its asker without checking the claim."""
     question = valid_message(fleet["alpha"], reader.gid, kind="ASK", turnId="turn")
+    del question.fields["opens"]
     assert reader.refusals_of(question) == ["not-encrypted"]
 
 

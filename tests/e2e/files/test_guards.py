@@ -70,7 +70,7 @@ def entry(name, data, size=None):
 
 def publish(fleet, recipient, message):
     """Seal a message for a host, publish it, and return its id."""
-    header = encode_header({**message.fields, "opens": 1, "blind": os.urandom(16)})
+    header = encode_header({**message.fields, "blind": os.urandom(16)})
     key = bytes(SigningKey(read_host_key(recipient.paths).seed_bytes).verify_key)
     outer, body = Sealer().seal(decode_envelope(header), header, message.body, leaf_of(header, message.body), (key,), 0)
     with raw_client(fleet, "gamma") as raw:

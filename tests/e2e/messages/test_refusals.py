@@ -123,7 +123,7 @@ FORGERIES: dict[tuple[str, str], Callable[[Target], ForgedMessage]] = {
     ("future", "a skew of 2 min"): lambda t: valid_message(
         t.alpha, t.gid, ts=_now() + 2 * MINUTE_MS, expiresAt=_now() + 3 * MINUTE_MS
     ),
-    ("undecryptable", "no key"): lambda t: valid_message(t.alpha, t.gid, bytes(512), opens=1, sealed=bytes(32)),
+    ("undecryptable", "no key"): lambda t: valid_message(t.alpha, t.gid, bytes(512), sealed=bytes(32)),
 }
 
 

@@ -24,9 +24,9 @@ def source(tmp_path, monkeypatch):
     return make_source(tmp_path / "source")
 
 
-def request_of(repo, features=("rules",)):
+def request_of(repo):
     fields = {"name": "tasks", "project": repo.head, "project_name": "p", "base": repo.head, "tasks": []}
-    return with_local_state(repo, RunRequest(**fields, options=RunOptions(), refs=branches_to_send(repo)), features)
+    return with_local_state(repo, RunRequest(**fields, options=RunOptions(), refs=branches_to_send(repo)))
 
 
 def start(source):
@@ -82,17 +82,14 @@ def test_the_rules_of_the_hosts_user_do_not_apply(tmp_path, source):
 
 
 def test_the_caller_is_told_what_a_run_does_otherwise(source):
-    def count(features):
+    def count():
         with opened(source) as repo:
-            request = request_of(repo, features)
-            assert (request.rules is None) == (not features)
-            return len([*notes(repo, request, None, has_untracked=True)])
+            return len([*notes(repo, request_of(repo), None, has_untracked=True)])
 
-    assert count([]) == 0
     sh(source, "echo .notes > ~/.config/git/ignore")
-    assert (count([]), count(["rules"])) == (1, 0)
+    assert count() == 0
     sh(source, "git config commit.gpgSign yes; ln -s a .env; echo .env > .worktreeinclude")
-    assert count(["rules"]) == 2
+    assert count() == 2
 
 
 def test_only_a_plan_needs_to_be_committed(source):

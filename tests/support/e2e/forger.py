@@ -16,6 +16,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.raw_client import RawClient, field, properties, table
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid, new_msg_id
+from fleettrio.wire.sealing import OPENS
 from fleettrio.wire.signing import Signer
 
 FLEET = FleetId("test")
@@ -74,6 +75,7 @@ def valid_message(host: Host, to: Gid | str, body: bytes = b"a good message", **
         "ts": now,
         "expiresAt": now + 60_000,
         "depth": 0,
+        "opens": OPENS,
         **changes,
     }
     return ForgedMessage(fields=fields, body=body, signer=signer_of(host))

@@ -24,8 +24,11 @@ __all__ = ("NEW_RUN", "extra_options", "update")
 
 def extra_options(stored: ExtraOptions, request: RunRequest) -> ExtraOptions:
     """Apply the options that were given."""
+    values = msgspec.structs.asdict(stored)
+    if unknown := sorted(request.extra.keys() - values.keys()):
+        raise RunError("unknown-option", f"a run has no option {unknown[0][:100]!r}", "omit it, or correct its name")
     try:
-        return msgspec.convert(msgspec.structs.asdict(stored) | request.extra, ExtraOptions)
+        return msgspec.convert(values | request.extra, ExtraOptions)
     except msgspec.ValidationError as error:
         raise RunError("usage", f"an option of the run is invalid: {error}", "correct it", USAGE) from None
 
