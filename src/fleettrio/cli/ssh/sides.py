@@ -11,14 +11,14 @@ from collections.abc import Iterable
 
 import msgspec
 
+from fleettrio._util.versions import is_below_floor
 from fleettrio.config.settings import load_config
-from fleettrio.errors import USAGE
 from fleettrio.ssh.description import Description, describe
 from fleettrio.ssh.links import operator_script
 from fleettrio.ssh.probe import Machine
 from fleettrio.ssh.shell import ConnectError, Login, ScriptFailed, last_lines
 
-__all__ = ("Here", "There", "too_old")
+__all__ = ("Here", "There")
 
 
 class Here:
@@ -53,10 +53,10 @@ class There:
         if not machine.command:
             return Description(node=machine.node)
         try:
-            output = self._login.run(where, f"exec {shlex.join((*machine.command, 'remote', 'describe'))}")
+            if machine.is_users_own:
+                self._check_release()
+            output = self._ask("remote", "describe")
         except ScriptFailed as error:
-            if machine.is_users_own and error.code == USAGE:
-                raise too_old(where, machine) from None
             if machine.is_users_own or error.errors.startswith("error: "):
                 raise _explain(["remote"], where, error.code, error.errors) from None
             return Description(node=machine.node)
@@ -75,11 +75,15 @@ class There:
         except ScriptFailed as error:
             raise _explain(words, where, error.code, error.errors) from None
 
+    def _check_release(self) -> None:
+        """Refuse the user's own installation if it is outdated, before it can create any file."""
+        if is_below_floor(self._ask("--version").strip().rpartition(" ")[2]):
+            where = self._login.destination
+            message = f"the fleettrio that is installed on {where} ({self.machine.program}) is too old for `connect`"
+            raise ConnectError("too-old", message, "upgrade it, or remove it so that `connect` installs one")
 
-def too_old(where: str, machine: Machine) -> ConnectError:
-    """Return the error for an installation of the user's own, which `connect` never upgrades."""
-    message = f"the fleettrio that is installed on {where} ({machine.program}) is too old for `connect`"
-    return ConnectError("too-old", message, "upgrade it, or remove it so that `connect` installs one")
+    def _ask(self, *words: str) -> str:
+        return self._login.run(self._login.destination, f"exec {shlex.join((*self.machine.command, *words))}")
 
 
 def _explain(words: Iterable[str], where: str, code: int, errors: str) -> ConnectError:

@@ -8,12 +8,12 @@ from collections.abc import Callable
 
 import msgspec
 
-from fleettrio._util.versions import is_below_floor, predates
+from fleettrio._util.versions import predates
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.output import ProgressLine, echo, note, warn
 from fleettrio.cli.ssh.links import apply_link
-from fleettrio.cli.ssh.sides import Here, There, too_old
+from fleettrio.cli.ssh.sides import Here, There
 from fleettrio.client.errors import CallFailed
 from fleettrio.config.paths import Paths
 from fleettrio.config.store_support import require_store_support
@@ -70,8 +70,6 @@ class _Steps:
             warn(f"a start-up file of your shell on {where} hangs or exits, so its variables there may be missing")
         if machine.git_problem:
             warn(f"on {self._request.destination}, {machine.git_problem}")
-        if machine.is_users_own and is_below_floor(peer.version):
-            raise too_old(self._request.destination, machine)
         if peer.build or not machine.has_state:  # a host whose program is damaged cannot say who it is until the repair
             self._plan(me, peer)
         installs = not machine.is_users_own and peer.build != me.build and not predates(me.version, peer.version)
