@@ -136,6 +136,7 @@ class ExtraOptions(msgspec.Struct, kw_only=True):
     models: dict[Line, Annotated[str, Meta(pattern=r"^[^\s\x00-][^\s\x00]{0,199}\Z")]] = {}
     """By profile."""
     reserve: Annotated[int, Meta(ge=0, le=99)] = 0
+    overage: bool = False
 
 
 FEATURES = (*ExtraOptions.__struct_fields__, "source", "rules", "plans")
@@ -185,6 +186,8 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     """The fields of `ExtraOptions` that were given. An update leaves the others as they are."""
     source: Line = ""
     """Identifies the caller's clone and task file. It is `CLONE/FILE`, and only that list can update the run."""
+    plan: Path = ""
+    """The task file's path from the top of a checkout, if `base` has the file. No task can change it."""
     rules: GitRules | None = None
     format: Line = ""
     """How the file was read: `list`, `sections`, `steps`, `taskmaster`, `beads` or `ralph`."""

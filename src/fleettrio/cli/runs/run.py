@@ -65,7 +65,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
         "Order": "--in-order --as-list --settle",
         "Agents": "--on --with --model --allow --skip-permissions --terminal --cwd",
         "Checks": "--setup --check --teardown --no-base-check --warm --parallel-checks",
-        "Limits": "--idle-timeout --task-timeout --attempts --reserve",
+        "Limits": "--idle-timeout --task-timeout --attempts --reserve --overage",
         "Running again": "--name --new --rerun-failed",
     },
     epilog="\b\nExamples:\n"
@@ -105,6 +105,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     metavar="PERCENT",
     help="Start no task for a client that has only this share of a subscription's window left.",
 )
+@click.option("--overage/--no-overage", help="Go on with paid extra usage once a subscription's limit is reached.")
 @click.option("--setup", metavar="CMD", callback=not_blank, help="Prepare a checkout, before each task and check.")
 @click.option("--check", metavar="CMD", callback=not_blank, help="A command that must exit with 0 for a task to pass.")
 @click.option(

@@ -76,6 +76,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         folder=request.folder,
         extra=extra,
         source=request.source,
+        plan=request.plan,
         format=request.format,
         in_order=request.in_order,
         done_before=earlier_work.done,

@@ -17,6 +17,7 @@ from fleettrio.attachments.scope import project_scope
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
 from fleettrio.runs.laptop.git_rules import branches_to_send
+from fleettrio.runs.laptop.plan_file import is_in_head
 from fleettrio.runs.laptop.project import check_size, notes, with_local_state
 from fleettrio.runs.laptop.source import source_of
 from fleettrio.runs.laptop.updating import earlier_profiles, merged_before, namesakes
@@ -95,6 +96,7 @@ def send_run(
         rerun_failed=plan.rerun_failed,
         extra=plan.extra,
         source=source,
+        plan=str(plan.file.relative_to(repo.tree)) if plan.file and is_in_head(repo, plan.file) else "",
         format="" if plan.as_list else plan.tasks.format,
         in_order=plan.in_order,
         list_name=plan.list_name,

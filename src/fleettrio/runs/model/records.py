@@ -271,6 +271,8 @@ class Run(msgspec.Struct, kw_only=True):
     extra: ExtraOptions = msgspec.field(default_factory=ExtraOptions)
     source: str = ""
     """As in `RunRequest`. Empty if the run came from 0.5.0."""
+    plan: str = ""
+    """As in `RunRequest`."""
     created_at: int = msgspec.field(default_factory=now_ms)
     since: int = msgspec.field(default_factory=now_ms)
     fetched_at: int = 0
