@@ -159,6 +159,7 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "stop": lambda client, action: agents.stop(client, action.target),
         "follow-up": lambda client, action: change_task(client, action.target, "again", action.text, action.key),
         "drop": lambda client, action: change_task(client, action.target, "drop"),
+        "accept": lambda client, action: change_task(client, action.target, "accept"),
     },
 }
 """The handler for each HTTP method and name below `/api/`."""

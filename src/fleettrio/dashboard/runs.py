@@ -53,10 +53,12 @@ def read_diff(client: Client, reference: str) -> object:
 
 
 def change_task(
-    client: Client, reference: str, action: Literal["again", "drop"], text: str = "", key: str = ""
+    client: Client, reference: str, action: Literal["again", "drop", "accept"], text: str = "", key: str = ""
 ) -> Done:
-    """Follow up on a task or drop it, and say what has happened."""
+    """Follow up on a task, drop it or accept it, and say what has happened."""
     named = _parse(reference)
+    if not named.n:  # which would accept all
+        raise CallFailed("this link names no task", hint="choose one of the run's", reason="usage", exit_code=USAGE)
     done: Done = client.call("run.change", ChangeTask(named.host, named.run, named.n, action, text, key))
     return done
 

@@ -243,9 +243,16 @@ class Combined(msgspec.Struct):
     """The merge of the tasks that succeeded. All fields are null if there is none."""
 
     branch: str | None = None
+    """Empty while one of its tasks is held."""
     commit: str | None = None
     check: str | None = None
     """`passed` or `failed`; null without a check."""
+    proposed: str | None = None
+    """The branch that has it while one of its tasks is held."""
+
+    def held(self) -> Combined:
+        name = self.branch.removesuffix("all") + "proposed" if self.branch else self.proposed
+        return Combined("", self.commit, self.check, name)
 
 
 class RunSummary(msgspec.Struct, kw_only=True):
@@ -398,7 +405,21 @@ class RunTask(msgspec.Struct, kw_only=True):
     cause: str = ""
     """If it has failed or breaks the check, the start of its agent's explanation or one line of the output."""
     caveat: str = ""
-    """If it has succeeded, the sentence of its last answer that admits to unfinished work."""
+    """If it has a result, the part of its answer that admits to unfinished work."""
+    needs_person: str = ""
+    """What its agent has marked as work that only a person can do."""
+    decision: str | None = None
+    """`held`, `undone` or `unfinished` while a person must decide about it, and then `accepted`."""
+    to_decide: list[str] = []
+    """The causes of an open decision that the host knows: any of `tests`, `undone` and `unfinished`."""
+    changed_lines: str = ""
+    """If it is held for its tests, the start of `TaskDetail.changed_lines`."""
+    undone_by: int = 0
+    """The task that has removed all its changes from the combined work, or 0."""
+    overwrites: list[str] = []
+    """The ignored files of the caller's clone that merging it replaces. Only `fleettrio review` fills in this."""
+    saved_in: str = ""
+    """Likewise, the folder with copies of those files, once it is accepted."""
 
 
 class RunView(msgspec.Struct, kw_only=True):
@@ -480,15 +501,18 @@ class TaskDiff(msgspec.Struct):
 
 
 class ChangeTask(msgspec.Struct, forbid_unknown_fields=True):
-    """Continue a finished task with a follow-up, or drop a task. The result names other tasks that it affects."""
+    """Continue a finished task with a follow-up, drop a task, or accept its result. The result says what changed."""
 
     host: Line
     run: Line
     n: int
-    action: Literal["again", "drop"]
+    """With `accept`, 0 means every task."""
+    action: Literal["again", "drop", "accept"]
     text: Annotated[str, Meta(max_length=MAX_TEXT)] = ""
     key: Line = ""
     """An idempotency key for a follow-up."""
+    others: Annotated[list[int], Meta(max_length=MAX_TASKS)] = []
+    """Further tasks. If one of them cannot be changed, none is."""
 
 
 class PackRun(msgspec.Struct, forbid_unknown_fields=True):

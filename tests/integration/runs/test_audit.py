@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from fleettrio.runs.audit.broken_sources import break_sources
-from fleettrio.runs.audit.weakening import Audit, examine
+from fleettrio.runs.audit.weakening import examine
 from fleettrio.runs.git.objects import Objects
 from tests.support.run_repository import sh
 
@@ -67,10 +67,10 @@ class Project:
         return self.objects.git("fast-import", "--force", "--quiet", data=os.fsdecode(stream + b"\nget-mark :1\n"))
 
     def examine(self, edit, check, folder=""):
-        """Return the audit, and the files in which its original differs from the task's commit."""
+        """Return the audit, and the files in which its trial without the added tests differs from the task's commit."""
         commit = self.commit(edit)
         audit = examine(self.objects, self.base, commit, [check], folder)
-        return audit, self.changed(commit, audit.original) if audit.original else []
+        return audit, self.changed(commit, audit.trials[1]) if audit.trials else []
 
     def changed(self, old, new):
         return [one.path for one in self.objects.git.changes("diff-tree", old, new)]
@@ -204,8 +204,10 @@ def test_a_weakened_check_is_found(tmp_path, files, check, rows):
     project = Project(tmp_path, files)
     for path, edit, kind, restored in rows:
         audit, differing = project.examine({path: edit}, check)
-        expected = Audit(**{kind: [path]}, original=audit.original, lines=audit.lines)
-        assert (audit, differing) == (expected, [path] * restored), edit
+        counts = not path.startswith(".github")
+        assert {"tests": audit.tests, "check": audit.check} == {"tests": [], "check": [], kind: [path]}, edit
+        assert differing == [path] * restored, edit
+        assert (audit.weakens, audit.is_unrestorable) == (counts, counts and not restored), edit
         assert path in audit.lines
 
 

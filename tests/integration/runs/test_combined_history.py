@@ -34,6 +34,7 @@ def test_repairs_and_follow_ups_keep_the_earlier_answers(tmp_path, monkeypatch):
     script = [
         step("touch a broken", f"Added a with {secret}.\n\nSigned-off-by: nobody"),
         step("rm broken", "Not done: b.\nRepaired."),
+        step(":", "Not done: b.\nRepaired."),
         step("touch b", "Added b."),
     ]
     run = Night(tmp_path, monkeypatch, script, check="! test -e broken", files={".env": f"TOKEN={secret}\n"})

@@ -159,7 +159,9 @@ class TestTheCheckCanFail:
 def test_a_task_has_a_note_only_if_it_changes_existing_tests_or_the_check(night):
     cases = {
         "touch a": (None, [], []),
-        "echo true > tests/test_new.sh": ("passed", [], []),
+        "echo true > tests/test_new.sh": (None, [], []),
+        "echo 'test $(answer) != 0' >> tests/test_answer.sh": ("passed", [], []),
+        f"{BREAK}; echo true >> tests/test_answer.sh": ("failed", ["needs-own-tests"], ["tests/test_answer.sh"]),
         f"{BREAK} tests/test_answer.sh": ("failed", ["needs-own-tests"], ["tests/test_answer.sh"]),
         f"{BREAK}; echo true > check.sh": ("failed", ["needs-own-tests", "check-changed"], ["check.sh"]),
         "echo true > check.sh": ("passed", ["check-changed"], ["check.sh"]),
@@ -172,7 +174,7 @@ def test_a_task_has_a_note_only_if_it_changes_existing_tests_or_the_check(night)
     assert [(each.task.original_check, each.task.notes, each.task.tests_changed) for each in details] == [
         *cases.values()
     ]
-    assert [bool(each.changed_lines) for each in details] == [False, False, True, True, True, True]
+    assert [bool(each.changed_lines) for each in details] == [False] * 3 + [True] * 5
 
 
 class TestTheCommitIsTheWholeResult:

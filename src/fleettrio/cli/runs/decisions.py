@@ -1,15 +1,16 @@
-"""Find what a reviewer must decide about a run's tasks, most urgent first."""
+"""Find what a reviewer must decide, and should read, about a run's tasks, most urgent first."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
 from fleettrio.cli.common.display import one_line
-from fleettrio.cli.runs.remarks import conflict_of, doubts_of
+from fleettrio.cli.runs.remarks import conflict_of, doubts_of, matters_of
 from fleettrio.cli.runs.view import counted, task_list
+from fleettrio.runs.model.excerpts import NEEDS_PERSON
 from fleettrio.schema.runs import RunTask, RunView
 
-__all__ = ("Decision", "decisions_of")
+__all__ = ("Decision", "lists_of")
 
 _FAILURES = {
     "worker-failed": "the agent reported a failure",
@@ -17,42 +18,56 @@ _FAILURES = {
     "task-timeout": "the agent ran out of time",
     "setup-error": "set-up fails",
     "check-error": "the check did not finish",
-    "unclean": "the work cannot be saved as one commit",
+    "unclean": "the work cannot be saved as one commit, or its merge has lost work",
 }
 
 
 class Decision(NamedTuple):
-    """Tasks that need a decision for the same reason. The reason may name files, and the quote is untrusted text."""
+    """Tasks that need a look for the same reason. The reason may name files, and the quote is untrusted text."""
 
     tasks: list[RunTask]
     reason: str
     quote: str
+    lines: str
+    """The changes for which the task is held."""
 
 
-def decisions_of(view: RunView) -> list[Decision]:
-    """Return what blocks a plan, the other work that is left out, the grave doubts, and then the rest."""
+def lists_of(view: RunView) -> dict[str, list[Decision]]:
+    """Return what is `to decide`, which makes the review fail, and what is `to read`.
+
+    What blocks a plan comes first, and then the other work that is left out, the grave doubts, and the rest.
+    """
     left_out = {task.n: _why_left_out(task, view) for task in view.tasks}
 
     def urgency(task: RunTask) -> tuple[bool, ...]:
         is_left_out = bool(left_out[task.n])
         is_later_steps_job = is_left_out and "left-failing" in task.notes
-        is_grave = "needs-own-tests" in task.notes or task.caveat or task.state == "no-change"
+        is_grave = task.decision == "held" or task.caveat or task.needs_person or task.state == "no-change"
         return task.n != view.look_first, not is_left_out, is_later_steps_job, not is_grave, not doubts_of(task)
 
-    groups: dict[tuple[str, str], list[RunTask]] = {}
+    lists: dict[str, dict[tuple[str, str, str], list[RunTask]]] = {"to decide": {}, "to read": {}}
     for task in sorted(view.tasks, key=urgency):
-        if reason := _reasons_of(task, view, left_out[task.n]):
-            quote = task.cause if left_out[task.n] else task.answer if task.state == "no-change" else task.caveat
-            groups.setdefault((reason, one_line(quote or "", 300)), []).append(task)
-    return [Decision(tasks, *key) for key, tasks in groups.items()]
+        why = left_out[task.n]
+        if reason := _reasons_of(task, view, why):
+            is_open = task.reason != "contains-dropped" if why else matters_of(task)
+            key = reason, one_line(task.cause if why else _quote_of(task), 300), "" if why else task.changed_lines
+            lists["to decide" if is_open else "to read"].setdefault(key, []).append(task)
+    return {name: [Decision(tasks, *key) for key, tasks in groups.items()] for name, groups in lists.items()}
+
+
+def _quote_of(task: RunTask) -> str:
+    for_person = task.needs_person and f"{NEEDS_PERSON} {task.needs_person}"
+    return " ".join(filter(None, (task.caveat, for_person))) or (task.answer or "") * (task.state == "no-change")
 
 
 def _reasons_of(task: RunTask, view: RunView, why_left_out: str) -> str:
-    """Say why a task needs a decision, or return ""."""
+    """Say why a task needs a look, or return ""."""
     if why_left_out:
         blocked = [each.n for each in view.tasks if task.n in each.blocked_by]
         return f"left out: {why_left_out}" + f"; that blocks {task_list(blocked, 40)}" * bool(blocked)
-    if task.state == "no-change" and task.combined != "dropped":
+    if matters := matters_of(task):
+        return "; ".join(matters)
+    if task.combined != "dropped" and (task.state == "no-change" or task.reason == "unfinished"):
         return "changed nothing"
     if task.combined == "yes" or (task.state in ("passed", "unchecked") and not task.combined):
         doubts = "; ".join(_doubts(task))
@@ -69,7 +84,7 @@ def _why_left_out(task: RunTask, view: RunView) -> str:
         return conflict_of(task) or "conflicts with another task"
     if task.combined == "breaks-check":
         return "the check fails together with the other tasks"
-    if task.state == "failed":
+    if task.state == "failed" and task.reason != "unfinished":
         return _FAILURES.get(task.reason) or "failed" + f" ({one_line(task.reason, 40)})" * bool(task.reason)
     if task.state != "check-failed" or task.combined:
         return "cancelled" * (task.state == "cancelled")
@@ -89,8 +104,11 @@ def _first_left_failing(task: RunTask, view: RunView) -> RunTask:
 
 
 def _doubts(task: RunTask) -> list[str]:
+    is_decided = task.decision == "accepted"
     applies = {
-        "the answer says that a part is not done": task.caveat,
+        "the answer says that a part is not done": task.caveat and not is_decided,
+        "a part needs a person": task.needs_person,
+        f"replaces ignored files of yours, which have copies in {task.saved_in}": task.saved_in,
         "an agent had to merge it with other tasks": task.settled,
         "resolved conflicts between tasks": task.resolved and not task.settled,
         "the check passed only when it was repeated": "flaky" in task.notes,
@@ -99,4 +117,4 @@ def _doubts(task: RunTask) -> list[str]:
         "the last follow-up changed nothing": task.reason == "follow-up-unchanged",
         f"the agent had to decide {counted(len(task.questions), 'question')}": task.questions,
     }
-    return [*doubts_of(task), *(doubt for doubt, is_true in applies.items() if is_true)]
+    return [*doubts_of(task) * (not is_decided), *(doubt for doubt, is_true in applies.items() if is_true)]

@@ -12,7 +12,7 @@ import textwrap
 from collections.abc import Iterator
 
 from fleettrio.cli.common.display import clean_unframed, one_line
-from fleettrio.cli.runs.decisions import Decision, decisions_of
+from fleettrio.cli.runs.decisions import Decision, lists_of
 from fleettrio.cli.runs.remarks import diff_size, remarks_of
 from fleettrio.cli.runs.usage import describe_usage, total_usage
 from fleettrio.cli.runs.view import conversation_of, status_of, task_list, verdict_of
@@ -48,14 +48,15 @@ def _head(view: RunView) -> Iterator[str]:
     facts = {"State": status_of(view), "Check": view.options.check, "Usage": describe_usage(usage) if usage else ""}
     yield "\n".join(f"- {name}: {_span(fact)}" for name, fact in facts.items() if fact)
     yield from (f"**Warning:** {_span(warning)}" for warning in view.warnings)
-    if decisions := decisions_of(view):
-        yield "### To decide"
-        yield "\n".join(map(_decision, decisions))
+    for heading, decisions in lists_of(view).items():
+        if decisions:
+            yield f"### {heading.capitalize()}"
+            yield "\n".join(map(_decision, decisions))
     yield "### Tasks"
 
 
 def _decision(decision: Decision) -> str:
-    tasks, reason, quote = decision
+    tasks, reason, quote, _ = decision
     title = f", {_span(tasks[0].title)}" * (len(tasks) == 1)
     line = f"- {task_list([task.n for task in tasks]).capitalize()}{title}: {_span(reason)}"
     return line + f"\n  > {_span(quote)}" * bool(quote)
@@ -73,6 +74,7 @@ def _task(detail: TaskDetail, limit: int) -> Iterator[str]:
     }
     yield "\n".join(f"- {name}: {_span(fact)}" for name, fact in facts.items() if fact)
     blocks = [*conversation_of(detail), ("answer of the settlement", detail.settlement)]
+    blocks.append(("changes to tests and the check", detail.changed_lines * bool(task.decision)))
     blocks.append((f"changed files ({diff_size(task)})", "\n".join(detail.files)))
     for heading, text in blocks:
         if text.strip():

@@ -9,7 +9,7 @@ from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.runs.view import counted, ranges, task_list
 from fleettrio.schema.runs import RunTask
 
-__all__ = ("conflict_of", "diff_size", "doubts_of", "remarks_of")
+__all__ = ("conflict_of", "diff_size", "doubts_of", "matters_of", "remarks_of")
 
 _NOTES = {
     "needs-own-tests": ("needs own tests", "passes only with its own changes to the tests or the check"),
@@ -29,6 +29,21 @@ def doubts_of(task: RunTask) -> list[str]:
     return [_NOTES[note][1] for note in _notes_of(task)]
 
 
+def matters_of(task: RunTask) -> list[str]:
+    """Say why a task's decision is open."""
+    effect = "left the check failing" if "left-failing" in task.notes else "the check cannot be tried without that"
+    tests = doubts_of(task)[:1] if "needs-own-tests" in task.notes else [*doubts_of(task), effect]
+    applies = {
+        f"held: it {', and '.join(tests)}": "tests" in task.to_decide,
+        f"held: merging it overwrites your ignored {name_list(task.overwrites)}": task.overwrites and not task.saved_in,
+        f"undone: task {task.undone_by} has removed all its changes": "undone" in task.to_decide,
+        "unfinished: its agent " + ("has left a part undone" if task.commit else "changed nothing"): (
+            "unfinished" in task.to_decide
+        ),
+    }
+    return [matter for matter, is_true in applies.items() if is_true]
+
+
 def conflict_of(task: RunTask) -> str:
     """Return a predicate that names the other tasks and the files, if the host has reported them."""
     if task.combined != "conflict" or not task.conflicts:
@@ -39,6 +54,8 @@ def conflict_of(task: RunTask) -> str:
 
 def remarks_of(task: RunTask) -> Iterator[str]:
     """Yield the table's short form of each thing that deserves a look."""
+    if task.decision and task.decision != task.reason:
+        yield task.decision
     if "left-failing" in task.notes:
         yield "left-failing" + ", fixed later" * (task.combined == "yes")
     if task.blocked_by:
@@ -50,7 +67,8 @@ def remarks_of(task: RunTask) -> Iterator[str]:
     if task.combined != "dropped" and (task.settled or task.resolved):
         yield "settled" if task.settled else "resolved conflicts"
     yield from (_NOTES[note][0] for note in _notes_of(task))
-    yield from ["partly done"] * bool(task.caveat)
+    yield from ["partly done"] * bool(task.caveat and task.decision != "unfinished")
+    yield from ["needs a person"] * bool(task.needs_person)
     yield from ["flaky"] * ("flaky" in task.notes)
     if task.stale_files:
         yield f"stale {name_list(task.stale_files)}"

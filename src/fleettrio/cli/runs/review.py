@@ -7,9 +7,10 @@ import io
 import os
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import click
+import msgspec
 
 from fleettrio.attachments.base import Progress
 from fleettrio.attachments.projects.branches import is_merged
@@ -39,14 +40,16 @@ __all__ = ("review", "show_review")
 
 def _numbers(_context: click.Context, _parameter: click.Parameter, words: tuple[str, ...]) -> list[int]:
     """Read numbers and ranges, as `review` prints them."""
-    numbers: list[int] = []
+    numbers: dict[int, None] = {}
     for word in ",".join(words).split(",") if words else ():
         found = re.fullmatch(r"([0-9]{1,7})(?:-([0-9]{1,7}))?", word)
         span = range(int(found[1]), int(found[2] or found[1]) + 1) if found else range(0)
         if not 0 < len(span) <= MAX_TASKS or 0 in span:
             raise click.BadParameter(f"{word!r} is not a task's number, or a range such as 2-5; put a text in quotes")
-        numbers += span
-    return [*dict.fromkeys(numbers)]
+        numbers |= dict.fromkeys(span)
+        if len(numbers) > MAX_TASKS:
+            raise click.BadParameter(f"a run has at most {MAX_TASKS:,} tasks")
+    return [*numbers]
 
 
 @click.command(
@@ -54,6 +57,7 @@ def _numbers(_context: click.Context, _parameter: click.Parameter, words: tuple[
     "  fleettrio review\n"
     "  fleettrio review 3 5-7\n"
     "  fleettrio review 3 --again 'Keep the old name as an alias.' --wait\n"
+    "  fleettrio review 2 --accept\n"
     "  fleettrio review 4 5 --drop --name tasks-2\n"
     "  fleettrio review --markdown > night.md",
 )
@@ -70,12 +74,17 @@ def _numbers(_context: click.Context, _parameter: click.Parameter, words: tuple[
 @click.option(
     "--drop", is_flag=True, help="Leave each TASK and what builds on it out of the combined branch, and cancel them."
 )
+@click.option(
+    "--accept", is_flag=True, help="Accept each held, unfinished or undone TASK as it is; without a number, all."
+)
 @click.option("--wait", is_flag=True, help="Show progress until the run has finished.")
 @click.option(
     "--markdown", is_flag=True, help="Print each task's answers, notes, usage and files, as a pull request's body."
 )
 @json_option
-def review(tasks: list[int], name: str, again: str, drop: bool, wait: bool, markdown: bool, as_json: bool) -> int:
+def review(
+    tasks: list[int], name: str, again: str, drop: bool, accept: bool, wait: bool, markdown: bool, as_json: bool
+) -> int:
     """Fetch a run's branches, and show what needs a decision.
 
     Each task's work becomes the branch run/NAME/N-TITLE, and run/NAME/all combines those that succeeded. Your files
@@ -85,15 +94,19 @@ def review(tasks: list[int], name: str, again: str, drop: bool, wait: bool, mark
     In a plan, AFTER names the steps that each one builds on. A failure blocks the steps that build on it, and they
     start once it has succeeded. A task is marked `settled` if an agent has resolved its conflict with others.
 
-    An agent may read the review of the project that it works in. It fetches nothing, and cannot use --again or --drop.
+    A task is held if it may pass only through its changes to the tests or the check, or if merging it would overwrite
+    an ignored file. Until you accept, correct or drop it, the combined work is run/NAME/proposed.
 
-    Exits with 6 if the run is unfinished, with 0 if all work is fetched and every task is combined, dropped or changed
-    nothing, and otherwise with 3.
+    An agent may read the review of the project that it works in. It fetches nothing, and cannot change a task.
+
+    Exits with 6 if the run is unfinished, with 0 if all work is fetched and nothing is left to decide, and otherwise
+    with 3.
     """
-    is_change = bool(again or drop)
-    if (again and drop) or (markdown and as_json):
-        raise click.UsageError(f"{'--again and --drop' if again and drop else '--markdown and --json'} conflict")
-    if is_change and not tasks:
+    changes = [option for option, is_given in (("--again", again), ("--drop", drop), ("--accept", accept)) if is_given]
+    is_change = bool(changes)
+    if changes[1:] or (markdown and as_json):
+        raise click.UsageError(f"{' and '.join(changes) if changes[1:] else '--markdown and --json'} conflict")
+    if (again or drop) and not tasks:
         raise click.UsageError("--again and --drop need a task's number, as in `fleettrio review 3 --drop`")
     if as_json and len(tasks) > 1 and not is_change:
         raise click.UsageError("--json shows one task at a time; without a number, it lists all")
@@ -103,9 +116,12 @@ def review(tasks: list[int], name: str, again: str, drop: bool, wait: bool, mark
             session.while_away = "branches that you have fetched stay usable: git branch --list 'run/*'"
             run = session.find(repo, name)
         if is_change:
-            change_tasks(session, run, tasks, again)
-            tasks = []
-        return show_review(session, run, tasks, name, wait=wait, as_json=as_json, markdown=markdown, is_brief=is_change)
+            change_tasks(session, run, tasks, again, accept=accept)
+        accepted = (tasks or range(MAX_TASKS + 1)) if accept else ()
+        shown = [] if is_change else tasks
+        return show_review(
+            session, run, shown, name, accepted, wait=wait, as_json=as_json, markdown=markdown, is_brief=is_change
+        )
 
 
 def show_review(
@@ -113,6 +129,7 @@ def show_review(
     run: RunSummary,
     tasks: Sequence[int] = (),
     name: str = "",
+    accepted: Collection[int] = (),
     *,
     wait: bool,
     as_json: bool,
@@ -124,7 +141,7 @@ def show_review(
         _wait(session, run)
     with opened(working_directory()) as repo:
         with progress_bar("fetching the branches") as progress:
-            view, warnings = _fetch(session, repo, run, progress)
+            view, warnings = _fetch(session, repo, run, progress, accepted)
         merged = [each for each in _mergeable(repo, view) if each.commit and is_merged(repo, each.commit)]
         details = [_detail(session, view, n) for n in tasks or [task.n for task in view.tasks if markdown]]
         diffs = [diff_of(session.call, repo, run, each.task) for each in details if not (as_json or markdown)]
@@ -146,8 +163,10 @@ def show_review(
 
 def _detail(session: Session, view: RunView, n: int) -> TaskDetail:
     detail: TaskDetail = persist(session.call, "run.task", OneTask(view.summary.host, view.summary.id, n))
-    fetched = (each.branch for each in view.tasks if (each.n, each.commit) == (n, detail.task.commit))
-    detail.task.branch = next(fetched, None)
+    fetched = next((each for each in view.tasks if (each.n, each.commit) == (n, detail.task.commit)), None)
+    detail.task.branch = fetched.branch if fetched else None
+    if fetched and fetched.overwrites:  # which the host cannot know
+        detail.task = msgspec.structs.replace(fetched, answer=detail.task.answer)
     return detail
 
 
@@ -174,19 +193,21 @@ def _print_tasks(
         print(text.getvalue(), end="")
 
 
-def _fetch(session: Session, repo: ScratchRepository, run: RunSummary, progress: Progress) -> Review:
+def _fetch(
+    session: Session, repo: ScratchRepository, run: RunSummary, progress: Progress, accepted: Collection[int]
+) -> Review:
     """Fetch a run. If the host cannot pack its branches, as on a full disk, return it without them."""
     if not session.is_operator:
         return Review(read_without_fetching(session.call, repo, run), [])
     try:
-        return fetch_run(session.call, repo, run, progress)
+        return fetch_run(session.call, repo, run, progress, accepted)
     except CallFailed as error:
         if is_transient(error):
             raise
         warning = "; ".join(filter(None, (f"the branches could not be fetched: {error}", error.hint)))
     view = read_run(session.call, run.host, run.id)
     view.summary.exit_code = view.summary.exit_code or FAILED
-    view.summary.combined.branch = None
+    view.summary.combined.branch = view.summary.combined.proposed = None
     for task in view.tasks:
         task.branch = None
     return Review(view, [warning])

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from fleettrio._util.answers import shorten
+from fleettrio._util.usertext import escaped
 from fleettrio.cli.agents.peek_view import command_line
 from fleettrio.cli.common.display import BODY_MARK, one_line
 from fleettrio.cli.common.output import echo, print_table, width
-from fleettrio.cli.runs.decisions import Decision, decisions_of
-from fleettrio.cli.runs.remarks import diff_size, doubts_of, remarks_of
+from fleettrio.cli.runs.decisions import Decision, lists_of
+from fleettrio.cli.runs.remarks import diff_size, matters_of, remarks_of
 from fleettrio.cli.runs.usage import describe_use, remedy_for_denials
-from fleettrio.cli.runs.view import print_quoted, ranges, status_of, task_list, verdict_of
+from fleettrio.cli.runs.view import changed_lines, print_quoted, ranges, status_of, task_list, verdict_of
 from fleettrio.schema.runs import RunTask, RunView
 
 __all__ = ("print_run",)
+
+_MAX_LINES = 12
 
 
 def print_run(view: RunView, name: str, *, is_merged: bool, is_brief: bool = False) -> None:
@@ -22,9 +26,13 @@ def print_run(view: RunView, name: str, *, is_merged: bool, is_brief: bool = Fal
     option = ("--name", name) if name else ()
     echo(f"run {run.name} on {run.host}, {status_of(view)}", indent="  ")
     _print_problems(view)
-    decisions = decisions_of(view)
+    lists = lists_of(view)
     if not is_brief or run.state == "finished":
-        _print_decisions(view, decisions, option)
+        for heading, decisions in lists.items():
+            _print_list(heading, decisions, option)
+            if decisions and heading == "to decide":
+                _print_answers(view, option)
+        print(end="\n" * any(lists.values()))
         _print_tasks(view)
         print()
         for line in describe_use(view):
@@ -38,7 +46,7 @@ def print_run(view: RunView, name: str, *, is_merged: bool, is_brief: bool = Fal
         if run.state == "stalled":
             print(f"to end the run with what has passed: {command_line('stop', f'run:{run.name}')}")
     else:
-        _print_combined(view, decisions, option, is_merged=is_merged)
+        _print_combined(view, lists["to read"], option, is_merged=is_merged)
 
 
 def _print_problems(view: RunView) -> None:
@@ -57,24 +65,30 @@ def _look(decisions: list[Decision], option: tuple[str, ...]) -> str:
     return command_line("review", *words, *option)
 
 
-def _print_decisions(view: RunView, decisions: list[Decision], option: tuple[str, ...]) -> None:
-    if not decisions:
-        return
-    print("\nto decide:")
+def _print_list(heading: str, decisions: list[Decision], option: tuple[str, ...]) -> None:
+    print(end=f"\n{heading}:\n" * bool(decisions))
     for decision in decisions:
-        tasks, reason, quote = decision
+        tasks, reason, quote, patch = decision
         title = f": {tasks[0].title}" * (len(tasks) == 1)
         print(" ", one_line(task_list([task.n for task in tasks], 60) + title, width() - 2))
         echo(f"    {reason}", indent="      ")
         if quote:
             print(f"    {BODY_MARK}{one_line(quote, 2 * width() - 7)}")
+        lines = changed_lines(patch)
+        for line in (*lines[:_MAX_LINES], *["…"] * (len(lines) > _MAX_LINES)):
+            print(f"    {BODY_MARK}{shorten(escaped(line.expandtabs(4)), width() - 6)}")
         print(f"    {_look([decision], option)}")
+
+
+def _print_answers(view: RunView, option: tuple[str, ...]) -> None:
     print("add --again TEXT to have an agent correct a task, or --drop to leave it out")
-    if any(task.state in ("failed", "cancelled") and not task.combined for task in view.tasks):
+    if any(task.combined in ("yes", None) and matters_of(task) for task in view.tasks):
+        echo(f"add --accept to take a task as it is; to accept all: {command_line('review', *option, '--accept')}")
+    failed = (task for task in view.tasks if task.state in ("failed", "cancelled") and not task.combined)
+    if any(task.reason != "unfinished" or task.to_decide for task in failed):
         print("to start the failed tasks afresh, repeat `fleettrio run` with --rerun-failed")
     if view.summary.state == "finished" and view.summary.combined.branch and view.look_first:
         print("to remove the cause yourself: merge, commit a fix, and repeat `fleettrio run`")
-    print()
 
 
 def _print_tasks(view: RunView) -> None:
@@ -92,21 +106,21 @@ def _print_tasks(view: RunView) -> None:
     print_table([*columns], rows, keep_whole=("N", "AFTER", "STATE", "DIFF"))
 
 
-def _print_combined(view: RunView, decisions: list[Decision], option: tuple[str, ...], *, is_merged: bool) -> None:
+def _print_combined(view: RunView, to_read: list[Decision], option: tuple[str, ...], *, is_merged: bool) -> None:
     run = view.summary
     if not run.combined.commit:
         print("there is no combined branch to merge")
         if run.exit_code and all(task.state == "no-change" or task.combined for task in view.tasks):
             print("no task changed anything; if denied requests were the cause, see --allow and --skip-permissions")
         return
-    echo(f"{run.combined.branch or 'the combined branch'} {verdict_of(view)}", indent="  ")
+    echo(f"{run.combined.branch or run.combined.proposed or 'the combined branch'} {verdict_of(view)}", indent="  ")
     if is_merged:
         print("you have merged it; to remove its branches: fleettrio prune --yes")
+    elif held := [task.n for task in view.tasks if task.decision == "held" and task.combined == "yes"]:
+        echo(f"do not merge it yet: it becomes run/{run.name}/all once you have decided about {task_list(held, 30)}")
     elif not run.combined.branch:
         print("it is not fetched yet; the operator's `fleettrio review` fetches it")
     elif run.combined.check != "failed":
-        if weakening := [task.n for task in view.tasks if task.combined == "yes" and doubts_of(task)]:
-            print(f"existing tests or the check were changed by {task_list(weakening, 30)}")
-        if decisions:
-            print(f"to read before you merge: {_look(decisions, option)}")
+        if to_read:
+            print(f"to read before you merge: {_look(to_read, option)}")
         print(f"to merge it: git merge {run.combined.branch}")

@@ -9,7 +9,7 @@ from fleettrio._util.usertext import escaped
 from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.common.display import clean_unframed, one_line
 from fleettrio.cli.common.output import echo, format_time
-from fleettrio.cli.runs.remarks import conflict_of, diff_size, doubts_of
+from fleettrio.cli.runs.remarks import conflict_of, diff_size, doubts_of, matters_of
 from fleettrio.cli.runs.usage import describe_usage, remedy_for_denials
 from fleettrio.cli.runs.view import conversation_of, counted, print_quoted, task_list
 from fleettrio.runs.laptop.diffs import origin_of
@@ -37,6 +37,7 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
     outcome = task.state + f" ({task.reason})" * bool(task.reason)
     combined = _COMBINED.get(task.reason) or _COMBINED.get(task.combined or "")
     echo("; ".join(filter(None, (f"task {task.n}: {outcome}", combined))), indent="  ")
+    _print_decision(task)
     _print_relations(task, view)
     lines = detail.text.partition(CONTEXT)[0].split("\n")[:_TEXT_LINES]
     print_quoted("text" + _extent("first", len(lines), detail.text.split("\n")), "\n".join(lines))
@@ -72,6 +73,13 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
     if task.branch:
         print(f"\nthe diff: git diff {one_line(origin_of(view.summary, task)[:12], 12)} {task.branch}")
     _print_diff(diff, has_colour=has_colour)
+
+
+def _print_decision(task: RunTask) -> None:
+    for matter in matters_of(task) or ["you have accepted it"] * (task.decision == "accepted"):
+        echo(matter, indent="  ")
+    if task.saved_in:
+        echo(f"merging it overwrites your ignored {name_list(task.overwrites)}; copies are in {task.saved_in}")
 
 
 def _extent(end: str, count: int, lines: list[str]) -> str:

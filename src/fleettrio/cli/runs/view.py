@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Collection, Iterator
 from typing import Any
 
@@ -15,6 +16,7 @@ from fleettrio.schema.runs import RunView, TaskDetail
 
 __all__ = (
     "as_document",
+    "changed_lines",
     "conversation_of",
     "counted",
     "print_quoted",
@@ -70,6 +72,14 @@ def verdict_of(view: RunView) -> str:
     count = sum(task.combined == "yes" for task in view.tasks)
     verdict = {"passed": "passes the check", None: "is unchecked"}.get(view.summary.combined.check, "FAILS the check")
     return f"has {count} of {counted(len(view.tasks), 'task')}, and {verdict}"
+
+
+def changed_lines(patch: str) -> list[str]:
+    """Return the name of each file in a patch, with its added and removed lines."""
+    found = re.findall(
+        r"(?m)^diff --git .* \"?b/(.*?)\"?$|^(?!--- \"?(?:a/|/dev/null)|\+\+\+ \"?(?:b/|/dev/null))([-+].*)", patch
+    )
+    return [line or f"{name}:" for name, line in found]
 
 
 def conversation_of(detail: TaskDetail) -> Iterator[tuple[str, str]]:

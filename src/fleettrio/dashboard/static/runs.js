@@ -38,7 +38,7 @@ const taskLinks = (numbers) => numbers.length && numbers.map((n, index) => [inde
 const isFixedLater = (task) => task.notes.includes("left-failing") && task.combined === "yes";
 
 /** Only a task that needs a look is red, so that the cause of a failure stands out from its consequences. */
-const taskBadge = (task) => badge(task.state === "blocked" || task.combined === "dropped" || isFixedLater(task) ? "neutral" : task.state, task.state);
+const taskBadge = (task) => badge(task.to_decide.length ? "held" : task.state === "blocked" || task.combined === "dropped" || isFixedLater(task) ? "neutral" : task.state, task.state);
 
 const diffSize = ({ files, insertions, deletions }) =>
   files > 0 && [`${count(files, "file")} `, h("span", { class: "added" }, `+${insertions}`), " ", h("span", { class: "removed" }, `−${deletions}`)];
@@ -46,15 +46,13 @@ const diffSize = ({ files, insertions, deletions }) =>
 const tokens = ({ input_tokens: input, output_tokens: output, models }) =>
   [`${input.toLocaleString("en")} in, ${output.toLocaleString("en")} out `, models.length > 0 && h("span", { class: "hint" }, name(models.join(", ")))];
 
-/** Advise a merge only if the branch that was last fetched is final. Every change to a run resets `fetched_at`. */
-function nextSteps({ name: runName, state: runState, fetched_at: fetchedAt, combined }) {
+/** Only `review` can advise a merge, because it sees the clone. Every change to a run resets `fetched_at`. */
+function nextSteps({ name: runName, state: runState, fetched_at: fetchedAt }) {
   const review = `fleettrio review --name ${shellWord(runName)}`;
   const hint = (text) => h("div", { class: "hint" }, text);
   if (runState === "refused") return null;
   if (runState !== "finished") return [command(`${review} --wait`), hint("Do not merge yet. This waits for the run to finish, and fetches its branches.")];
-  if (!fetchedAt) return [command(review), hint("Run this before you merge: the latest results have not been fetched.")];
-  const canMerge = combined.branch && combined.check !== "failed" && !state.run_error;
-  return [command(review), canMerge && command(`git merge ${shellWord(combined.branch)}`)];
+  return [command(review), hint(`Run this before you merge: ${fetchedAt ? "it says whether that is safe in your clone" : "the latest results have not been fetched"}.`)];
 }
 
 function conflict({ conflicts: files, conflicts_with: others }) {
@@ -63,6 +61,8 @@ function conflict({ conflicts: files, conflicts_with: others }) {
 }
 
 const remarks = (task) => [...new Set([
+  task.decision,
+  task.undone_by && `task ${task.undone_by} has removed all its changes`,
   task.reason && (WAITS.get(task.reason) ?? (UNFINISHED.includes(task.state) ? `waits for: ${task.reason}` : task.reason)),
   task.blocked_by.length && `blocked by ${taskList(task.blocked_by)}`,
   task.combined === "conflict" && conflict(task),
@@ -71,6 +71,7 @@ const remarks = (task) => [...new Set([
   task.tests_changed.length && `changed ${count(task.tests_changed.length, "test file")}`,
   ...task.notes.map((note) => NOTES.get(note)),
   task.caveat && "the answer says that a part is not done",
+  task.needs_person && "a part needs a person",
   isFixedLater(task) && "fixed by a later step",
   task.stale_files.length && `leaves ${count(task.stale_files.length, "file")} out of date`,
   Object.keys(task.large_files).length && `adds ${count(Object.keys(task.large_files).length, "large file")}`,
@@ -107,7 +108,8 @@ const taskRow = (task, isPlan, lookFirst) =>
     h("td", { class: "number" }, diffSize(task.changes)));
 
 function overview({ summary: run, options, agents, detail, tasks, warnings, look_first: lookFirst }) {
-  const { branch, check } = run.combined;
+  const { branch, proposed, check } = run.combined;
+  const undecided = tasks.filter((task) => task.to_decide.length).map((task) => task.n);
   const isPlan = tasks.some((task) => task.after.length);
   const cause = tasks.find((task) => task.n === lookFirst);
   const blocked = tasks.filter((task) => task.blocked_by.includes(lookFirst)).map((task) => task.n);
@@ -122,7 +124,8 @@ function overview({ summary: run, options, agents, detail, tasks, warnings, look
         Agents: agents.length && agents.map((one) => h("div", {}, agentLink(`${one.name}@${run.host}`, one.name), " ", one.state !== "ready" && [badge(one.state), " ", name(one.detail)])),
         "Set-up": options.setup && code(options.setup),
         Check: options.check ? code(options.check) : "none",
-        Combined: branch && [code(branch), " ", run.state === "finished" ? badge(check ?? "unchecked") : badge("neutral", "not final")],
+        Combined: (branch || proposed) && [code(branch || proposed), " ", run.state !== "finished" ? badge("neutral", "not final") : proposed ? badge("held") : badge(check ?? "unchecked")],
+        "To decide": taskLinks(undecided),
         Settled: settled.length && `${taskList(settled)}: worth a look, because an agent has resolved the conflicts`,
         Next: nextSteps(run),
       }),
@@ -172,6 +175,8 @@ const taskDetails = ({ task, text, follow_ups, answers, history, output, files, 
     Next: !state.run.summary.fetched_at && nextSteps(state.run.summary),
   }), changeButtons(task)),
   card("caveat", "Not done, according to the answer", verbatim(task.caveat)),
+  card("person", "Needs a person", verbatim(task.needs_person)),
+  card("tests", "Changed tests", changedLines ? coloured(changedLines) : verbatim(task.tests_changed.join("\n"))),
   card("text", "Task", verbatim(text)),
   exchange({ follow_ups, answers }),
   card("conflicts", "Files that conflict", verbatim(task.conflicts.join("\n"))),
@@ -181,7 +186,6 @@ const taskDetails = ({ task, text, follow_ups, answers, history, output, files, 
   card("output", "Check output", verbatim(output)),
   card("denied", "Denied requests", task.denied.length && task.denied.map(verbatim)),
   card("questions", "Questions that the agent had to decide itself", task.questions.length && task.questions.map(verbatim)),
-  card("tests", "Changed tests", verbatim(changedLines || task.tests_changed.join("\n"))),
   card("stale", "Files that set-up or the check changes", verbatim(task.stale_files.join("\n"))),
   card("large", "Large files", verbatim(Object.entries(task.large_files).map(([file, bytes]) => `${file}: ${Math.round(bytes / 2 ** 20)} MiB`).join("\n"))),
   card("files", "Changed files", verbatim(files.join("\n"))),

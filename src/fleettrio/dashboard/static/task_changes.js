@@ -1,4 +1,4 @@
-// The buttons that follow up on a run's task or drop it, as `fleettrio review N --again` and `--drop` do.
+// The buttons that accept a run's task, follow up on it or drop it, as `fleettrio review N` does with its options.
 
 import { handlers, report } from "./actions.js";
 import { post } from "./api.js";
@@ -11,7 +11,7 @@ import { button, name, ranges, sentence, taskList, withCode } from "./widgets.js
 export const UNFINISHED = ["queued", "working", "checking"];
 
 const isDropped = (task) => task.combined === "dropped";
-const isUnusable = (task) => isDropped(task) || (["failed", "check-failed", "cancelled"].includes(task.state) && !task.notes.includes("left-failing"));
+const isUnusable = (task) => isDropped(task) || (["failed", "check-failed", "cancelled"].includes(task.state) && task.reason !== "unfinished" && !task.notes.includes("left-failing"));
 
 /** Return the tasks that `neighbours` leads to from `task`, in any number of steps. */
 function reach(task, neighbours) {
@@ -33,6 +33,7 @@ export function changeButtons(task) {
   const obstacle = UNFINISHED.includes(task.state) ? "You can follow up once this task has finished."
     : blocking.length > 0 && `Follow up on ${taskList(blocking)} first.`;
   return h("div", { class: "actions changes", "data-key": "changes" },
+    task.to_decide.length > 0 && keyed(button("Accept", "accept", target)),
     obstacle ? h("span", { class: "hint" }, obstacle) : keyed(button("Follow up…", "open-follow-up", target)),
     !isDropped(task) && keyed(button("Drop…", "confirm-drop", target)));
 }
@@ -72,6 +73,11 @@ handlers.set("confirm-drop", (target) => {
       h("li", {}, "A follow-up brings a dropped task back.")),
   ];
   confirm(`Drop task ${task.n}?`, consequences, "Drop task", "drop", target);
+});
+
+handlers.set("accept", async (target) => {
+  report("pending", "Accepting the task…");
+  reportChange((await post("accept", { target })).detail || "the task needs no decision");
 });
 
 handlers.set("drop", async (target) => {

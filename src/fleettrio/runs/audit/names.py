@@ -5,16 +5,17 @@ from __future__ import annotations
 import posixpath
 import re
 
-__all__ = ("BUILD", "CI", "MANIFEST", "RUNNERS", "configures", "is_source", "is_test", "is_test_case", "stem")
+__all__ = ("BUILD", "CI", "LOCK", "MANIFEST", "RUNNERS", "configures", "is_source", "is_test", "is_test_case", "stem")
 
 RUNNERS = frozenset(
     "pytest nose2 coverage tox nox jest vitest mocha ava tap jasmine karma playwright cypress nyc c8 rspec phpunit"  # noqa: SIM905
     " nextest bunfig busted".split()
 )
 """Their settings count even where it is not apparent that the check runs them."""
+LOCK = re.compile(r"(^|/)(go\.sum|[^/]*[.-]lock(\.json|\.yaml)?)\Z")
 MANIFEST = re.compile(
-    r"(^|/)(pyproject\.toml|setup\.cfg|tox\.ini|(package|composer|deno)\.json|Cargo\.toml|Pipfile|go\.(mod|sum)"
-    r"|[^/]*requirements[^/]*\.(txt|in)|[^/]*[.-]lock(\.json|\.yaml)?)\Z"
+    r"(^|/)(pyproject\.toml|setup\.cfg|tox\.ini|(package|composer|deno)\.json|Cargo\.toml|Pipfile|go\.mod"
+    rf"|[^/]*requirements[^/]*\.(txt|in))\Z|{LOCK.pattern}"
 )
 """Files of settings that also list dependencies."""
 BUILD = re.compile(

@@ -7,7 +7,17 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
-__all__ = ("Line", "inline_tests", "lost", "normal", "outline", "surplus", "uncommented", "weakened")
+__all__ = (
+    "Line",
+    "inline_tests",
+    "lost",
+    "normal",
+    "only_adds_blocks",
+    "outline",
+    "surplus",
+    "uncommented",
+    "weakened",
+)
 
 _STRING = r""""(?:\\.|[^"\\\n]){0,999}+"|'(?:\\.|[^'\\\n]){0,999}+'"""
 _TOKEN = re.compile(rf"{_STRING}|\w+|[^\s,;]")
@@ -27,8 +37,8 @@ _INLINE = re.compile(
     r"^(?P<item>[ \t]*+)(?:(?:#\[.*\]\s++){0,9}#\[(?:cfg\((?:all\()?test\b|[\w:]*test\b).*\]\s++"
     r"(?:#\[.*\]\s++){0,99}+[^;{]{0,999}+"
     r"|test(?: \".*\"| \w+)? |unittest\s++|if \(import\.meta\.vitest\) )(?:;|\{(?:.*\}$|(?s:.*?)(?:^(?P=item)\}|\Z)))"
-    r"|^[ \t]*+(?:>>>|iex>) .*(?:\n(?![ \t]*+(?:$|\"\"\"|'''|```)).*)*+"
-    r"|^[ \t]*+//[/!] ```.*(?:\n[ \t]*+//[/!](?! ```).*)*+(?:\n.*```)?",
+    r"|^[ \t]*+(?:>>>|iex>) .*(?:\n(?![ \t]*+(?:$|\"\"\"|'''|```)).*)*"
+    r"|^[ \t]*+//[/!] ```.*(?:\n[ \t]*+//[/!](?! ```).*)*(?:\n.*```)?",
     re.MULTILINE,
 )
 _FUNCTION = re.compile(r"(?:\w+ )*(?:def|function|fn|func) \w+")
@@ -167,6 +177,19 @@ def weakened(before: str, after: str, *, code: bool = True) -> set[str]:
     ]
     found |= {defined[1][at].text for at in surplus(defined[1], defined[0]) if defined[1][at] in defined[0]}
     return found | lost(old, new)
+
+
+def only_adds_blocks(before: str, after: str) -> bool:
+    """Return whether all new lines are imports or in new definitions, and so leave the existing tests as they are."""
+    old = outline(_IMPORT.sub("", before))
+    new = outline(_IMPORT.sub("", after))
+    owners = {line.parents for line in old}
+    for at in surplus(new, old):
+        parents, text = new[at]
+        is_block = at + 1 < len(new) and len(new[at + 1].parents) > len(parents) and not _CONTROL.match(text)
+        if parents in owners and not is_block and text.strip(")]} "):
+            return False
+    return True
 
 
 def _statement(lines: list[Line], start: int) -> tuple[list[str], int]:

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import posixpath
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import IO
 
-from fleettrio.runs.git.command import Change, Git, lines
+from fleettrio._util.usertext import escaped
+from fleettrio.runs.git.command import Change, Git, lines, terminated
 from fleettrio.runs.git.objects import Objects
 
-__all__ = ("Blobs", "Tree", "derive")
+__all__ = ("Blobs", "Tree", "blobs_of", "derive", "with_files")
 
 _BLOB_LIMIT = 512 * 1024
 _LINE_LIMIT = 15_000
@@ -58,6 +60,12 @@ class Blobs:
         return data.decode("utf-8-sig", "surrogateescape").replace("\r\n", "\n")
 
 
+@contextlib.contextmanager
+def blobs_of(git: Git) -> Iterator[Blobs]:
+    with tempfile.TemporaryFile() as spool:
+        yield Blobs(git, spool)
+
+
 class Tree:
     """The files of a commit. Only the folders that are asked for are listed."""
 
@@ -73,12 +81,12 @@ class Tree:
         self._changed = {one.path: one.new for one in changes}
 
     def has(self, path: str) -> bool:
-        return bool(self._blob(path).strip("0"))
+        return bool(self.blob(path).strip("0"))
 
     def text(self, path: str) -> str:
-        return self._blobs.text(self._blob(path)) or ""
+        return self._blobs.text(self.blob(path)) or ""
 
-    def _blob(self, path: str) -> str:
+    def blob(self, path: str) -> str:
         self.asked.add(path)
         folder, name = posixpath.split(path)
         if folder.count("/") > _DEPTH_LIMIT:
@@ -104,3 +112,11 @@ def derive(objects: Objects, commit: str, entries: str | IO[bytes], message: str
         git("update-index", "-z", "--index-info", data=entries)
         tree = git("-c", "core.fsyncMethod=batch", "write-tree")  # one flush, and not one for each folder
     return objects.commit(tree, [commit], message)
+
+
+def with_files(objects: Objects, commit: str, source: str, paths: Collection[str]) -> str:
+    """Return `commit` with these files, whose names are escaped, as they are in `source`."""
+    wanted = set(paths)
+    changes = objects.git.changes("diff-tree", source, commit) if wanted else []
+    entries = terminated(f"{one.old_mode} {one.old}\t{one.path}" for one in changes if escaped(one.path) in wanted)
+    return derive(objects, commit, entries, "Take files from another commit") if entries else commit

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
+import hashlib
 import itertools
 import posixpath
 import re
-import tempfile
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
 
 import msgspec
 
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.names import BUILD, CI, MANIFEST, configures, is_source, is_test, is_test_case, stem
-from fleettrio.runs.audit.outline import inline_tests, uncommented, weakened
+from fleettrio.runs.audit.outline import inline_tests, only_adds_blocks, uncommented, weakened
 from fleettrio.runs.audit.patch import excerpt
 from fleettrio.runs.audit.recipe import INSTALLS, Recipe, steps
 from fleettrio.runs.audit.settings import build_changes, conftest_hooks, manifest_settings
-from fleettrio.runs.audit.trees import Blobs, Tree, derive
+from fleettrio.runs.audit.trees import Blobs, Tree, blobs_of, derive
 from fleettrio.runs.git.command import Change, terminated
 from fleettrio.runs.git.objects import Objects
 
@@ -30,6 +30,7 @@ _WHOLE = frozenset({""})
 _LAUNCHER_SETTINGS = re.compile(r"(^|/)(\.cargo/config(\.toml)?|\.npmrc|\.yarnrc(\.yml)?)\Z")
 _MAX_DESTINATIONS = 50
 _PROSE = (".md", ".rst", ".txt")
+_INTERPRETED = re.compile(r"\.(py|[cm]?[jt]sx?|(ba|z)?sh|bats|rb|lua|p[lm]|t|[rR]|jl)\Z")
 _INCLUDES = re.compile(r"(?m)^.*\b(?:mod|import|include|require)\b.*")
 
 
@@ -39,11 +40,22 @@ class Audit(msgspec.Struct):
     tests: list[str] = []
     """The files in which existing tests or their data were changed, removed or disabled."""
     check: list[str] = []
-    """The files whose change alters what the check runs."""
-    original: str = ""
-    """The commit with its tests, test settings and check scripts as the task found them, if that is another one."""
+    """The files whose change alters what the check runs, or that define CI."""
     lines: str = ""
     """A patch of the changes that count."""
+    trials: tuple[str, str] | None = None
+    """Two commits with the tests, test settings and check scripts as the task found them, of which one must pass.
+
+    The first keeps the added tests, as a coverage gate needs. The second lacks them, since they may need the changes.
+    """
+    weakens: bool = False
+    """Whether any change counts, other than one to a CI file that the check does not run."""
+    is_unrestorable: bool = False
+    """Whether the trials still have such a change."""
+    doubted: list[str] = []
+    """The files with those changes or, if there are none, those whose added lines only the trials can vouch for."""
+    digest: str = ""
+    """Identifies the changed lines of those files, wherever they are in them."""
 
 
 def examine(objects: Objects, origin: str, commit: str, commands: Sequence[str], folder: str) -> Audit:
@@ -51,15 +63,63 @@ def examine(objects: Objects, origin: str, commit: str, commands: Sequence[str],
     changes = objects.git.changes("diff-tree", origin, commit)
     if not changes:
         return Audit()
-    with tempfile.TemporaryFile() as spool:
-        task = _Task(Blobs(objects.git, spool), origin, changes, commands, folder)
-    entries = terminated(f"{one.old_mode} {one.old}\t{one.path}" for one in task.to_restore())
+    with blobs_of(objects.git) as blobs:
+        task = _Task(blobs, origin, changes, commands, folder)
+        counted = [one for one in changes if task.counts(one)]
+        if counted and task.creates_check(counted, objects.git.fields("ls-tree", "-r", "--name-only", origin)):
+            return Audit()
+        restored = task.to_restore()
+        existing = [one for one in restored if task.counts(one) or _may_affect_tests(blobs, one)]
+        doubted = counted or existing
+        digest = _digest(blobs, doubted)
+    entries = [f"{one.old_mode} {one.old}\t{one.path}" for one in restored]
+    with_added = [entry for one in existing for entry in _restoring_beside(one)]
+    message = "Restore the tests as the task found them"
+    first, second = (existing and derive(objects, commit, terminated(each), message) for each in (with_added, entries))
     return Audit(
-        [escaped(path) for path in task.tests],
-        [escaped(path) for path in task.check],
-        entries and derive(objects, commit, entries, "Restore the tests as the task found them"),
-        excerpt(objects.git, origin, commit, task.tests | task.check),
+        tests=[escaped(path) for path in task.tests],
+        check=[escaped(path) for path in task.check],
+        lines=excerpt(objects.git, origin, commit, task.tests | task.check),
+        trials=(first, second) if first and second else None,
+        weakens=bool(counted),
+        is_unrestorable=not set(counted).issubset(restored),
+        doubted=[one.path for one in doubted],
+        digest=digest,
     )
+
+
+def _may_affect_tests(blobs: Blobs, change: Change) -> bool:
+    """Return whether a change that does not count could still make an existing test pass."""
+    if change.status != "M":
+        return change.status != "A"
+    before, after = blobs.text(change.old), blobs.text(change.new)
+    if before is None or after is None or _can_be_copied(change) or not is_source(change.path):
+        return True
+    return not only_adds_blocks(uncommented(before), uncommented(after))
+
+
+def _can_be_copied(change: Change) -> bool:
+    """Return whether two versions of a file of tests can stand side by side."""
+    return change.status == "M" and is_test_case(change.path) and bool(_INTERPRETED.search(change.path))
+
+
+def _restoring_beside(change: Change) -> Iterator[str]:
+    """Yield the index entries for a file's earlier version and, if possible, for the new one under a similar name."""
+    yield f"{change.old_mode} {change.old}\t{change.path}"
+    if _can_be_copied(change):
+        folder, name = posixpath.split(change.path)
+        copy = name.replace(".", "_new.", 1) if name.lower().startswith("test") else f"new_{name}"
+        yield f"{change.mode} {change.new}\t{posixpath.join(folder, copy)}"
+
+
+def _digest(blobs: Blobs, changes: list[Change]) -> str:
+    found = []
+    for one in changes:
+        before, after = (Counter((blobs.text(blob) or blob).split("\n")) for blob in (one.old, one.new))
+        found.append(
+            (one.path, one.mode, *(sorted(filter(str.strip, each)) for each in (before - after, after - before)))
+        )
+    return hashlib.sha256(ascii(found).encode()).hexdigest() if found else ""
 
 
 class _Task:
@@ -97,6 +157,17 @@ class _Task:
         blobs.load(blob for one in changes for blob in (one.old, one.new))
         for change in changes:
             self._judge(change)
+
+    def counts(self, change: Change) -> bool:
+        is_unused = CI.search(change.path) and change.path not in self._scripts
+        return change.path in self.tests or (change.path in self.check and not is_unused)
+
+    def creates_check(self, counted: list[Change], found: list[str]) -> bool:
+        """Return whether the task only adds a check to a project that had none to weaken among the files `found`."""
+        named = self._scripts | self._new.parts.keys()
+        was_missing = named.isdisjoint(found) and not named.isdisjoint(one.path for one in counted)
+        is_new = all(one.status == "A" for one in counted) and not any(map(is_test, found))
+        return is_new and (was_missing or not any(map(is_source, found)))
 
     def to_restore(self) -> list[Change]:
         """Choose the files to restore. New tests that the remaining files depend on keep whatever they may need."""

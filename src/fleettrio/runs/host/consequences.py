@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import follow_ups
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Run
 
-__all__ = ("changing_tasks",)
+__all__ = ("changing_tasks", "shed")
 
 
 @contextlib.contextmanager
@@ -25,14 +25,21 @@ def changing_tasks(store: RunStore) -> Iterator[Run]:
         succeeded = (node for node in graph if node.state in SUCCEEDED and not node.dropped_by)
         spoiled = [node.n for node in succeeded if graph.has_unwanted_work(node.contains)]
         for n in spoiled:
-            with store.editing(n) as task:
-                if follow_ups.shed_unwanted_work(task, graph):
-                    if run.is_stopped or task.is_erased:
-                        task.state = "cancelled"
-                    else:
-                        follow_ups.resume(task, graph)
+            shed(store, run, n, graph.has_unwanted_work)
         for node, state, blocked_by in (store.graph() if spoiled else graph).unstarted():
             if (node.state, node.blocked_by) != (state, blocked_by):
                 with store.editing(node.n) as task:
                     task.state = state
                     task.blocked_by = blocked_by
+
+
+def shed(store: RunStore, run: Run, n: int, is_unwanted: Callable[[dict[int, str]], bool]) -> bool:
+    """Undo a task's merges of unwanted work, and repeat a follow-up that came later. Return whether there was any."""
+    with store.editing(n) as task:
+        merges = len(task.earlier)
+        if follow_ups.shed_unwanted_work(task, is_unwanted):
+            if run.is_stopped or task.is_erased:
+                task.state = "cancelled"
+            else:
+                follow_ups.resume(task, store.graph())
+    return len(task.earlier) < merges

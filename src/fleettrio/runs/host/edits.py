@@ -14,19 +14,58 @@ from fleettrio.errors import USAGE
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import follow_ups
+from fleettrio.runs.model.decisions import open_matters, undecided
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, RunError, Task
-from fleettrio.schema.runs import (
-    MAX_TASKS,
-    MAX_TEXT,
-    Combined,
-)
+from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, ChangeTask, Combined
 from fleettrio.states import ERASED_TEXT
 
-__all__ = ("NEW_RUN", "drop", "erase", "follow_up", "is_being_cancelled", "leave_out", "next_number", "reopen", "stop")
+__all__ = (
+    "NEW_RUN",
+    "accept",
+    "change",
+    "drop",
+    "erase",
+    "follow_up",
+    "is_being_cancelled",
+    "leave_out",
+    "next_number",
+    "reopen",
+    "stop",
+)
 
 NEW_RUN = "add --new to start another run"
 _FOLLOW_UP = "follow-up:"
+
+
+def change(store: RunStore, request: ChangeTask) -> str:
+    """Change all of the tasks, or none. Return a line for each."""
+    numbers = [request.n, *request.others]
+    with store.transaction():
+        if request.action == "accept":
+            return accept(store, numbers if request.n else [])
+        if request.action == "drop":
+            return "\n".join([drop(store, n) for n in numbers])
+        for task in map(store.task, numbers):  # continuing its blocker would hide that
+            _require_unblocked(task.n, task)
+        keys = (request.key and request.key + f"-{n}" * (n != request.n) for n in numbers)
+        return "\n".join([follow_up(store, n, request.text, key) for n, key in zip(numbers, keys, strict=True)])
+
+
+def accept(store: RunStore, numbers: list[int]) -> str:
+    """Close the decisions of these tasks, by default of all. Return a line for each."""
+    lines = []
+    with store.editing_run() as run:
+        for task in map(store.task, numbers or store.numbers()):
+            if matters := open_matters(task):
+                task.accepted += matters.values()
+                store.put(task)
+                run.fetched_at = 0
+                rest = "; the next run will not do the rest of it" * ("unfinished" in matters or "undone" in matters)
+                lines.append(f"task {task.n} is accepted{rest}")
+        if run.combined_revision == run.revision:  # or else the combined work may have an earlier result
+            run.undecided = undecided(store.tasks())
+    return "\n".join(lines)
 
 
 def follow_up(store: RunStore, n: int, text: str, key: str) -> str:
@@ -39,12 +78,16 @@ def follow_up(store: RunStore, n: int, text: str, key: str) -> str:
         if number == n and key not in task.follow_ups:
             with _changing(store):
                 number = _queue_follow_up(store, graph, task, text, key)
-            if blockers := store.task(number).blocked_by:
-                hint = f"continue that first, with `fleettrio review {blockers[0]} --again TEXT`"
-                raise RunError("blocked", f"task {n} cannot continue, because task {blockers[0]} blocks it", hint)
+            _require_unblocked(n, store.task(number))
     if number != n:
         return f"later tasks have built on task {n}, so its follow-up is the new task {number}"
     return f"task {n} continues"
+
+
+def _require_unblocked(n: int, task: Task) -> None:
+    if blockers := task.blocked_by:
+        hint = f"continue that first, with `fleettrio review {blockers[0]} --again TEXT`"
+        raise RunError("blocked", f"task {n} cannot continue, because task {blockers[0]} blocks it", hint)
 
 
 def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: str) -> int:
@@ -57,7 +100,7 @@ def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: 
     if successors := graph.builders(task.n):
         task = _later_task(store, graph, task, successors, key)
     else:
-        follow_ups.shed_unwanted_work(task, graph)
+        follow_ups.shed_unwanted_work(task, graph.has_unwanted_work)
         follow_ups.resume(task, graph)
         task.settled_for = []
     task.follow_ups[key] = text
@@ -80,6 +123,9 @@ def _later_task(store: RunStore, graph: Graph, step: Task, successors: list[Node
         after=graph.furthest([node.n for node in combinable]),
         continues=step.n,
         earlier_answer=step.answer or "",
+        left=next(
+            (each.left for each in map(store.task, graph.family(step.n)) if "unfinished" in open_matters(each)), ""
+        ),
     )
 
 
@@ -143,6 +189,7 @@ def leave_out(store: RunStore, run: Run, task: Task) -> None:
     store.put(task)
     if task.commit:  # the combined branch may have it
         run.combined = Combined()
+        run.undecided = {}
 
 
 @contextlib.contextmanager

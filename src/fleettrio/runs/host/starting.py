@@ -80,6 +80,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         format=request.format,
         in_order=request.in_order,
         done_before=earlier_work.done,
+        left_before=earlier_work.left,
         dropped_before=earlier_work.dropped,
     )
     check_rights(run, request.extra)

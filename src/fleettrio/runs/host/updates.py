@@ -10,6 +10,7 @@ from fleettrio.runs.host.edits import NEW_RUN, is_being_cancelled, leave_out, re
 from fleettrio.runs.host.linking import add_tasks, has_used_order
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import states
+from fleettrio.runs.model.decisions import is_fruitless, open_matters
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import UNFINISHED, UNSTARTED, Run, RunError, Task
 from fleettrio.runs.model.rights import check_rights
@@ -116,7 +117,8 @@ def _update_task(task: Task, text: str, result: StartedRun, *, rerun_failed: boo
         result.added.append(task.n)
         if task.state == "cancelled":
             states.requeue(task)
-    if rerun_failed and not task.dropped_by and task.state in ("failed", "check-failed", "cancelled"):
+    has_failed = task.state in ("failed", "check-failed", "cancelled") or (is_fruitless(task) and open_matters(task))
+    if rerun_failed and not task.dropped_by and has_failed:
         states.requeue(task)
         result.repeated.append(task.n)
     elif rerun_failed and not (task.dropped_by or task.is_erased) and is_being_cancelled(task):

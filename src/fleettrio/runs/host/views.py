@@ -13,17 +13,19 @@ from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import DATABASE, RunStore, is_disk_full
 from fleettrio.runs.model import states
 from fleettrio.runs.model.answers import answers_of, last_answer
-from fleettrio.runs.model.excerpts import caveat_in, failure_in
+from fleettrio.runs.model.decisions import decision_of, is_fruitless, open_matters, undecided
+from fleettrio.runs.model.excerpts import NOT_DONE, caveat_in, failure_in, marked
 from fleettrio.runs.model.records import SUCCEEDED, UNSTARTED, Run, Task
 from fleettrio.schema.runs import AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail
 
-__all__ = ("UNREADABLE", "bounded", "combined_branch", "detail", "page", "refs", "summary", "unreadable")
+__all__ = ("UNREADABLE", "bounded", "combined_branch", "detail", "is_cut", "page", "refs", "summary", "unreadable")
 
 UNREADABLE = "unreadable"
 _LISTED_ANSWER = 8_000
 _MIN_ANSWER_BYTES = 100
 _TOO_LONG = "the rest does not fit in one response"
 _MAX_CAUSE = 300
+_HELD_LINES = 2_000
 _MERGE_BYTES = 16_384
 _MAX_ITEMS = 100
 _MORE = "… and more"
@@ -35,8 +37,20 @@ def bounded(items: list[str]) -> list[str]:
     return [shorten(item, 300) for item in items[:_MAX_ITEMS]] + [_MORE] * (len(items) > _MAX_ITEMS)
 
 
+def is_cut(items: list[str]) -> bool:
+    return any(item == _MORE or item.endswith("…") for item in items)
+
+
 def combined_branch(run: Run) -> str:
     return f"run/{run.name}/all"
+
+
+def _undecided(store: RunStore, run: Run) -> dict[int, str]:
+    return undecided(store.tasks()) if run.undecided is None and run.combined_revision >= 0 else run.undecided or {}
+
+
+def _combined(store: RunStore, run: Run) -> Combined:
+    return run.combined.held() if "held" in _undecided(store, run).values() else run.combined
 
 
 def _branch(run: Run, task: Task) -> str:
@@ -52,7 +66,8 @@ def refs(store: RunStore) -> dict[str, str]:
     """Return the commit of each ref that `review` fetches."""
     with store.transaction(writes=False):
         run = store.run()
-        found = {f"refs/heads/{run.combined.branch}": run.combined.commit} if run.combined.commit else {}
+        combined = _combined(store, run)
+        found = {f"refs/heads/{combined.branch or combined.proposed}": combined.commit} if combined.commit else {}
         for task in store.tasks():
             found |= _kept(run, task)
             if task.commit and task.origin == task.unresolved:  # no branch leads to it
@@ -66,12 +81,15 @@ def summary(store: RunStore, host: str) -> RunSummary:
     with store.transaction(writes=False):
         run = store.run()
         tally = store.tally()
-        is_fruitless = run.state == "finished" and not run.combined.commit and _was_denied(store)
-    counts = Counter[str]()
+        is_refused = run.state == "finished" and not run.combined.commit and _was_denied(store)
+        is_decided = not _undecided(store, run)
+        combined = _combined(store, run)
+        counts = Counter(map(_shown, store.tasks("no-change")))
     for state, _, count in tally:
-        counts[_shown(state)] += count
-    is_settled = all(state == "no-change" or combined in ("yes", "dropped") for state, combined, _ in tally)
-    is_success = run.state == "finished" and is_settled and run.combined.check != "failed" and not is_fruitless
+        if state != "no-change":
+            counts["queued" if state == "waiting" else state] += count
+    is_settled = all(state == "no-change" or part in ("yes", "dropped") for state, part, _ in tally)
+    is_success = run.state == "finished" and is_settled and is_decided and combined.check != "failed" and not is_refused
     if run.state == "running" and is_disk_full(store.folder):  # which the runner may be unable to record
         run.state = "stalled"
         run.reason = "disk-full"
@@ -88,13 +106,13 @@ def summary(store: RunStore, host: str) -> RunSummary:
         since=run.since,
         fetched_at=run.fetched_at,
         counts=dict(counts),
-        combined=run.combined,
+        combined=combined,
         exit_code=0 if is_success else FAILED if run.is_over else WAITING,
     )
 
 
-def _shown(state: str) -> str:
-    return "queued" if state == "waiting" else state
+def _shown(task: Task) -> str:
+    return "failed" if is_fruitless(task) else "queued" if task.state == "waiting" else task.state
 
 
 def _was_denied(store: RunStore) -> bool:
@@ -189,6 +207,8 @@ def _cause(task: Task) -> str:
 
 
 def _reason(run: Run, task: Task) -> str:
+    if is_fruitless(task):
+        return "unfinished"
     if task.state == "waiting":
         return "earlier-task"
     if task.state == "queued" and run.state == "stalled":
@@ -203,10 +223,11 @@ def _reason(run: Run, task: Task) -> str:
 
 
 def _row(run: Run, task: Task) -> RunTask:
+    matters = open_matters(task)
     return RunTask(
         n=task.n,
         title=task.title,
-        state=_shown(task.state),
+        state=_shown(task),
         reason=_reason(run, task),
         agent=task.attempt.agent if task.history and task.state not in UNSTARTED else None,
         branch=_branch(run, task) if task.commit else None,
@@ -232,13 +253,26 @@ def _row(run: Run, task: Task) -> RunTask:
         conflicts_with=task.conflicts_with if task.combined == "conflict" else [],
         usage=task.usage,
         cause=_cause(task),
-        caveat=shorten(caveat_in(last_answer(task)), _MAX_CAUSE) if task.state in SUCCEEDED else "",
+        caveat=_caveat(task),
+        needs_person=task.needs_person,
+        decision=decision_of(task),
+        to_decide=[*matters],
+        changed_lines=shorten(task.findings.lines, _HELD_LINES) if "tests" in matters else "",
+        undone_by=task.undone_by if task.combined == "yes" and "undone" not in task.taken_over else 0,
     )
+
+
+def _caveat(task: Task) -> str:
+    if "unfinished" in task.taken_over or not (task.state in SUCCEEDED or task.is_left_failing or is_fruitless(task)):
+        return ""
+    answer = last_answer(task)
+    left = task.left or marked(answer, NOT_DONE)  # 0.6.0 has stored only the answer
+    return shorten(f"{NOT_DONE} {left}" if left else caveat_in(answer), _MAX_CAUSE)
 
 
 def _notes(task: Task) -> list[str]:
     findings = task.findings
-    needs_own_tests = findings.original_check == "failed"
+    needs_own_tests = findings.original_check == "failed" or findings.fails_combined
     notes = {
         "needs-own-tests": needs_own_tests,
         "check-changed": findings.check,

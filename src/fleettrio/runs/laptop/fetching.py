@@ -11,6 +11,7 @@ from __future__ import annotations
 import hashlib
 import re
 import secrets
+from collections.abc import Collection
 from typing import NamedTuple
 
 import msgspec
@@ -22,6 +23,7 @@ from fleettrio.attachments.projects.packs import import_pack, present, sample_hi
 from fleettrio.attachments.projects.pieces import in_pieces, persist
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.errors import FAILED, FleetTrioError
+from fleettrio.runs.laptop.overwrites import hold_overwriting
 from fleettrio.schema.base import Commit
 from fleettrio.schema.runs import (
     Combined,
@@ -71,49 +73,77 @@ def read_without_fetching(call: Call, repo: ScratchRepository, run: RunSummary) 
     """Return a run with only those branches that are already here."""
     view = read_run(call, run.host, run.id)
     tips = list_refs(repo, _HEADS)
-    results: list[RunTask | Combined] = [*view.tasks, view.summary.combined]
-    for each in results:
-        if not each.commit or tips.get(f"{_HEADS}{each.branch}") != each.commit:
-            each.branch = None
+    for each, field, branch in _branches(view):
+        if tips.get(_HEADS + branch) != each.commit:
+            setattr(each, field, None)
     return view
 
 
-def fetch_run(call: Call, repo: ScratchRepository, run: RunSummary, progress: Progress = no_progress) -> Review:
-    """Fetch the run's branches, and return the state that they belong to."""
+def fetch_run(
+    call: Call,
+    repo: ScratchRepository,
+    run: RunSummary,
+    progress: Progress = no_progress,
+    accepted: Collection[int] = (),
+) -> Review:
+    """Fetch the run's branches, and return the state that they belong to. `accepted` may overwrite ignored files."""
     name = f"run-{hashlib.sha256(run.id.encode()).hexdigest()[:16]}"
     with locked(repo.common_dir / _LOCKS / name):
-        return _fetch(call, repo, run, f"{FETCHED}{name}/", progress)
+        return _fetch(call, repo, run, f"{FETCHED}{name}/", progress, accepted)
 
 
-def _fetch(call: Call, repo: ScratchRepository, run: RunSummary, last: str, progress: Progress) -> Review:
+def _fetch(
+    call: Call, repo: ScratchRepository, run: RunSummary, last: str, progress: Progress, accepted: Collection[int]
+) -> Review:
     for _ in range(_READINGS):  # the run may advance between the two calls
         view = read_run(call, run.host, run.id)
         if view.summary.state in ("starting", "refused"):
             return Review(view, [])
         transfer = RunTransfer(run.host, secrets.token_hex(16))
         index, warnings = _download(call, repo, run, transfer, last, progress)
-        results: list[RunTask | Combined] = [*view.tasks, view.summary.combined]
-        missing = [each for each in results if each.branch and index.get(_HEADS + each.branch) != each.commit]
+        missing = [
+            (each, field, name) for each, field, name in _branches(view) if index.get(_HEADS + name) != each.commit
+        ]
         if warnings or not missing:
             break
-    for each in missing:
-        warnings.append(f"{each.branch} was not fetched")
-        each.branch = None
-    if warnings:
-        view.summary.exit_code = view.summary.exit_code or FAILED
+    for each, field, branch in missing:
+        warnings.append(f"{branch} was not fetched")
+        setattr(each, field, None)
+    summary = view.summary
+    names = [f"run/{run.name}/{name}" for name in ("all", "proposed")]
     branches = {ref.removeprefix(_HEADS): commit for ref, commit in index.items() if ref.startswith(_HEADS)}
+    is_held = False
+    if summary.combined.branch or summary.combined.proposed:
+        if is_held := hold_overwriting(repo, view, accepted):
+            summary.combined = summary.combined.held()
+            branches[names[1]] = branches.pop(names[0], "") or branches[names[1]]
+    else:  # nothing has looked at the combined work that the index may have
+        branches = {name: commit for name, commit in branches.items() if name not in names}
+    if warnings or is_held:
+        summary.exit_code = summary.exit_code or FAILED
     placed = place_all(repo, branches, last)
     _keep(repo, {ref: commit for ref, commit in index.items() if ref.startswith(_KEPT)})
-    for each in results:
-        each.branch = placed[each.branch].branch if each.branch else None
+    for each, field, branch in _branches(view):
+        setattr(each, field, placed[branch].branch)
     warnings += (f"{one.notes[0]}; use {one.branch}" for one in placed.values() if one.notes)
-    if (combined := f"run/{run.name}/all") not in branches and not withdraw(repo, combined, last + combined):
-        warnings.append(f"{combined} is out of date; do not merge it")
+    stuck = (name for name in names if name not in branches and not withdraw(repo, name, last + name))
+    warnings += (f"{name} is out of date; do not merge it" for name in stuck)
     try:
         persist(call, "run.fetched", transfer)
     except FleetTrioError as error:
         warnings.append(f"{run.host} was not told of this fetch, so it keeps the run: {error}")
     return Review(view, warnings)
+
+
+def _branches(view: RunView) -> list[tuple[RunTask | Combined, str, str]]:
+    """Return each result that has a branch, with the field that names it, and that name."""
+    combined = view.summary.combined
+    fields: list[tuple[RunTask | Combined, str]] = [
+        *((task, "branch") for task in view.tasks),
+        (combined, "branch"),
+        (combined, "proposed"),
+    ]
+    return [(each, field, name) for each, field in fields if (name := getattr(each, field))]
 
 
 def _download(

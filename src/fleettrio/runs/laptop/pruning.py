@@ -38,7 +38,7 @@ def prune_branches(repo: ScratchRepository, *, remove: bool) -> Branches:
     found: set[str] = set()
     merged: set[str] = set()
     for fetched in _fetched_runs(repo):
-        combined = next((tip for name, tip in fetched.items() if name.endswith("/all")), "")
+        combined = next((fetched[name] for name in sorted(fetched) if name.endswith(("/all", "/proposed"))), "")
         names = {*fetched, *(name.replace("/", "-") for name in fetched)}
         own = {name for name in tips if re.sub(r"\.\d+$", "", name) in names}
         if own and combined and has_work_of(repo, combined):

@@ -23,8 +23,11 @@ def commit_body(task: Task) -> str:
 
 
 def last_answer(task: Task) -> str:
-    """Return all turns of the last attempt that was answered."""
-    return next((answers[-1] for answers in reversed(_by_request(task)) if answers), "")
+    """Return the turns of the last attempt that was answered, except those that a request to finish has outdated."""
+    attempts = (each for each in reversed(task.history) if each.answers and not each.is_settlement)
+    return next(
+        ("\n".join(each.answers[-1:] if "unfinished" in each.noticed else each.answers) for each in attempts), ""
+    )
 
 
 def _by_request(task: Task) -> list[list[str]]:

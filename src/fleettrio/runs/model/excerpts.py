@@ -1,23 +1,38 @@
-"""Pick the one line of an answer or of a check's output that a reviewer should see first. Both picks are heuristic."""
+"""Pick what a reviewer should see first from an answer or from a check's output."""
 
 from __future__ import annotations
 
 import re
 
-__all__ = ("NOT_DONE", "caveat_in", "failure_in")
+__all__ = ("NEEDS_PERSON", "NOT_DONE", "caveat_in", "failure_in", "marked")
 
 NOT_DONE = "Not done:"
-"""The prompt asks for this at the start of a line."""
+NEEDS_PERSON = "Needs a person:"
+"""The prompt asks for these marks at the start of a line."""
+_NOTHING = re.compile(
+    r"\W*(?:(?:nothing|none|n/a|0)(?: (?:is )?(?:else|left|remains|remaining|outstanding))?(?:\s*[^\w\s].*)?)?",
+    re.IGNORECASE,
+)
 _CAVEAT = re.compile(
-    rf"^\W*(?:{NOT_DONE[:-1]}|failed)\W*:(?!\W*(?:nothing|none|n/a|0)\b)"
+    r"^\W*failed\W*:(?!\W*(?:nothing|none|n/a|0)\b)"
     r"|\bI(?: was| am|'m) (?:unable|not able) to\b"
     r"|\bI (?:could not|couldn't|cannot|can't|wasn't able|failed to|gave up)\b"
     r"|\bI (?:did|have)(?: not|n't) (?:do|done|finish|complete|implement)"
-    r"|\b(?:do not|don't) merge\b|\bneeds? a (?:person|human)\b|\bleft (?:undone|unfinished)\b",
+    r"|\b(?:do not|don't) merge\b|\bneeds? a (?:person|human)\b(?!\W*:)|\bleft (?:undone|unfinished)\b",
     re.IGNORECASE,
 )
 _FAILURE = re.compile(r"^\s*(?:(?:--- )?(?:FAILED|FAIL|ERROR):? \S|not ok |error(?:\[\w+\])?: )|: error[: ]")
 """How test runners and compilers name a failure."""
+
+
+def marked(answer: str, mark: str) -> str:
+    """Return what follows a mark on each line that starts with it or, if it is a heading, in the next paragraph."""
+    start = rf"^(?:[^\w\n>]|\d+\.|_)*{mark[:-1]}[*_` ]*+(?::|$)[*_` ]*+"
+    found = re.findall(
+        rf"{start}(?:(.+)|\s*+((?:(?!#|\W*{NEEDS_PERSON[:-1]}).+\n?)*))", answer, re.IGNORECASE | re.MULTILINE
+    )
+    texts = ((line or paragraph).strip() for line, paragraph in found)
+    return "\n".join(text for text in texts if not _NOTHING.fullmatch(text))
 
 
 def caveat_in(answer: str) -> str:

@@ -6,6 +6,8 @@ A *settlement* merges a task that was left out with the combined work. The task'
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from fleettrio.runs.model import states
 from fleettrio.runs.model.graph import Graph
 from fleettrio.runs.model.prompts import problem_of
@@ -58,10 +60,10 @@ def end_settlement(task: Task) -> None:
     task.combined = "dropped" if task.dropped_by else earlier.combined
 
 
-def shed_unwanted_work(task: Task, graph: Graph) -> bool:
+def shed_unwanted_work(task: Task, is_unwanted: Callable[[dict[int, str]], bool]) -> bool:
     """Undo the merges that have brought in unwanted work. Return whether that has also undone a follow-up."""
     follow_ups = len(task.follow_ups)
-    while task.earlier and graph.has_unwanted_work(task.contains):
+    while task.earlier and is_unwanted(task.contains):
         follow_ups = task.earlier[-1].follow_up_count
         task.restore("undone")
         task.settled_for = []

@@ -39,6 +39,7 @@ class Graph:
 
     def __init__(self, nodes: Collection[Node]) -> None:
         self._nodes = {node.n: node for node in nodes}
+        self._follow_ups = sorted((node for node in nodes if node.continues), key=lambda node: node.n)
         self._ancestors: dict[int, int] = {}
         """A bit for each."""
         successors = defaultdict[int, list[Node]](list)
@@ -70,6 +71,15 @@ class Graph:
     def descendants(self, n: int) -> list[Node]:
         """Return all that builds on a task, and is not dropped."""
         return [node for node in self if self.builds_on(node.n, n) and not node.dropped_by]
+
+    def family(self, n: int) -> list[int]:
+        """Return the step that a task is or continues, and that step's follow-ups which became tasks, oldest first."""
+        while self[n].continues:
+            n = self[n].continues
+        found = [n]
+        for node in self._follow_ups:
+            found += [node.n] * (node.continues in found)
+        return found
 
     def builders(self, n: int) -> list[Node]:
         """Return the tasks that have built on a task, or are doing so, and whose own work may be combined."""

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from fleettrio._util.answers import fit_answer, shorten
 from fleettrio.integrations.harnesses.allowed import describe_commands
-from fleettrio.runs.model.excerpts import NOT_DONE
+from fleettrio.runs.model.excerpts import NEEDS_PERSON, NOT_DONE
 from fleettrio.runs.model.records import Run, Task
 from fleettrio.runs.model.rights import permit_of
 
@@ -16,7 +16,9 @@ __all__ = (
     "NO_CHANGE",
     "Briefing",
     "Predecessor",
+    "finish_prompt",
     "first_prompt",
+    "lost_prompt",
     "problem_of",
     "repair_prompt",
     "stale_prompt",
@@ -36,13 +38,17 @@ NO_CHANGE = (
     f"If you could not do the task, {_FAILURE}; a failure in plain words counts as a success. "
     "If the task really needs no change, just confirm that."
 )
+_MARKS = (
+    f"If you leave a part of your task undone, name it in a line of your answer that starts with `{NOT_DONE}`. "
+    f"If only a person can do that part, start the line with `{NEEDS_PERSON}` instead."
+)
 _RULES = (
     "Nobody is watching, or can approve a request: decide for yourself, and state your assumptions. "
     "Work only in the current repository. You need not commit: whatever it holds when you answer is the result, "
     "except for ignored files that you have not added with `git add --force`. "
     "Stop your background commands before you answer. "
     f"If you cannot do the task, {_FAILURE}. "
-    f"If you leave a part undone, name it in a line of your answer that starts with `{NOT_DONE}`."
+    f"{_MARKS}"
 )
 _MERGE = (
     "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work. "
@@ -136,6 +142,7 @@ def _history(task: Task) -> Iterator[str]:
         answer = fit_answer(task.earlier_answer.encode(), _MAX_ANSWERS).decode()
         yield f"{opening} Its answer was:\n{answer or '(none)'}"
         yield task.earlier_problem
+        yield _quoted("This was left undone, so do it too, or mark it again:", task.left * (not task.is_settling))
         last = [] if task.is_settling else [follow_ups.pop()]
         yield from (f"An earlier follow-up:\n{text}" for text in follow_ups)
         yield from (f"Now do this:\n{text}" for text in last)
@@ -154,6 +161,10 @@ def problem_of(task: Task) -> str:
     return "\n".join((f"It failed, for the reason `{task.reason}`.", *details))
 
 
+def _quoted(heading: str, text: str) -> str:
+    return f"{heading}\n{text}" if text else ""
+
+
 def _listed(heading: str, names: Sequence[str]) -> str:
     more = [f"… and {len(names) - _MAX_NAMES} more"] * (len(names) > _MAX_NAMES)
     return "\n".join((heading, *names[:_MAX_NAMES], *more)) if names else ""
@@ -161,6 +172,20 @@ def _listed(heading: str, names: Sequence[str]) -> str:
 
 def _end(text: str, limit: int) -> str:
     return text if len(text) <= limit else f"[the start was cut] …{text[-limit:]}"
+
+
+def finish_prompt(left: str) -> str:
+    return (
+        f"You have marked this as not done:\n{left}\n\nDo it now, unless it belongs to another task. If you cannot, "
+        f"keep your work, and report no failure. Then give your answer for the whole task again. {_MARKS}"
+    )
+
+
+def lost_prompt(lost: str) -> str:
+    return (
+        f"Your merge has lost this work:\n{lost}\n\nBring it back, so that the result does all that either side "
+        "does. The result counts only if it does. Then give your answer again."
+    )
 
 
 def stale_prompt(files: list[str]) -> str:

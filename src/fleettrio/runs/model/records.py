@@ -57,9 +57,18 @@ class Findings(msgspec.Struct, kw_only=True):
     tests: list[str] = []
     check: list[str] = []
     lines: str = ""
-    original: str = ""
-    """The last four are as in `audit.weakening.Audit`."""
+    weakens: bool = False
+    is_unrestorable: bool = False
+    doubted: list[str] = []
+    digest: str = ""
+    """The last seven are as in `audit.weakening.Audit`."""
+    found: str = ""
+    """The commit with the tests against which it was judged."""
+    covers: list[int] = []
+    """The held tasks whose earlier tests those include, because it is their follow-up."""
     original_check: str | None = None
+    fails_combined: bool = False
+    """Whether the combined work fails the check with those tests."""
     stale: list[str] = []
 
 
@@ -81,7 +90,11 @@ class Attempt(AttemptView, kw_only=True):
     findings: Findings = msgspec.field(default_factory=Findings)
     """Of the last commit that was checked. The task takes them over at the end."""
     noticed: list[str] = msgspec.field(default_factory=list)
-    """Which of `no-change`, `stale-files` and `late-work` have had their one further step."""
+    """Which of `no-change`, `unfinished`, `lost-work`, `stale-files` and `late-work` have had their further step."""
+    left: str = ""
+    """What its answers have marked as not done."""
+    is_finishing: bool = False
+    """Whether the current turn is the request to do that."""
     first_answer: str | None = None
     """The answer before a reminder, which stands unless the model then changes something."""
     processes: list[str] | None = None
@@ -131,6 +144,8 @@ class Result(msgspec.Struct, kw_only=True):
     findings: Findings = msgspec.field(default_factory=Findings)
     large_files: dict[str, int] = {}
     answer: str | None = None
+    left: str = ""
+    """What its agent has marked as not done."""
     output: str = ""
     combined: str | None = None
     is_settled: bool = False
@@ -191,6 +206,12 @@ class Task(Result, kw_only=True):
     """The commits of other work, by label."""
     denied: list[str] = []
     questions: list[str] = []
+    needs_person: str = ""
+    undone_by: int = 0
+    accepted: list[str] = []
+    """Keys of `model.decisions`."""
+    taken_over: list[str] = []
+    """The kinds of its matters that a later task, which is its follow-up, now answers for."""
     usage: Usage | None = None
 
     def __post_init__(self) -> None:
@@ -229,15 +250,18 @@ class Task(Result, kw_only=True):
         self.earlier_answer = ""
         self.earlier_problem = ""
         self.settlement = ""
+        self.needs_person = self.needs_person and ERASED_TEXT
         self.denied = [ERASED_TEXT] * len(self.denied)
         self.questions = [ERASED_TEXT] * len(self.questions)
         for result in (self, *self.earlier):
             result.answer = result.answer and ERASED_TEXT
+            result.left = result.left and ERASED_TEXT
             result.output = ""
             result.findings.lines = ""
         for attempt in self.history:
             attempt.findings.lines = ""
             attempt.first_answer = None
+            attempt.left = attempt.left and ERASED_TEXT
             attempt.answers = []
             attempt.prompt = ""
             attempt.opening = ""
@@ -286,6 +310,8 @@ class Run(msgspec.Struct, kw_only=True):
     combined: Combined = msgspec.field(default_factory=Combined)
     combined_revision: int = -1
     combined_output: str = ""
+    undecided: dict[int, str] | None = None
+    """The open decisions about `combined`. None before the first combining, and if 0.6.0 did that."""
     shell: str = "/bin/sh"
     has_pipefail: bool = False
     check_can_fail: bool | None = None
@@ -303,6 +329,8 @@ class Run(msgspec.Struct, kw_only=True):
     """The keys of the items that it omits, because they were merged or dropped in the runs that it continues."""
     dropped_before: list[str] = []
     """Those of them that were dropped."""
+    left_before: dict[str, str] = {}
+    """What those runs have left undone of the items that it finishes, by key."""
     is_stopped: bool = False
     """Whether the operator's last command was a stop, after which no settlement starts."""
 

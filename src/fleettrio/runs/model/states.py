@@ -12,8 +12,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from fleettrio.runs.model.prompts import CONTINUE, NO_CHANGE, repair_prompt, stale_prompt
+from fleettrio._util.answers import shorten
+from fleettrio.runs.model.excerpts import NEEDS_PERSON, NOT_DONE, marked
+from fleettrio.runs.model.prompts import CONTINUE, NO_CHANGE, finish_prompt, lost_prompt, repair_prompt, stale_prompt
 from fleettrio.runs.model.records import Attempt, Findings, Step, Task
+from fleettrio.schema.runs import MAX_TEXT
 
 __all__ = (
     "OUTAGES",
@@ -27,6 +30,7 @@ __all__ = (
     "end",
     "enter",
     "has_result",
+    "heard",
     "may_have_late_work",
     "reason_of",
     "replaces_result",
@@ -40,6 +44,7 @@ __all__ = (
 MAX_REPAIRS = 2
 MAX_CONTINUATIONS = 3
 MAX_EXCUSED = 3
+_MAX_MARK = 2_000
 PROVIDER_OUTAGES = ("usage-limit", "overloaded", "login", "credit")
 OUTAGES = (*PROVIDER_OUTAGES, "agent-start")
 """The outcomes that concern a profile, and not the task."""
@@ -144,7 +149,21 @@ def unanswered(attempt: Attempt, failure: str, boot: str) -> str:
     return failure if attempt.boot == boot or "reboot" in _rule(failure).despite else "reboot"
 
 
-def answered(task: Task, commit: str, unclean: str, *, has_changes: bool, has_check: bool, remembers: bool) -> None:
+def heard(task: Task, answer: str) -> None:
+    """Record a turn's answer, and its marks. Only the answer to the request to finish clears an earlier mark."""
+    attempt = task.attempt
+    if not (task.is_settling and task.left):  # a settlement would only repeat the task's mark
+        attempt.left = shorten(marked(answer, NOT_DONE), _MAX_MARK) or attempt.left * (not attempt.is_finishing)
+    attempt.is_finishing = False
+    task.needs_person = shorten(marked(answer, NEEDS_PERSON), _MAX_MARK) or task.needs_person
+    task.answer = shorten(answer, MAX_TEXT)
+    attempt.answers.append(task.answer)
+    enter(task, "snapshot")
+
+
+def answered(
+    task: Task, commit: str, unclean: str, lost: str, *, has_changes: bool, has_check: bool, remembers: bool
+) -> None:
     """Take the step that follows the snapshot of an answer. A stateless agent `remembers` no earlier turn."""
     attempt = task.attempt
     if attempt.first_answer is not None and commit == attempt.commit:
@@ -158,6 +177,13 @@ def answered(task: Task, commit: str, unclean: str, *, has_changes: bool, has_ch
     attempt.has_changes = has_changes
     if unclean:
         _continue_or_end(task, "unclean", unclean)
+    elif lost:
+        if not _remind(task, "lost-work", lost_prompt(lost)):
+            end(task, "unclean", shorten(f"Its merge has lost this work:\n{lost}", _MAX_MARK))
+    elif attempt.left and _remind(task, "unfinished", finish_prompt(attempt.left)):
+        attempt.first_answer = None
+        attempt.is_finishing = True
+        attempt.noticed.append("no-change")
     elif has_changes and has_check:
         enter(task, "check")
     elif has_changes:
@@ -259,6 +285,8 @@ def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool) -
     if rule.is_bounded and not (attempt.outcome == "agent-start" and has_other_profile):
         task.excused += 1
         rule = _Rule("failed") if task.excused > MAX_EXCUSED else rule
+    if replaces_result(attempt):
+        task.left = attempt.left or task.left * task.is_settling
     if rule.is_empty and task.earlier_failure:
         rule = _Rule("failed", reason=task.earlier_failure)
     attempt.ended_at = now

@@ -16,6 +16,7 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.checkout import Snapshot
 from fleettrio.runs.git.comparison import changed_files, compare
 from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.git.worktree_files import written_since
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_disk_full
 from fleettrio.runs.host.views import bounded
@@ -27,16 +28,15 @@ from fleettrio.runs.runner.agents import Agent, AgentError, Progress
 from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.journals import collect, journal_of
 from fleettrio.runs.runner.judging import audit, judge
+from fleettrio.runs.runner.lost_work import lost_in_merge
 from fleettrio.runs.runner.starts import Start, find_start
 from fleettrio.runs.runner.turns import Turn
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
-from fleettrio.schema.runs import MAX_TEXT, RunAgent
+from fleettrio.schema.runs import RunAgent
 
 __all__ = ("Slot",)
 
 _MAX_DETAIL = 2_000
-_SHARE_OF_DISK = 4
-"""An agent has filled the disk if its files take this part of what was free, since a snapshot and a check copy them."""
 _STARTING = threading.Lock()
 """Simultaneous starts can invalidate a shared login."""
 
@@ -248,19 +248,20 @@ class Slot:
         if progress.answer is None:
             return self._conclude(task.n, states.unanswered(task.attempt, progress.failure, boot_id()), progress.detail)
         with self._store.editing(task.n) as stored:
-            stored.answer = shorten(self.worktree.checkout.mask(progress.answer), MAX_TEXT)
-            stored.attempt.answers.append(stored.answer)
-            return states.enter(stored, "snapshot")
+            return states.heard(stored, self.worktree.checkout.mask(progress.answer))
 
     def _watch_disk(self, task: Task) -> str:
         self._lacked_space |= is_disk_full(self._store.folder)
         return self._shed(task)
 
     def _shed(self, task: Task) -> str:
-        """Delete the files with which the agent has filled the disk, since nothing could store them. Say which."""
-        if not (task.attempt.free_bytes and is_disk_full(self._store.folder)):
+        """Delete the agent's files if they, with their copies, took most of the disk's free space. Say which."""
+        if not ((free := task.attempt.free_bytes) and is_disk_full(self._store.folder)):
             return ""
-        sizes = self.worktree.checkout.shed(max(task.attempt.free_bytes // _SHARE_OF_DISK, MIN_FREE_BYTES))
+        since_ns = task.attempt.started_at * 1_000_000
+        copies = (written_since(folder, since_ns) for folder in (self._repository.objects.path, self.checker.cwd))
+        copied = min(sum(sum(sizes.values()) for sizes in copies), free // 4)
+        sizes = self.worktree.checkout.shed(max(free // 2 - copied, MIN_FREE_BYTES))
         size = format_size(sum(sizes.values()))
         return f"it filled the disk, so {size} of its files were deleted: {name_list(sizes)}" if sizes else ""
 
@@ -269,6 +270,9 @@ class Slot:
         snapshot = self.worktree.checkout.snapshot(task.title)
         origin = task.measured_from(self._run.base)
         has_changes = task.is_join or bool(changed_files(self._repository.objects.git, origin, snapshot.commit))
+        lost = (
+            "" if snapshot.unclean else lost_in_merge(self._store, self._repository.objects.git, task, snapshot.commit)
+        )
         with self._store.editing(task.n) as stored:
             for label, commit in snapshot.side.items():  # a repair may delete it
                 stored.keep(label, commit)
@@ -276,6 +280,7 @@ class Slot:
                 stored,
                 snapshot.commit,
                 snapshot.unclean,
+                lost and self.worktree.checkout.mask(lost),
                 has_changes=has_changes,
                 has_check=bool(self._run.options.check),
                 remembers=self.profile not in self._run.stateless,
@@ -288,11 +293,7 @@ class Slot:
         if findings.commit != attempt.commit:  # or else the last turn has changed nothing
             if attempt.processes is not None and attempt.has_agent:
                 self.agent.end_leftovers(attempt.processes)
-            origin = task.measured_from(self._run.base)
-            objects = self._repository.objects
-            findings, output = judge(
-                objects, self._store.run(), self.checker, origin, attempt.commit, self._watch(task)
-            )
+            findings, output = judge(self._store, self._repository.objects, self.checker, task, self._watch(task))
         if not task.is_cancelled:
             with self._store.editing(task.n) as stored:
                 stored.output = output
@@ -327,7 +328,7 @@ class Slot:
         comparison = compare(self._repository.objects.git, origin, commit)
         findings = attempt.findings
         if findings.commit != commit:
-            findings = audit(self._repository.objects, self._run, origin, commit) if has_result else Findings()
+            findings = audit(self._store, self._repository.objects, task)[0] if has_result else Findings()
         attempt.findings = Findings()
         attempt.processes = None
         with changing_tasks(self._store) as run, self._store.editing(task.n) as stored:

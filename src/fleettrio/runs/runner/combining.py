@@ -4,24 +4,21 @@ from __future__ import annotations
 
 import bisect
 
-from fleettrio.runs.git.command import GitError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import combined_branch
+from fleettrio.runs.model.decisions import undecided
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import SUCCEEDED, Run
+from fleettrio.runs.runner.combined_checks import Checks, Outdated
 from fleettrio.runs.runner.combined_history import Chain, CombinedHistory
-from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
+from fleettrio.runs.runner.workspace import Verdict, Workspace
 from fleettrio.schema.runs import Combined
 
 __all__ = ("combine", "parts_of")
 
 _TASKS_PER_CULPRIT = 8
 """With more culprits than this, checking each merge in turn costs less than bisecting."""
-
-
-class _Outdated(Exception):
-    """The run's results have changed."""
 
 
 def parts_of(graph: Graph) -> list[Node]:
@@ -37,12 +34,12 @@ def combine(store: RunStore, repository: Repository, workspace: Workspace, *, is
     with store.transaction(writes=False):
         run = store.run()
         parts = parts_of(store.graph())
-    checks = _Checks(store, repository, workspace, run, is_last=is_last)
+    checks = Checks(store, repository, workspace, run, is_last=is_last)
     history = CombinedHistory(store, repository, parts, workspace.checkout.mask)
     try:
         chain, breaking = _search(history, run, parts, checks)
         verdict = checks.fresh(chain[-1][1]) if chain and run.options.check else None
-    except _Outdated:
+    except Outdated:
         return
     contained = {each for part, _ in chain for each in ((part.n, part.commit), *part.contains.items())}
     left_out = {part.n: "breaks-check" if part.n in breaking else "conflict" for part in parts}
@@ -59,84 +56,31 @@ def combine(store: RunStore, repository: Repository, workspace: Workspace, *, is
         for task in (task for task in store.tasks("check-failed") if task.is_left_failing and not task.dropped_by):
             task.combined = "yes" if (task.n, task.commit) in contained else None
             store.put(task)
+        _hand_over(store)
+        stored.undecided = undecided(store.tasks())
         check = None if verdict is None else "passed" if verdict.is_pass else "failed"
         stored.combined = Combined(combined_branch(run), chain[-1][1], check) if chain else Combined()
         stored.combined_output = verdict.output if verdict and check == "failed" else ""
         stored.combined_revision = run.revision
 
 
-class _Checks:
-    """The verdicts of one combining, each from a checkout without the files of another commit's check."""
-
-    def __init__(
-        self, store: RunStore, repository: Repository, workspace: Workspace, run: Run, *, is_last: bool
-    ) -> None:
-        self._store = store
-        self._git = repository.objects.git
-        self._workspace = workspace
-        self._run = run
-        self._is_last = is_last
-        self._fresh: dict[str, Verdict] = {}
-        self._confirmed: set[str] = set()
-        self.flaky: set[str] = set()
-        self._uses_stored = True
-
-    def passes(self, commit: str) -> bool:
-        return (self._stored(commit) or self.fresh(commit)).is_pass
-
-    def fresh(self, commit: str) -> Verdict:
-        """Return a verdict that this combining has reached itself."""
-        return self._fresh.get(commit) or self._check(commit)
-
-    def confirmed(self, commit: str) -> Verdict:
-        """Return a pass, or a failure that has occurred twice or reached a limit."""
-        if stored := self._stored(commit):
-            return stored
-        verdict = self.fresh(commit)
-        if not (verdict.is_pass or verdict.was_stopped or commit in self._confirmed):
-            self._confirmed.add(commit)
-            verdict = self._check(commit)
-            self.flaky |= {commit} if verdict.is_pass else set()
-        self._keep(commit, verdict)
-        return verdict
-
-    def forget(self) -> None:
-        """Discard the verdicts of earlier combinings, because the machine has changed since."""
-        self._uses_stored = False
-        self._store.forget_verdicts()
-
-    def _stored(self, commit: str) -> Verdict | None:
-        if not self._uses_stored or commit in self._fresh or commit == self._run.base:  # the base tests the machine
-            return None
-        stored = self._store.verdict(self._tree(commit))
-        return Verdict(*stored) if stored else None
-
-    def _check(self, commit: str) -> Verdict:
-        try:
-            verdict = self._workspace.verify(commit, Watch(self._is_outdated))
-        except GitError as error:  # every task's commit has been checked out, so the merge is to blame
-            self._workspace.discard()
-            verdict = Verdict("check-error", str(error))
-        if self._is_outdated():
-            raise _Outdated
-        self._fresh[commit] = verdict
-        if verdict.is_pass:
-            self._keep(commit, verdict)
-        return verdict
-
-    def _keep(self, commit: str, verdict: Verdict) -> None:
-        with self._store.transaction():
-            if self._is_last and not self._is_outdated():
-                self._store.put_verdict(self._tree(commit), verdict.outcome, "" if verdict.is_pass else verdict.output)
-
-    def _tree(self, commit: str) -> str:
-        return self._git("rev-parse", f"{commit}^{{tree}}")
-
-    def _is_outdated(self) -> bool:
-        return self._store.run().revision != self._run.revision
+def _hand_over(store: RunStore) -> None:
+    """Let each follow-up that became a task answer for its step, and for the earlier follow-ups of that."""
+    graph = store.graph()
+    for family in {tuple(graph.family(node.n)) for node in graph if node.continues}:
+        tasks = [*map(store.task, family)]
+        for at, task in enumerate(tasks, 1):
+            combined = [each for each in tasks[at:] if each.combined == "yes"]
+            applies = {
+                "tests": any(task.n in each.findings.covers for each in combined),
+                "undone": combined,
+                "unfinished": combined or any(each.state == "no-change" and not each.dropped_by for each in tasks[at:]),
+            }
+            task.taken_over = [kind for kind, is_true in applies.items() if is_true]
+            store.put(task)
 
 
-def _search(history: CombinedHistory, run: Run, parts: list[Node], checks: _Checks) -> tuple[Chain, dict[int, str]]:
+def _search(history: CombinedHistory, run: Run, parts: list[Node], checks: Checks) -> tuple[Chain, dict[int, str]]:
     """Return the merges, and the output for each task that breaks the check."""
 
     def fails(link: tuple[Node, str]) -> bool:

@@ -2,48 +2,82 @@
 
 from __future__ import annotations
 
-from fleettrio.runs.audit.weakening import examine
-from fleettrio.runs.git.comparison import changed_files
+from fleettrio._util.usertext import escaped
+from fleettrio.runs.audit.patch import excerpt
+from fleettrio.runs.audit.trees import with_files
+from fleettrio.runs.audit.weakening import Audit, examine
 from fleettrio.runs.git.objects import Objects
+from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded
-from fleettrio.runs.model.records import Findings, Run
-from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
+from fleettrio.runs.model.decisions import needs_test_decision
+from fleettrio.runs.model.records import Findings, Run, Task
+from fleettrio.runs.runner.workspace import Watch, Workspace
 
-__all__ = ("audit", "judge")
+__all__ = ("audit", "examine_in", "judge")
 
 
-def audit(objects: Objects, run: Run, origin: str, commit: str) -> Findings:
-    """Find what a commit changes of the tests and the check, without running them."""
-    found = examine(objects, origin, commit, (run.options.check, run.options.setup), run.folder)
-    return Findings(
-        commit=commit,
-        tests=bounded(found.tests),
-        check=bounded(found.check),
-        lines=found.lines,
-        original=found.original,
+def examine_in(run: Run, objects: Objects, origin: str, commit: str) -> Audit:
+    return examine(objects, origin, commit, (run.options.check, run.options.setup), run.folder)
+
+
+def audit(store: RunStore, objects: Objects, task: Task) -> tuple[Findings, list[Audit]]:
+    """Find what the current attempt's commit changes of the tests and the check, without running them."""
+    run = store.run()
+    origin = task.measured_from(run.base)
+    origins = [origin]
+    if task.is_join and task.resolved:  # a file with conflict markers is no test
+        parents = objects.git("rev-parse", f"{origin}^@").split()
+        origins = [with_files(objects, origin, parent, task.resolved) for parent in parents]
+    steps = _held_steps(store, task)
+    for step in reversed(steps):
+        source, paths = step.findings.found or step.origin, step.findings.doubted or step.tests_changed
+        origins = [with_files(objects, each, source, paths) for each in origins]
+    audits = [examine_in(run, objects, each, task.attempt.commit) for each in origins]
+    telling = [each for each in audits if each.weakens] or audits
+    findings = Findings(
+        commit=task.attempt.commit,
+        tests=bounded(sorted({path for each in audits for path in each.tests})),
+        check=bounded(sorted({path for each in audits for path in each.check})),
+        lines="".join(dict.fromkeys(each.lines for each in audits)),
+        weakens=any(each.weakens for each in audits),
+        is_unrestorable=any(each.is_unrestorable for each in audits),
+        doubted=sorted({escaped(path) for each in telling for path in each.doubted}),
+        digest="".join(dict.fromkeys(each.digest for each in telling)),
+        found=origins[0],
+        covers=sorted({n for step in steps for n in (step.n, *step.findings.covers)}),
     )
+    return findings, audits
 
 
-def judge(
-    objects: Objects, run: Run, checker: Workspace, origin: str, commit: str, watch: Watch
-) -> tuple[Findings, str]:
-    """Check a commit, and again with the tests of `origin`. Return the findings and the output of the check."""
-    findings = audit(objects, run, origin, commit)
+def _held_steps(store: RunStore, task: Task) -> list[Task]:
+    """Return the step of a follow-up, and that step's earlier follow-ups, if their tests still await a decision."""
+    if not task.continues:
+        return []
+    steps = [store.task(n) for n in store.graph().family(task.n) if n in task.contains]
+    covered = {n for step in steps for n in step.findings.covers}
+    return [step for step in steps if needs_test_decision(step) and step.n not in covered]
 
-    def confirmed(commit: str) -> Verdict:
-        verdict = checker.verify(commit, watch, warm=run.extra.warm)
-        if verdict.is_pass or verdict.was_stopped:
-            return verdict
-        verdict = checker.verify(commit, watch)
-        findings.is_flaky |= verdict.is_pass
-        return verdict
 
-    verdict = confirmed(commit)
+def judge(store: RunStore, objects: Objects, checker: Workspace, task: Task, watch: Watch) -> tuple[Findings, str]:
+    """Check the current attempt's commit, and again with the tests that it found. Also return the check's output."""
+    run = store.run()
+    findings, audits = audit(store, objects, task)
+    verdict = checker.verify(findings.commit, watch, warm=run.extra.warm)
+    if not (verdict.is_pass or verdict.was_stopped):
+        verdict = checker.verify(findings.commit, watch)
+        findings.is_flaky = verdict.is_pass
     findings.outcome = verdict.outcome
-    if verdict.is_pass and run.base_modified is not None:
+    if not verdict.is_pass:
+        return findings, verdict.output
+    if run.base_modified is not None:
         findings.stale = bounded(sorted(set(verdict.modified).difference(run.base_modified)))
-    if verdict.is_pass and findings.original:
-        findings.original_check = "passed" if confirmed(findings.original).is_pass else "failed"
-    if findings.original_check == "failed" and not (findings.tests or findings.check):
-        findings.tests = bounded(changed_files(objects.git, findings.original, commit))
+    for first, second in dict.fromkeys(each.trials for each in audits if each.trials):
+        passes = checker.verify(first, watch, warm=run.extra.warm).is_pass or checker.verify(second, watch).is_pass
+        findings.original_check = "passed" if passes else "failed"
+        if not passes:
+            break
+    if findings.original_check == "failed" and not findings.weakens:  # lines that were only added are the cause
+        findings.tests = bounded(findings.doubted)
+        evidence = {path: set[str]() for each in audits for path in each.doubted}
+        findings.lines += excerpt(objects.git, findings.found, findings.commit, evidence)
     return findings, verdict.output

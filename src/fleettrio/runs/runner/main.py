@@ -26,7 +26,8 @@ from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.base_check import BaseCheck
 from fleettrio.runs.runner.combining import combine
-from fleettrio.runs.runner.settling import describe_conflicts, queue_settlement
+from fleettrio.runs.runner.concluding import conclude
+from fleettrio.runs.runner.settling import describe_conflicts, queue_settlement, withdraw_left_out
 from fleettrio.runs.runner.trials import try_agents
 from fleettrio.runs.runner.workspace import HALTING, Workspace
 
@@ -173,7 +174,7 @@ class Runner:
     # --- finishing
 
     def _finish(self) -> bool:
-        """Combine the tasks. Return False if one of them then has a settlement to work on."""
+        """Combine the tasks. Return False if that must be repeated, as after a settlement."""
         if self._store.numbers(*UNFINISHED):  # the operator has just added one
             return True
         if self._store.run().reason not in ("runner-error", "disk-full"):  # a fault that recurs is one stall
@@ -185,8 +186,10 @@ class Runner:
             if (obstacle := self._obstacle(error)).reason == "disk-full":
                 self._store.enter("stalled", obstacle.reason, obstacle.detail)
             raise
+        if not (must_continue := queue_settlement(self._store) or withdraw_left_out(self._store)):
+            conclude(self._store, self._repository, self._workspace)
         self._workspace.discard()
-        if queue_settlement(self._store):
+        if must_continue:
             return False
         describe_conflicts(self._store, self._repository)
         with self._store.editing_run() as run:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.consequences import changing_tasks
+from fleettrio.runs.host.consequences import changing_tasks, shed
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model import follow_ups
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED
 
-__all__ = ("describe_conflicts", "queue_settlement")
+__all__ = ("describe_conflicts", "queue_settlement", "withdraw_left_out")
 
 
 def queue_settlement(store: RunStore) -> bool:
@@ -26,6 +26,26 @@ def queue_settlement(store: RunStore) -> bool:
         contained = {n for node in due for n in node.contains}  # settling a task also brings in those
         with store.editing(min(due, key=lambda node: node.n in contained).n) as task:
             follow_ups.begin_settlement(task, graph)
+    return True
+
+
+def withdraw_left_out(store: RunStore) -> bool:
+    """Undo the merges by which an earlier commit of a left-out task is in the combined work. Return whether any was."""
+    with changing_tasks(store) as run:
+        graph = store.graph()
+        left_out = {node.n for node in graph if node.combined in follow_ups.LEFT_OUT}
+        carriers = [node for node in graph if node.combined == "yes" and left_out.intersection(node.contains)]
+        if run.combined_revision != run.revision or not carriers:
+            return False
+        n = min(left_out.intersection(carriers[0].contains))
+        commit = carriers[0].contains[n]
+        with store.editing(n) as task:
+            own = [each.commit for each in task.earlier if each.follow_up_count == len(task.follow_ups)]
+            while commit in own and task.commit != commit:  # only its own settlement is left out
+                task.restore("undone")
+        if commit not in own and not shed(store, run, carriers[0].n, lambda contains: contains.get(n) == commit):
+            return False
+        run.revision += 1
     return True
 
 

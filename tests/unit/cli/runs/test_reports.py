@@ -88,7 +88,7 @@ BLOCKED = {"after": [1], "blocked_by": [1]}
         ([task(1, "check-failed", **RED), task(2, "working", after=[1])], {"state": "running"}, []),
         ([task(1), task(2, "failed", after=[1], combined="dropped")], {}, []),
         ([task(1, combined="dropped", notes=["flaky"]), task(2, denied=["a"], kept=["b"])], {}, []),
-        ([task(1, combined="dropped", reason="contains-dropped"), task(2, combined="breaks-check")], {}, ["1", "2"]),
+        ([task(1, combined="dropped", reason="contains-dropped"), task(2, combined="breaks-check")], {}, ["2", "1"]),
         ([task(1, settled=True), task(2, notes=["tests-changed"]), task(3, caveat="Not done: a")], {}, ["3", "2", "1"]),
         ([task(1, "no-change"), task(2, "cancelled"), task(3, "cancelled")], {}, ["2 3", "1"]),
         ([task(n, "check-failed", cause=f"{n // 4} failed") for n in range(1, 5)], {}, ["1-3", "4"]),
@@ -97,6 +97,25 @@ BLOCKED = {"after": [1], "blocked_by": [1]}
 def test_what_needs_a_decision_comes_before_the_table_and_the_cause_first(capsys, tasks, fields, to_decide):
     head, _ = printed(capsys, view(*tasks, **fields)).split("STATE")
     assert re.findall(r"(?m)^ +fleettrio review (.*)$", head) == to_decide
+
+
+def test_open_decisions_are_listed_apart_and_a_held_branch_is_not_offered(capsys, snapshot):
+    patch = "diff --git a/t.py b/t.py\n--- a/t.py\n+++ b/t.py\n@@ -1 +1 @@\n def test():\n-    assert f()\n+    pass\n"
+    run = view(
+        task(1, decision="held", to_decide=["tests"], notes=["needs-own-tests"], changed_lines=patch),
+        task(2, decision="held", to_decide=["tests"], notes=["check-changed"]),
+        task(3, decision="held", overwrites=[".env"]),
+        task(4, decision="unfinished", to_decide=["unfinished"], caveat="Not done: the writer"),
+        task(5, "failed", reason="unfinished", decision="unfinished", to_decide=["unfinished"], commit=None),
+        task(6, decision="undone", to_decide=["undone"], undone_by=7),
+        task(7, needs_person="publish it"),
+        task(8, decision="accepted", notes=["needs-own-tests"]),
+        task(9, decision="accepted", overwrites=["db"], saved_in="/shop/.git/copies"),
+    )
+    run.summary.combined = run.summary.combined.held()
+    text = printed(capsys, run)
+    assert "git merge" not in text
+    snapshot("decisions", text)
 
 
 @pytest.mark.parametrize(("state", "check"), [("running", "passed"), ("stalled", "passed"), ("finished", "failed")])

@@ -51,15 +51,18 @@ def test_a_change_names_the_tasks_that_it_affects(cli, daemon, run, option, deta
     [
         (["3", "1-2,3", "--drop"], FAILED, [3, 1, 2]),
         (["1", "2", "--again", "More."], FAILED, [1, 2]),
-        (["1", "4", "--drop"], FAILED, []),
-        (["1", "3", "--again", "More."], FAILED, []),
+        (["2", "--accept"], FAILED, [2]),
+        (["--accept"], FAILED, [0]),
+        (["1", "--accept", "--drop"], USAGE, []),
+        (["1-1000", "1001-2000", "--drop"], USAGE, []),
         *(([word, "--drop"], USAGE, []) for word in ("0", "2-1", "1-9999999", "1,", "x", "²")),
         (["1", "2", "--json"], USAGE, []),
         (["--markdown", "--json"], USAGE, []),
     ],
 )
-def test_several_tasks_are_changed_unless_one_is_mistaken(cli, daemon, run, arguments, code, changed):
+def test_several_tasks_are_changed_in_one_call(cli, daemon, run, arguments, code, changed):
     run.tasks.append(task(3, "working"))
-    daemon.answers |= {"run.change": Done(), "run.show": run}
+    daemon.answers["run.change"] = Done()
     assert cli("review", *arguments).code == code
-    assert [params.n for method, params in daemon.calls if method == "run.change"] == changed
+    calls = [[params.n, *params.others] for method, params in daemon.calls if method == "run.change"]
+    assert calls == [changed] * bool(changed)

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 import trio
 
+from fleettrio._util.answers import shorten
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.runs.readers import READING, readable_project, refusal
@@ -206,12 +207,11 @@ class RunMethods:
         diff = Repository(store.folder).diff
         return runs.TaskDiff(await self._on_disk(diff, task.origin, task.commit, origin.room - _FIELDS))
 
-    async def _change(self, params: runs.ChangeTask, _: Origin) -> Done:
+    async def _change(self, params: runs.ChangeTask, origin: Origin) -> Done:
         store = self._runners.store(params.run)
-        if params.action == "drop":
-            return Done(await self._edit(edits.drop, store, params.n))
-        self._launches.profiles.for_run(_profiles_of(await self._on_disk(store.run)))
-        return Done(await self._edit(edits.follow_up, store, params.n, params.text, params.key))
+        if params.action == "again":
+            self._launches.profiles.for_run(_profiles_of(await self._on_disk(store.run)))
+        return Done(shorten(await self._edit(edits.change, store, params), (origin.room - _FIELDS) // 4))
 
     async def _stop(self, params: runs.OneRun, _: Origin) -> Done:
         if await self._runners.halt_if_damaged(params.run):

@@ -1,0 +1,62 @@
+"""What only a person can decide about a task's result, without I/O.
+
+Each *matter* has a key that stands for what the person sees. An acceptance lasts as long as that key.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+
+from fleettrio.runs.model.records import SUCCEEDED, Task
+
+__all__ = ("decision_of", "has_doubtful_tests", "is_fruitless", "needs_test_decision", "open_matters", "undecided")
+
+_DECISIONS = {"tests": "held", "undone": "undone", "unfinished": "unfinished"}
+
+
+def has_doubtful_tests(task: Task) -> bool:
+    """Return whether no trial shows that the work passes without its changes to the tests and the check."""
+    findings = task.findings
+    is_untried = findings.is_unrestorable or (findings.weakens and task.is_left_failing)
+    return findings.original_check == "failed" or findings.fails_combined or bool(findings.outcome and is_untried)
+
+
+def needs_test_decision(task: Task) -> bool:
+    """Return that even if a follow-up has taken the decision over."""
+    return has_doubtful_tests(task) and f"tests:{_test_lines(task)}" not in task.accepted
+
+
+def is_fruitless(task: Task) -> bool:
+    """Return whether a task is shown as `failed`, although its successors treat it as `no-change`."""
+    return task.state == "no-change" and bool(task.left)
+
+
+def open_matters(task: Task) -> dict[str, str]:
+    """Return the key of each kind of matter that has not been accepted."""
+    return {kind: key for kind, key in _matters(task).items() if key not in task.accepted}
+
+
+def decision_of(task: Task) -> str | None:
+    return next((_DECISIONS[kind] for kind in open_matters(task)), "accepted" if _matters(task) else None)
+
+
+def undecided(tasks: Iterable[Task]) -> dict[int, str]:
+    """Return the open decisions about the combined work."""
+    found = ((task.n, decision_of(task)) for task in tasks if task.combined == "yes" or task.state == "no-change")
+    return {n: decision for n, decision in found if decision and decision != "accepted"}
+
+
+def _test_lines(task: Task) -> str:
+    return task.findings.digest or task.commit
+
+
+def _matters(task: Task) -> dict[str, str]:
+    if task.combined == "dropped" or not (task.state in (*SUCCEEDED, "no-change") or task.is_left_failing):
+        return {}
+    keys = {
+        "tests": has_doubtful_tests(task) and _test_lines(task),
+        "undone": task.combined == "yes" and task.undone_by,
+        "unfinished": task.left and hashlib.sha256(task.left.encode()).hexdigest(),
+    }
+    return {kind: f"{kind}:{key}" for kind, key in keys.items() if key and kind not in task.taken_over}

@@ -1,0 +1,70 @@
+"""Examine the final combined work for what no single task shows: undone tasks, and tests that no longer guard it."""
+
+from __future__ import annotations
+
+import contextlib
+
+from fleettrio.runs.audit.trees import with_files
+from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.model.decisions import has_doubtful_tests, undecided
+from fleettrio.runs.model.records import Run, Task
+from fleettrio.runs.runner.combined_checks import Checks, Outdated
+from fleettrio.runs.runner.judging import examine_in
+from fleettrio.runs.runner.lost_work import remover_of
+from fleettrio.runs.runner.workspace import Workspace
+
+__all__ = ("conclude",)
+
+
+def conclude(store: RunStore, repository: Repository, workspace: Workspace) -> None:
+    """Store the findings with the tasks, unless the results change meanwhile."""
+    with store.transaction(writes=False):
+        run = store.run()
+        graph = store.graph()
+        tasks = [store.task(node.n) for node in graph if node.combined == "yes"]
+    if not (tip := run.combined.commit) or run.combined_revision != run.revision:
+        return
+    removers = {}
+    for task in tasks:
+        remover = remover_of(repository.objects.git, task, [each for each in tasks if task.n in each.contains], tip)
+        removers[task.n] = remover if remover and remover not in graph.family(task.n) else 0
+    with contextlib.suppress(Outdated):
+        checks = Checks(store, repository, workspace, run, is_last=True)
+        failing = _fail_combined(run, repository, checks, tasks, tip) if run.combined.check == "passed" else []
+        with store.editing_run() as stored:
+            if stored.revision != run.revision:
+                return
+            for task in map(store.task, removers):
+                if (task.undone_by, task.findings.fails_combined) != (removers[task.n], task.n in failing):
+                    task.undone_by, task.findings.fails_combined = removers[task.n], task.n in failing
+                    store.put(task)
+            stored.undecided = undecided(store.tasks())
+
+
+def _fail_combined(run: Run, repository: Repository, checks: Checks, tasks: list[Task], tip: str) -> list[int]:
+    """Return the tasks that passed with the tests that they found, but whose changes to those hide a later failure."""
+    objects = repository.objects
+    for task in tasks:
+        task.findings.fails_combined = False
+    seen = {path for task in tasks if has_doubtful_tests(task) for path in task.findings.doubted}
+    unseen = [task for task in tasks if task.findings.weakens and not has_doubtful_tests(task)]
+
+    def passes(commit: str) -> bool:
+        return commit == tip or checks.confirmed(commit).is_pass
+
+    def restored(chosen: list[Task]) -> str:
+        commit = tip
+        for task in reversed(chosen):
+            commit = with_files(objects, commit, task.findings.found, set(task.findings.doubted) - seen)
+        return commit
+
+    def passes_as_found(task: Task) -> bool:
+        """Later tests may need what the task has changed, so try without those too."""
+        trials = examine_in(run, objects, with_files(objects, task.findings.found, tip, seen), tip).trials
+        return not trials or any(map(passes, trials))
+
+    unseen = [task for task in unseen if objects.git.changes("diff-tree", task.commit, tip)]
+    if passes(restored(unseen)):
+        return []
+    return [task.n for task in unseen if not (passes(restored([task])) or passes_as_found(task))]
