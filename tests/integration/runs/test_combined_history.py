@@ -1,6 +1,7 @@
 """A task keeps every answer, and the combined branch tells each task's story in one commit."""
 
 import msgspec
+import pytest
 
 from fleettrio._util.answers import has_omission
 from fleettrio.runs.host import edits, views
@@ -61,6 +62,14 @@ def test_a_task_that_a_settlement_brings_in_early_has_its_own_commit(tmp_path, m
     )
     log = [(message.split("\n\n")[1], files) for message, files in log_of(run)]
     assert log == [("Did 1.", ["a", "log"]), ("Did 3.", ["c", "x"]), ("Did 2.", ["b", "log", "x"])]
+
+
+@pytest.mark.parametrize("divider", ["---", "--- a/file", f"# {'-' * 24} >8 {'-' * 24}"])
+def test_no_line_of_an_answer_hides_the_trailer(tmp_path, monkeypatch, divider):
+    run = Night(tmp_path, monkeypatch, [step("touch a", f"Done.\n\nTested: by hand\n{divider}\nNotes.")])
+    show = f"git log -1 --format=%B {run.finish().summary.combined.commit}"
+    assert sh(run.store.folder / "repo.git", f"{show} | git interpret-trailers --parse") == "Fleettrio-Task: tasks/1"
+    assert f"{divider}\nNotes." in sh(run.store.folder / "repo.git", show)
 
 
 def test_a_long_title_is_whole_and_long_answers_fit_the_response(tmp_path, monkeypatch):

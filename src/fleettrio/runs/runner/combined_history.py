@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 
 from fleettrio.runs.git.repository import Repository
@@ -14,6 +15,8 @@ __all__ = ("Chain", "CombinedHistory")
 
 Chain = list[tuple[Node, str]]
 """The merged tasks, each with the commit after its merge."""
+_DIVIDER = re.compile(r"(?m)^(?=---\s|\S -+ >8 -+$)")
+"""The start of a line at which git would stop looking for trailers."""
 
 
 class CombinedHistory:
@@ -62,4 +65,4 @@ class CombinedHistory:
         is_cut = task.title.endswith("…") and title.startswith(task.title[:-1])
         trailer = f"Fleettrio-Task: {self._run.name}/{n}"  # git takes no trailer from an earlier paragraph
         paragraphs = (title if is_cut else task.title, commit_body(task).expandtabs(4), trailer)
-        return self._mask("\n\n".join(filter(None, paragraphs)))
+        return _DIVIDER.sub("  ", self._mask("\n\n".join(filter(None, paragraphs))))
