@@ -7,6 +7,8 @@ import re
 __all__ = ("OutputTail",)
 
 _CUT = b"[earlier output was cut]\n"
+_CUT_WORD = re.compile(rb"\A\S{1,1024}(?=\s)")
+"""It may be the end of a secret, which could no longer be recognised and masked."""
 _STRING = rb"[\]P_^X][^\x07\x1b\n]*+"
 """A control string, such as a title or a link. One that lacks its terminator ends with its line."""
 _SEQUENCE = re.compile(rb"\x1b(?:%b(?:\x07|\x1b\\)?|\[[0-?]*+[ -/]*+[@-~]|[ -/]*+[0-~])?" % _STRING)
@@ -40,5 +42,5 @@ class OutputTail:
         """Return the output followed by `note`, with a mark if its start is missing."""
         data = (self._text.removesuffix(b"\r").decode(errors="replace") + note).encode()
         if self._is_cut or len(data) > self._limit:
-            data = _CUT + data[len(_CUT) - self._limit :]
+            data = _CUT + _CUT_WORD.sub(b"", data[len(_CUT) - self._limit :])
         return data.decode(errors="ignore")

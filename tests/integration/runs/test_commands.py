@@ -50,6 +50,11 @@ def test_only_the_end_of_the_output_is_kept(tmp_path):
     assert 16_000 < len(result.output.encode()) <= 16_384
 
 
+def test_the_cut_leaves_no_part_of_a_word(tmp_path):
+    result = run("yes q8Zr-41xWm0pLk | head -n 5000", tmp_path)
+    assert set(result.output.splitlines()) == {"[earlier output was cut]", "", "q8Zr-41xWm0pLk"}
+
+
 def test_escape_sequences_and_overwritten_text_take_no_space():
     plain = {
         b"\x1b[1;32mok\x1b[0m\x1b(B\r\n": "ok\n",
