@@ -16,6 +16,8 @@ COMMIT = "git add -A; git commit -qm own"
 WORK = f"echo WORK > a; {COMMIT}"
 AUTHOR = "-c user.name=A -c user.email=a@b.test"
 NESTED = f"git init -q lib; echo WORK > lib/f; git -C lib add f; git -C lib {AUTHOR} commit -qm f"
+REFTABLE = "-c init.defaultRefFormat=reftable"
+"""Has no effect before git 2.47."""
 CONFLICT = f"git checkout -qb x; {WORK}; git checkout -q -; echo two > a; {COMMIT}; ! git merge x"
 STATE = r"""
 find . -path ./.git -prune -o -type f -exec cksum {} + -o -print | sort; ls ..
@@ -342,10 +344,10 @@ def test_uncommitted_work_in_a_worktree_beside_the_checkout_is_kept(run):
     assert os.listdir(run.path.parent) == ["one"]
 
 
-@pytest.mark.parametrize("options", ["", "--depth 1"])
-def test_only_the_work_in_an_ignored_clone_is_kept(run, source, options):
+@pytest.mark.parametrize(("setting", "options"), [("", ""), ("", "--depth 1"), (REFTABLE, "--depth 1")])
+def test_only_the_work_in_an_ignored_clone_is_kept(run, source, setting, options):
     commit = run.attempt(
-        f"git clone -q {options} file://{source} deps/lib; git -C deps/lib checkout -q --detach"
+        f"git {setting} clone -q {options} file://{source} deps/lib; git -C deps/lib checkout -q --detach"
     ).commit
     assert kept_files(run, commit) == {}
     run.go_on(f"""
@@ -468,9 +470,9 @@ def test_submodules_filtered_files_and_tracked_caches_survive(tmp_path, source):
     assert run.has("WORK", *snapshot.side.values())
 
 
-@pytest.mark.parametrize("ignore", ["none", "dirty"])
-def test_a_submodule_is_judged_as_git_status_would_and_its_edits_are_kept(tmp_path, source, ignore):
-    git = "git -c protocol.file.allow=always"
+@pytest.mark.parametrize(("ignore", "setting"), [("none", ""), ("dirty", ""), ("none", REFTABLE)])
+def test_a_submodule_is_judged_as_git_status_would_and_its_edits_are_kept(tmp_path, source, ignore, setting):
+    git = f"git -c protocol.file.allow=always {setting}"
     extra = f"{git} submodule add -q {source} sub; git config -f .gitmodules submodule.sub.ignore {ignore}; git add -A"
     run = RunRepository(tmp_path / "a: run", make_source(tmp_path / "source", extra))
     snapshot = run.attempt(f"echo two > a; {git} submodule update -q --init; mkdir sub/deps; touch sub/deps/lib.o")
