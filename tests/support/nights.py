@@ -32,6 +32,7 @@ class Night:
         self, folder, monkeypatch, script, *, tasks=1, profiles=("claude",), base=":", files=(), after=None, **options
     ):
         options.setdefault("settle", False)
+        plan = options.pop("plan", "")
         self.prompts = []
         self.permits = []
         self.on_end = []
@@ -86,6 +87,7 @@ class Night:
             tasks=items,
             options=RunOptions(**options),
             extra=extra,
+            plan=plan,
             files={name: (0o600, text.encode()) for name, text in dict(files).items()},
         )
         started = starting.start(

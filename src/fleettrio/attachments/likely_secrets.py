@@ -1,7 +1,7 @@
-"""Decide which files are likely secrets. The MCP tools send none of these, and git work only if they are staged.
+"""Decide which files and values are likely secrets, for attachments and for runs.
 
-The rules catch accidents and simple requests. They cannot recognise a secret that was copied, encoded or compressed.
-Each rule returns why a file is a likely secret, or an empty string.
+The rules catch accidents and simple requests. They cannot recognise a secret that was encoded or compressed.
+Each rule for files returns why a file is a likely secret, or an empty string.
 """
 
 from __future__ import annotations
@@ -16,18 +16,26 @@ from fleettrio.attachments.base import FileError
 from fleettrio.config.paths import Paths
 
 __all__ = (
+    "LONG",
     "OVERLAP",
     "PLAINTEXT",
+    "SHORTEST",
     "by_content",
     "by_name",
     "by_place",
+    "is_secret",
     "may_encrypt",
+    "occurrences",
     "own_tokens",
     "secret_error",
 )
 
 OVERLAP = 1024
 """The bytes of the previous piece that `by_content` needs when a file is checked in pieces."""
+SHORTEST = 6
+"""The length from which a value can be a secret."""
+LONG = 12
+"""The length from which a value is unlikely to occur by chance."""
 PLAINTEXT = "it is the plaintext of a file that a git filter may encrypt"
 
 _TEMPLATE = re.compile(r".*\.(dist|example|sample|template)|(example|sample|template)\.(env|tfvars)")
@@ -79,6 +87,36 @@ _CONTENTS = {
 }
 _PATTERNS = [(re.compile(pattern), what) for what, patterns in _CONTENTS.items() for pattern in patterns]
 
+_WORD_OF_NAME = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|\d+")
+_NAMES_SECRET = re.compile(
+    r"""( \b(pass|dbpass|pwd?|pat|credentials?) | passw(or)?d | passphrase | secret | token | webhook
+        | (\w\ |api|access|secret|private) key )
+    (\ (\d+|admin|base|db|dev|live|new|old|prod|production|root|staging|test))* $""",
+    re.VERBOSE,
+)
+_MENTIONS_SECRET = re.compile(r"\b(pass|pwd|keys?)\b|(passw(or)?d|secret|token|apikey)s?\b|\b(auth|basic|bearer|sig)$")
+_NAMES_SETTING = re.compile(
+    r"""\b(cache|config|foreign|hot|partition|primary|public|publishable|routing|sort)\ key | \b(max|min)\b
+    | \b(alg|algorithm|backend|bucket|cmd|command|database|dir|domain|email|encoding|env|file|format|hasher|header
+        | host(name)?|lang|level|locale|mode|model|name|path|prefix|region|timezone|type|tz|user(name)?|version)$""",
+    re.VERBOSE,
+)
+_WORDS = re.compile(r"[\W_]*+(?:(?:[A-Za-z]{1,15}+|\d++[a-z]{0,7}+)(?:[\W_]++|$))+")
+_URL = re.compile(r"[A-Za-z][\w+.:-]{0,40}://(?:(?P<user>[^\s/@:]*):(?P<password>\S*)@)?(?P<place>\S*)")
+_REMOTE_PATH = re.compile(r"(?!localhost\b|127\.0\.0\.1\b)[^/]+/.")
+_NO_SECRET = re.compile(
+    r"""\$[A-Z_][A-Z_\d]* | \$\{\w+\} | \$\(.*\) | \{\{.*\}\} | <.*> | -----[A-Z0-9 ]+-----    # variables and marks
+    | (~|\.\.?|\$\w+|\$\{\w+\}|/[A-Z]?[a-z]{2,})/.* | /[a-z]+ | [\w./-]+\.(crt|json|key|p12|pem|pub|txt)    # paths
+    | \d{1,3}0{3,} | (?s: .*[\0\n].* )    # round numbers, and what is not a line of text
+    | (?i: ( [-_.!*\ ] | x | access | admin | api | change | default | dev | development | disabled | dummy | elastic
+        | enabled | example | fake | false | guest | here | in | it | key | local | localhost | mariadb | me | minio
+        | mongo | mongodb | my | mysql | needed | none | not | null | ollama | optional | pass | passw[o0]rd
+        | placeholder | postgres | postgresql | production | rabbitmq | redis | replace | required | root | sample
+        | secret | string | test | testing | this | token | true | undefined | user | your )*
+      (?<![-_.]) (123(4(5(6(7(8(90?)?)?)?)?)?)?)? )    # common defaults and placeholders""",
+    re.VERBOSE,
+)
+
 
 def by_name(path: PurePath) -> str:
     """Judge a file by its absolute path, whether or not git tracks it."""
@@ -98,8 +136,37 @@ def by_place(path: PurePath) -> str:
 def by_content(data: bytes, tokens: Iterable[bytes]) -> str:
     """Judge a file by its bytes. `tokens` is the result of `own_tokens`."""
     if any(token in data for token in tokens):
-        return "it contains a fleettrio token"
+        return "it contains a fleettrio token or a secret of the environment"
     return next((f"it contains {what}" for pattern, what in _PATTERNS if pattern.search(data)), "")
+
+
+def is_secret(name: str, value: str, *, is_private: bool = False) -> bool:
+    """Judge the value of a variable or a setting. In a file that `is_private`, a long value needs no telling name."""
+    if len(value) < SHORTEST or _NO_SECRET.fullmatch(value):
+        return False
+    words = " ".join(_WORD_OF_NAME.findall(name)).lower()
+    if url := _URL.fullmatch(value):
+        if url["password"]:
+            return url["password"] != url["user"] and not _NO_SECRET.fullmatch(url["password"])
+        is_hook = "webhook" in words or ("hook" in value and not _WORDS.fullmatch(value))
+        return is_hook and bool(_REMOTE_PATH.match(url["place"]))
+    if by_content(os.fsencode(value), ()):
+        return True
+    is_readable = _WORDS.fullmatch(value)
+    is_place = is_readable and re.search(r"[/.:]", value)  # such as a relative path, a host or a module
+    is_long = is_private and len(value) >= LONG and not (value.isalpha() or is_place)
+    if _NAMES_SETTING.search(words):
+        return is_long and not is_readable
+    is_named = name == "KEY" or _NAMES_SECRET.search(words) or (_MENTIONS_SECRET.search(words) and not is_readable)
+    return is_long or bool(is_named)
+
+
+def occurrences(secret: bytes) -> re.Pattern[bytes]:
+    """Return a pattern for a secret value. A short word or number does not count as a part of a longer one."""
+    literal = re.escape(secret)
+    if len(secret) >= LONG or not re.fullmatch(rb"[A-Za-z]+|[0-9a-f]+", secret):
+        return re.compile(literal)
+    return re.compile(rb"%b(?:(?<![^\W_]%b)|(?<=\\[nrt]%b))(?![^\W_])" % (literal, literal, literal))
 
 
 def may_encrypt(git_filter: str) -> bool:
@@ -108,8 +175,12 @@ def may_encrypt(git_filter: str) -> bool:
 
 
 def own_tokens(home: Paths) -> list[bytes]:
-    """Return the tokens of the caller and, unless a sandbox hides it, of the operator. They are matched by value."""
-    tokens = [os.environb.get(b"FLEETTRIO_TOKEN", b"")]
+    """Return the secrets of the caller's environment and, unless a sandbox hides it, the operator's token.
+
+    Short values are left out, because an attachment has no base that could show them to be public.
+    """
+    tokens = [os.fsencode(value) for name, value in os.environ.items() if len(value) >= LONG and is_secret(name, value)]
+    tokens.append(os.environb.get(b"FLEETTRIO_TOKEN", b""))
     with contextlib.suppress(OSError):
         tokens.append(home.token_file.read_bytes().strip())
     return [token for token in tokens if token]

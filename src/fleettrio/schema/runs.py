@@ -420,6 +420,8 @@ class RunTask(msgspec.Struct, kw_only=True):
     """The ignored files of the caller's clone that merging it replaces. Only `fleettrio review` fills in this."""
     saved_in: str = ""
     """Likewise, the folder with copies of those files, once it is accepted."""
+    withheld: list[str] = []
+    """The commands that show, on the host, the kept work that has a secret and is therefore never fetched."""
 
 
 class RunView(msgspec.Struct, kw_only=True):

@@ -85,6 +85,14 @@ def test_files_are_refused_by_name_content_or_place(tmp_path, refused, state):
     assert refused(folder, SECRETS | ORDINARY) == set(SECRETS) - set(HIDDEN if state == "tracked" else ())
 
 
+def test_a_secret_of_the_environment_is_refused_but_other_variables_are_not(tmp_path, refused, monkeypatch):
+    variables = {"SHOP_TOKEN": "q8Zr-41xWm0pLk", "BUILD": "7Hq2-90pLw3xZk", "SSH_AUTH_SOCK": "/tmp/ssh-Xq81Lm/agent.1"}
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    write(tmp_path / "work", {f"{name}.log": f"It is {value}." for name, value in variables.items()})
+    assert refused(tmp_path / "work", os.listdir(tmp_path / "work")) == {"SHOP_TOKEN.log"}
+
+
 def test_plaintext_and_key_of_git_crypt_are_refused_but_lfs_files_are_not(tmp_path, refused):
     repo = encrypted_repository(tmp_path / "work", a_enc=SECRET, moved_enc=SECRET)
     repo.git("lfs", "install", "--local")

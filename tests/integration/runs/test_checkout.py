@@ -447,6 +447,16 @@ def test_a_merge_is_unclean_until_the_model_has_settled_each_conflict(run, finis
     assert run.git(f"rev-parse {snapshot.commit}^@").split() == [ours, theirs]
 
 
+def test_markers_that_a_file_shows_on_purpose_are_no_conflict(tmp_path):
+    example = r"printf '<<<<<<< HEAD\nmine\n=======\nyours\n>>>>>>> topic\n'"
+    run = RunRepository(tmp_path / "run", make_source(tmp_path / "source", f"{example} > guide; git add guide"))
+    ours = run.attempt(f"(echo ours; seq 9; {example}) >> guide").commit
+    theirs = run.attempt(f"({example}; seq 10 19; echo theirs) >> guide").commit
+    assert run.attempt("echo more >> guide", ours, theirs).unclean
+    assert not run.go_on(f"({example}; echo ours; {example}; {example}; echo theirs) > guide").unclean
+    assert run.go_on("echo '<<<<<<< HEAD' >> guide").unclean
+
+
 def test_an_aborted_merge_does_not_claim_the_other_side(run):
     ours = run.attempt("echo ours > a").commit
     theirs = run.attempt("echo theirs | tee a new").commit

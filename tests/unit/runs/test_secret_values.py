@@ -1,10 +1,10 @@
-"""Which parts of an included file count as secrets."""
+"""Which parts of an included file or of a variable count as secrets."""
 
 from __future__ import annotations
 
 import json
 
-from fleettrio.runs.git.secret_values import secret_values, values_of_files
+from fleettrio.runs.git.secret_values import secret_values, values_of_files, values_of_variable
 
 A = "q8Zr-41xWm0pLk"
 ODD = "Xk9#mQ2$vL7@pR4!wZ"
@@ -26,6 +26,7 @@ EXACT = {
     f"//registry.npmjs.org/:_authToken={A}": {A},
     f"machine api.example.test login ann password {ODD}": {ODD},
     f"<settings-file>\n<password>{A}</password>\n</settings-file>": {A},
+    "PASSPHRASE='correct horse'": {"correct horse"},
     PEM: {KEY, END},
     f"{ODD}\n": {ODD},
     f"URL=postgres://app:{A}@db/shop": {A, f"postgres://app:{A}@db/shop"},
@@ -42,6 +43,50 @@ AMONG = {
     f'DB="Server=db;Password={A};Pooling=true"': {A},
     f"Authorization: Bearer {A}": {A},
 }
+NAMED = f"""
+DB_PASSWORD=hunter2x9
+PGPASSWORD=tulips
+PASSWORD_DB=tulips
+MYSQL_PWD=482913
+SMTP_PASS=qwertzuiopasdfgh
+KEY=sunshine
+STRIPE_KEY=sunshine
+apiKey=sunshine
+GITHUB_TOKEN=made-up-token
+CLIENT_SECRET=correct-horse-battery
+PASSWORD=$ecret99
+REDIS_AUTH=tulips77
+SLACK_WEBHOOK_URL=https://chat.example.test/services/shop
+ALERTS=https://hooks.example.test/services/T01/Zx81kLmQw92hTy7
+ANY=ghp_{"a1" * 18}
+""".strip().splitlines()
+ORDINARY = """
+PASSWORD=tulip
+POSTGRES_PASSWORD=postgres
+SECRET_KEY=changeme
+API_KEY=your-api-key-here
+API_KEY=${OTHER_API_KEY}
+NODE_ENV=development
+PORT=543210
+TOKEN_TTL=604800
+MAX_THINKING_TOKENS=131072
+TOKENIZERS_PARALLELISM=disabled
+KEY_ALGORITHM=ed25519
+SSH_AUTH_SOCK=/tmp/ssh-Xq81Lm/agent.123
+PWD=/home/ann
+SSH_KEY=~/.ssh/id_rsa
+GOOGLE_APPLICATION_CREDENTIALS=keys/account.json
+UPLOADS=storage/uploads/images
+GIT_CONFIG_KEY_0=safe.directory
+PYTHON_KEYRING_BACKEND=keyring.backends.null.Keyring
+TOKEN_URL=https://login.example.test/oauth/token
+WEBHOOK_URL=http://localhost:3000/hook
+CALLBACK=https://shop.example.test/webhooks/orders
+DATABASE_URL=postgres://postgres:postgres@localhost:5432/shop
+REDIS_ADDR=localhost:6379
+DB_NAME=shop_development
+AWS_REGION=eu-central-1
+""".strip().splitlines()
 
 
 def values(text):
@@ -54,6 +99,22 @@ def test_values_and_key_lines_are_secrets_and_names_are_not():
 
 def test_a_secret_within_a_value_counts_by_itself():
     assert {text: values(text) & parts for text, parts in AMONG.items()} == AMONG
+
+
+def in_file_and_variable(line):
+    return values(line), {value.decode() for value in values_of_variable(*line.split("=", 1))}
+
+
+def test_a_telling_name_or_form_makes_a_secret_from_six_characters():
+    assert [line for line in NAMED if in_file_and_variable(line) != ({line.partition("=")[2]},) * 2] == []
+
+
+def test_defaults_paths_ports_and_plain_urls_are_no_secrets():
+    assert [line for line in ORDINARY if any(in_file_and_variable(line))] == []
+
+
+def test_only_in_a_file_does_a_long_value_need_no_telling_name():
+    assert in_file_and_variable(f"BUILD={A}") == ({A}, set())
 
 
 def test_large_and_binary_files_add_only_their_credentials(tmp_path):

@@ -80,6 +80,7 @@ def remarks_of(task: RunTask) -> Iterator[str]:
         yield counted(len(task.questions), "question")
     if any(not ref.rpartition("/")[2].startswith(("build-output", "undone", "restarted")) for ref in task.kept):
         yield "work kept"
+    yield from ["work kept on the host"] * bool(task.withheld)
 
 
 def _notes_of(task: RunTask) -> list[str]:

@@ -70,6 +70,8 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
         echo(f"it adds a large file to the history: {one_line(name, 300)} ({format_size(size)})", indent="  ")
     for ref in task.kept:
         print(f"other work is kept as {one_line(ref, 400)}")
+    for place in task.withheld:
+        print(f"work with a secret stays on {view.summary.host}; see it there with: {one_line(place, 1_000)}")
     if task.branch:
         print(f"\nthe diff: git diff {one_line(origin_of(view.summary, task)[:12], 12)} {task.branch}")
     _print_diff(diff, has_colour=has_colour)

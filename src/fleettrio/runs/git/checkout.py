@@ -32,7 +32,7 @@ from fleettrio.runs.git.git_folders import linked_worktrees
 from fleettrio.runs.git.ignored_files import IgnoredFiles
 from fleettrio.runs.git.listing import Listing, submodules_of
 from fleettrio.runs.git.objects import BRANCH, Objects, write_durably
-from fleettrio.runs.git.secrets import BASE, Secrets, load_secrets
+from fleettrio.runs.git.secrets import BASE, load_secrets
 from fleettrio.runs.git.snapshots import LastSnapshot, Snapshot, Snapshotter, Start
 from fleettrio.runs.git.worktree_files import (
     changed_files,
@@ -98,13 +98,16 @@ def _blob_id(path: Path, commit: str) -> str:
 
 
 class Checkout:
-    """One checkout of the run in `folder`. Each method can be repeated after a failure or a kill."""
+    """One checkout of the run in `folder`. Each method can be repeated after a failure or a kill.
 
-    def __init__(self, folder: Path, name: str, objects: Objects) -> None:
+    No snapshot changes the file `plan`, because the next run reads there which tasks are still open.
+    """
+
+    def __init__(self, folder: Path, name: str, objects: Objects, plan: str) -> None:
         self.path = folder / "checkouts" / name
         self._objects = objects
+        self._plan = plan
         self._ignored = IgnoredFiles(folder, objects)
-        self._include = folder / "include"
         self._aside = folder / "set-aside"
         self._private = folder / "indexes" / name
         self._index = self._private / "index"
@@ -154,7 +157,7 @@ class Checkout:
             start = self._load()
             if not self._is_usable(start):
                 return Snapshot(start.commit, _MISSING)
-            return Snapshotter(self._objects, git, start, self._secrets()).take(message, self._last)
+            return Snapshotter(self._objects, git, start, self._plan).take(message, self._last)
 
     def save_ignored(self, n: int, commit: str) -> dict[str, str]:
         """Store the ignored files that task `n` wrote beside its snapshot `commit`. Return their commits by label."""
@@ -192,8 +195,8 @@ class Checkout:
             return changed_files(with_scratch_index(git))
 
     def mask(self, text: str) -> str:
-        """Replace each secret of the included files with a mark."""
-        return self._secrets().mask(text)
+        """Replace each secret with a mark."""
+        return load_secrets(self._objects).mask(text)
 
     def shed(self, min_bytes: int) -> dict[str, int]:
         """If the agent's untracked files take `min_bytes`, delete all but a small part. Return their sizes by name.
@@ -267,9 +270,6 @@ class Checkout:
         finally:
             os.close(handle)
 
-    def _secrets(self) -> Secrets:
-        return load_secrets(self._include, self._objects.git)
-
     def _load(self) -> Start:
         if not stat.S_ISDIR(mode_of(self.path)) and not self._record.exists():
             return Start(self._objects.git("rev-parse", BASE))
@@ -333,8 +333,8 @@ class Checkout:
         start.reset_ns = os.stat(index).st_ctime_ns
         start.tree = git("write-tree") if start.merge else start.commit
         start.submodules = submodules_of(git, start.tree) if start.merge else layout.submodules
-        with locked(self._include):
-            names = files_below(self._include)
+        with locked(self._objects.include):
+            names = files_below(self._objects.include)
             for name in names:
                 self._copy_included(name)
         start.included = {name: _blob_id(self.path / name, start.commit) for name in names}
@@ -346,7 +346,7 @@ class Checkout:
                 delete(self.path / parent)
                 (self.path / parent).mkdir()
         delete(self.path / name)
-        shutil.copy(self._include / name, self.path / name)
+        shutil.copy(self._objects.include / name, self.path / name)
 
     def _exclude(self, names: Iterable[str]) -> None:
         """Keep these paths out of the agent's `git add --all`."""

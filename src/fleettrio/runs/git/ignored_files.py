@@ -12,7 +12,7 @@ A file with two signs that nobody else has written is most likely build output t
 set-up writes. These get a commit that the review's table does not mention. Beyond a few megabytes, they stay on the
 host, as `refs/kept/build-output-TASK`.
 
-Likely secrets get a commit of their own, so that nobody merges one together with a report.
+Likely secrets get a commit of their own, which stays on the host, so that a report can be fetched without them.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ from fleettrio.attachments.omissions import name_list
 from fleettrio.runs.git.command import Git, GitError
 from fleettrio.runs.git.nested_repositories import NestedRepository
 from fleettrio.runs.git.objects import Objects
-from fleettrio.runs.git.secrets import Secrets, load_secrets
-from fleettrio.runs.git.worktree_files import delete, digest, mode_of, permit, stage
+from fleettrio.runs.git.secrets import PRIVATE, Secrets, load_secrets
+from fleettrio.runs.git.worktree_files import delete, digest, files_below, mode_of, permit, stage
 
 __all__ = ("IgnoredFiles",)
 
@@ -155,7 +155,7 @@ class IgnoredFiles:
 
     def __init__(self, folder: Path, objects: Objects) -> None:
         self._record = folder / "ignored" / "writers.json"
-        self._include = folder / "include"
+        self._include = objects.include
         self._objects = objects
 
     def note_check(self, git: Git, reset_ns: int, check_ns: int, repositories: Collection[str]) -> None:
@@ -177,12 +177,16 @@ class IgnoredFiles:
         written = _Written(git, since_ns, repositories)
         names: list[str] = []
         built: list[str] = []
+        included = {name: digest(self._include, name) for name in files_below(self._include)}
+        private = set(included)
         with self._writers() as writers:
             for name in sorted(written.files, key=lambda name: (written.files[name].st_size, name)):
                 contents = digest(git.cwd, name)
-                if mode_of(self._include, name):
-                    names += [name] * (contents != digest(self._include, name))
+                if name in included:
+                    names += [name] * (contents != included[name])
                     continue
+                if written.files[name].st_size and contents in included.values():
+                    private.add(name)
                 writer, known = writers.setdefault(name, (n, contents))
                 is_document = name.endswith(_DOCUMENTS)
                 signs = 0 if is_document else (writer == _CHECK) + _looks_built(git.cwd, name) + has_changes
@@ -193,23 +197,21 @@ class IgnoredFiles:
                 for name in written.patches
                 if name not in writers or writers[name][1] != _patch_digest(written.patch_folder / name)
             ]
-        secrets = load_secrets(self._include, self._objects.git)
+        secrets = load_secrets(self._objects)
         built, large_built = written.split(built)
         if large_built:
             self._objects.keep(self._commit(git, parent, "", large_built, set())[1], f"build-output-{n}")
-        private = {
-            name for name in (*names, *built) if mode_of(self._include, name) or _has_secret(git.cwd, name, secrets)
-        }
+        private = {name for name in (*names, *built) if name in private or _has_secret(git.cwd, name, secrets)}
         small, large = written.split([name for name in names if name not in private])
         kept = []
         if small or written.omitted:
             kept.append(self._commit(git, parent, "ignored-files", small, written.omitted))
         built = [name for name in built if name not in private]
-        parts = {"large-ignored-files": large, "build-output": built, "secrets": sorted(private)}
+        parts = {"large-ignored-files": large, "build-output": built, PRIVATE: sorted(private)}
         kept += (self._commit(git, parent, label, part, set()) for label, part in parts.items() if part)
         if patches:
             is_private = any(_has_secret(written.patch_folder, name, secrets) for name in patches)
-            label = "secrets-nested-commits" if is_private else "nested-commits"
+            label = f"{PRIVATE}-nested-commits" if is_private else "nested-commits"
             kept.append(self._commit(git.using(GIT_WORK_TREE=written.patch_folder), parent, label, patches, set()))
         return dict(kept)
 
@@ -251,7 +253,7 @@ def _has_secret(top: Path, name: str, secrets: Secrets) -> bool:
             data = data[-max(OVERLAP, secrets.overlap) :] + piece
             if by_content(data, ()) or secrets.find(data):
                 return True
-    return bool(by_name(Path(name)))
+    return bool(by_name(Path(name)) or secrets.find(os.fsencode(name)))
 
 
 def _looks_built(top: Path, name: str) -> bool:

@@ -64,6 +64,8 @@ class Objects:
         self.git = Git(path, {}).using(GIT_DIR=path, GIT_OBJECT_DIRECTORY=path / "objects", XDG_CONFIG_HOME=path)
         self.shared_refs = path / "shared-refs"
         """The `packed-refs` of each checkout."""
+        self.include = path.parent / "include"
+        """The ignored files that each checkout gets."""
         self._synced_at = 0.0
 
     def commit(self, tree: str, parents: Sequence[str], message: str) -> str:

@@ -63,7 +63,7 @@ class Repository:
         for name in files:
             if not is_tree_path(name) or any(str(parent) in files for parent in Path(name).parents):
                 raise FileError(f"cannot copy {escaped(name)} into a checkout", reason="bad-name")
-        folder = self._folder / "include"
+        folder = self.objects.include
         draft = self._folder / "include.new"
         with locked(folder):
             for name in set(files_below(folder)).difference(files):
@@ -78,8 +78,8 @@ class Repository:
                 path.chmod(mode & 0o755 | 0o400)
                 sync_folder(path.parent)
 
-    def checkout(self, name: str) -> Checkout:
-        return Checkout(self._folder, name, self.objects)
+    def checkout(self, name: str, plan: str = "") -> Checkout:
+        return Checkout(self._folder, name, self.objects, plan)
 
     def diff(self, origin: str, commit: str, limit: int) -> str:
         """Return a patch of at most `limit` bytes."""

@@ -7,9 +7,9 @@ no nested repository, even if the work is unclean: those go to side work.
 from __future__ import annotations
 
 import functools
-import os
 import re
 import stat
+from collections import Counter
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import NamedTuple
@@ -18,27 +18,28 @@ import msgspec
 
 from fleettrio.attachments.omissions import name_list
 from fleettrio.attachments.scratch_repository import SUBMODULE
-from fleettrio.runs.git.command import Change, Git, lines, terminated
+from fleettrio.runs.git.command import Change, Git, terminated
 from fleettrio.runs.git.git_folders import linked_worktrees
 from fleettrio.runs.git.history import History
+from fleettrio.runs.git.leaks import Leaks, find_leaks
 from fleettrio.runs.git.listing import Listing, submodules_of
 from fleettrio.runs.git.objects import Objects
-from fleettrio.runs.git.secrets import Secrets
+from fleettrio.runs.git.secrets import PRIVATE, load_secrets
 from fleettrio.runs.git.worktree_files import digest, mode_of, stage, with_scratch_index
 
 __all__ = ("LastSnapshot", "Snapshot", "Snapshotter", "Start")
 
-_NEEDED_FILTER = re.compile(r"lfs|(git-?)?age\w*|.*(crypt|gpg|secret|sops|vault).*")
+_TICK = re.compile(r"\[[xX]\]")
 _UNREADABLE = "git cannot read or store these paths: {}. Correct their permissions, names or encoding, or delete them."
 _NESTED = (
     "Files in a nested repository or a submodule cannot be committed: {}. Delete a nested repository's `.git` to keep "
     "its files, or delete the folder. Leave a submodule's folder as you found it."
 )
-_INCLUDED = "These are private files from .worktreeinclude, or contain their secrets: {}. No commit may have those."
-_IN_MESSAGE = (
-    "These commits have a secret from .worktreeinclude in their messages: {}. Reword them, or undo them with "
-    "`git reset --soft`."
+_INCLUDED = (
+    "These are private files from .worktreeinclude, or contain a secret from those or from the environment: {}. "
+    "No commit may have those."
 )
+_IN_MESSAGE = "These commits have a secret in their messages: {}. Reword them, or undo them with `git reset --soft`."
 _FILTERED = (
     "These files need a git filter, such as Git LFS or git-crypt, which does not run here: {}. Undo your changes to "
     "them, also in your commits, or report that the task cannot be done."
@@ -120,12 +121,13 @@ class _Work(NamedTuple):
 class Snapshotter:
     """Takes one snapshot of the worktree of `git`, whose index holds `start.tree` and stays unchanged."""
 
-    def __init__(self, objects: Objects, git: Git, start: Start, secrets: Secrets) -> None:
+    def __init__(self, objects: Objects, git: Git, start: Start, plan: str) -> None:
         self._objects = objects
         self._original = git
         self._git = with_scratch_index(git)
         self._start = start
-        self._secrets = secrets
+        self._plan = plan
+        self._secrets = load_secrets(objects)
         self._given = start.given
         self._history = History(objects, git, self._given)
         self._linked = linked_worktrees(git.cwd)
@@ -146,19 +148,21 @@ class Snapshotter:
     def _store(self, work: _Work, parents: list[str], message: str) -> Snapshot:
         nested = work.nested
         self._stage(work)
+        self._restore_plan(parents, message)
         tree = self._git("write-tree")
         commit = self._commit(tree, parents, message)
 
         changes = self._git.changes("diff-tree", self._start.tree, tree, "--")
-        messages = self._messages(commit)
-        withheld = self._private(messages) | self._links(changes, set(nested.values()))
-        leaking = [name for name, text in messages.items() if self._has_secret(text)]
-        self._report(_IN_MESSAGE, leaking)
+        leaks = self._leaks(commit)
+        self._report(_FILTERED, leaks.filters)
+        self._report(_INCLUDED, leaks.paths.difference(leaks.filters))
+        self._report(_IN_MESSAGE, leaks.messages)
+        withheld = leaks.paths.union(leaks.filters, self._links(changes, set(nested.values())))
         lost = self._lost(commit, parents)
         if nested:
             self._set_nested_aside(nested, commit, message)
-        if withheld or leaking or self._start.commit in lost:
-            self._side[commit] = "unclean"
+        if withheld or leaks.messages or self._start.commit in lost:
+            self._side[commit] = "original"
             commit = self._rebuild(tree, [one for one in changes if one.path in withheld], lost, message)
 
         for name in self._linked:
@@ -170,8 +174,7 @@ class Snapshotter:
             commit = self._without_empty_history(commit)
         self._side |= elsewhere
         self._keep_side_work()
-        side = {tip: self._secrets.mask(name) for tip, name in self._side.items()}
-        return Snapshot(commit, " ".join(self._problems), _labelled(side))
+        return Snapshot(commit, " ".join(self._problems), self._labelled())
 
     def _parents(self) -> list[str]:
         """Return the parents that the agent's next commit would have."""
@@ -207,10 +210,22 @@ class Snapshotter:
     def _rebuild(self, tree: str, withheld: list[Change], lost: list[str], message: str) -> str:
         """Commit `tree` directly on the start, without the withheld changes and the agent's own commits."""
         self._git("read-tree", tree)
-        undo = (f"{one.old_mode} {one.old}\t{one.path}" for one in withheld)
-        self._git("update-index", "-z", "--index-info", data=terminated(undo))
+        self._undo(withheld)
         parents = [one for one in self._given if one == self._start.commit or one not in lost]
         return self._commit(self._git("write-tree"), parents, message)
+
+    def _restore_plan(self, parents: list[str], message: str) -> None:
+        """Undo any change to the plan's file in the index. An edit that is more than ticked boxes becomes side work."""
+        git = self._git
+        changes = git.changes("diff-index", "--cached", self._start.tree, "--", self._plan) if self._plan else []
+        for edit in (one for one in changes if one.status == "M"):
+            if len({_TICK.sub("[ ]", git("cat-file", "blob", blob)) for blob in (edit.old, edit.new)}) > 1:
+                self._side[self._commit(git("write-tree"), parents, message)] = "plan"
+        self._undo(changes)
+
+    def _undo(self, changes: list[Change]) -> None:
+        if entries := terminated(f"{one.old_mode} {one.old}\t{one.path}" for one in changes):
+            self._git("update-index", "-z", "--index-info", data=entries)
 
     def _without_empty_history(self, commit: str) -> str:
         """Return the result of work that changes no file. Commits that cancel out become side work."""
@@ -287,8 +302,17 @@ class Snapshotter:
         mode = mode_of(self._git.cwd, name)
         if mode and is_unmerged and path.lstat().st_mtime_ns == self._start.conflicts.get(name):
             return True
-        search = ("grep", "--cached", "-a", "-l", "-E", "^(<{7,}|>{7,}) ", "--", name)
-        return stat.S_ISREG(mode) and bool(self._git(*search, codes=(0, 1)))
+        if not (stat.S_ISREG(mode) and (markers := self._markers(name, "--cached"))):
+            return False
+        markers -= self._markers(name, self._start.commit)  # a file may show markers on purpose
+        for other in self._given[1:]:
+            fork = self._git("merge-base", self._start.commit, other)
+            markers -= self._markers(name, other) - self._markers(name, fork)
+        return bool(markers)
+
+    def _markers(self, name: str, version: str) -> Counter[str]:
+        found = self._git("grep", "-ahE", "-e", "^(<{7,}|>{7,}) ", version, "--", name, codes=(0, 1))
+        return Counter(found.splitlines())
 
     def _links(self, changes: list[Change], nested: set[str]) -> set[str]:
         """Return the nested repositories that were added as if they were submodules."""
@@ -299,42 +323,14 @@ class Snapshotter:
         self._report(_NESTED, nested | {f"{name}/" for name in links})
         return links
 
-    def _messages(self, commit: str) -> dict[str, str]:
-        """Return the message of each commit that is new in the history of `commit`."""
-        given = (f"^{one}" for one in self._given)
-        fields = self._git("rev-list", "--format=%x00%B%x00", commit, *given, "--").split("\0")
-        return {header.split()[-1]: text for header, text in zip(fields[::2], fields[1::2], strict=False)}
+    def _leaks(self, commit: str) -> Leaks:
+        span = (commit, "--not", *self._given)
+        return find_leaks((self._original, self._git), span, self._start.tree, self._start.included, self._secrets)
 
-    def _has_secret(self, text: str) -> bool:
-        return bool(self._secrets.find(os.fsencode(text), self._start.tree))
-
-    def _private(self, commits: Collection[str]) -> set[str]:
-        """Return the paths at which any of `commits` has a secret, or contents that a filter should replace."""
-        git = self._git
-        changes = git.changes("diff-tree", "--stdin", "-c", "--root", "--no-commit-id", data=lines(commits))
-        written = [one for one in changes if one.status != "D"]
-        files = [one for one in written if stat.S_ISREG(int(one.mode, 8))]
-        names = {one.path for one in files}
-        filtered = set()
-        has_new_attributes = any(one.path.endswith(".gitattributes") for one in changes)
-        for version in (self._original, git)[: 1 + has_new_attributes] if names else ():
-            found = version.fields("check-attr", "--cached", "--stdin", "filter", data=terminated(names))
-            filtered |= {found[at] for at in range(0, len(found), 3) if _NEEDED_FILTER.fullmatch(found[at + 2])}
-        blobs = [one for one in written if one.mode != SUBMODULE and int(one.new, 16)]
-        secrets = self._secrets.blobs_with([one.new for one in blobs], self._start.tree)
-        secrets.update(self._start.included.values())
-        suspects = [one for one in blobs if one.path in filtered or one.new in secrets]
-        committed = git("ls-tree", "-r", self._start.tree) if suspects else ""
-        private = {one.path for one in suspects if one.new not in committed} | names.intersection(self._start.included)
-        private.update(one.path for one in written if self._has_secret(one.path))
-        self._report(_FILTERED, private & filtered)
-        self._report(_INCLUDED, private - filtered)
-        return private
-
-
-def _labelled(names: dict[str, str]) -> dict[str, str]:
-    commits: dict[str, str] = {}
-    for commit, name in sorted(names.items()):
-        label = "-".join(["side", *re.findall(r"[a-z0-9]+", name[:40].lower() or "abandoned")])
-        commits[f"{label}_{len(commits)}" if label in commits else label] = commit
-    return commits
+    def _labelled(self) -> dict[str, str]:
+        commits: dict[str, str] = {}
+        for commit, name in sorted(self._side.items()):
+            words = re.findall(r"[a-z0-9]+", self._secrets.mask(name)[:40].lower() or "abandoned")
+            label = "-".join([PRIVATE if self._leaks(commit).has_secret else "side", *words])
+            commits[f"{label}_{len(commits)}" if label in commits else label] = commit
+        return commits

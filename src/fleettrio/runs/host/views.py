@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections import Counter
 
 import msgspec
@@ -10,6 +11,7 @@ import msgspec
 from fleettrio._util.answers import MAX_BODY_BYTES, cut_answer, shorten
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.git.secrets import PRIVATE
 from fleettrio.runs.host.store import DATABASE, RunStore, is_disk_full
 from fleettrio.runs.model import states
 from fleettrio.runs.model.answers import answers_of, last_answer
@@ -30,6 +32,8 @@ _MERGE_BYTES = 16_384
 _MAX_ITEMS = 100
 _MORE = "… and more"
 _MAX_SLUG_BYTES = 40
+_WITHHELD = (PRIVATE, "side-unclean")
+"""The labels of work that stays on the host. Runs of 0.6.0 have the second, whether or not the work has a secret."""
 
 
 def bounded(items: list[str]) -> list[str]:
@@ -59,7 +63,13 @@ def _branch(run: Run, task: Task) -> str:
 
 
 def _kept(run: Run, task: Task) -> dict[str, str]:
-    return {f"refs/fleettrio/runs/{run.name}/{task.n}/{label}": commit for label, commit in task.kept.items()}
+    prefix = f"refs/fleettrio/runs/{run.name}/{task.n}/"
+    return {prefix + label: commit for label, commit in task.kept.items() if not label.startswith(_WITHHELD)}
+
+
+def _withheld(store: RunStore, task: Task) -> list[str]:
+    commits = [commit for label, commit in task.kept.items() if label.startswith(_WITHHELD)]
+    return [shlex.join(["git", "-C", str(store.folder / "repo.git"), "show", one]) for one in commits[:_MAX_ITEMS]]
 
 
 def refs(store: RunStore) -> dict[str, str]:
@@ -162,7 +172,7 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
         )
         room -= len(msgspec.msgpack.encode(view)) + 16
         for n in (n for n in store.numbers() if 0 < first <= n):
-            row = _row(run, store.task(n))
+            row = _row(store, run, store.task(n))
             row.answer = row.answer and shorten(row.answer, _LISTED_ANSWER)
             room -= len(msgspec.msgpack.encode(row))
             if room < 0 and view.tasks:
@@ -182,7 +192,7 @@ def detail(store: RunStore, n: int, room: int = MAX_BODY_BYTES) -> TaskDetail:
     task = store.task(n)
     has_merge = (task.is_settled or task.resolved) and task.commit and task.unresolved
     found = TaskDetail(
-        task=_row(store.run(), task),
+        task=_row(store, store.run(), task),
         text=task.text,
         follow_ups=[*task.follow_ups.values()],
         history=msgspec.convert(msgspec.to_builtins(task.history), list[AttemptView]),
@@ -222,7 +232,7 @@ def _reason(run: Run, task: Task) -> str:
     return "follow-up-unchanged" if task.state in SUCCEEDED and task.commit == task.start else task.reason
 
 
-def _row(run: Run, task: Task) -> RunTask:
+def _row(store: RunStore, run: Run, task: Task) -> RunTask:
     matters = open_matters(task)
     return RunTask(
         n=task.n,
@@ -240,6 +250,7 @@ def _row(run: Run, task: Task) -> RunTask:
         questions=task.questions,
         changes=task.changes,
         kept=bounded([*_kept(run, task)]),
+        withheld=_withheld(store, task),
         original_check=task.findings.original_check,
         notes=_notes(task),
         stale_files=task.findings.stale,

@@ -95,7 +95,7 @@ class Workspace:
         self._store = store
         self._profile = profile
         self._needs_teardown = store.folder / f"{name}.teardown"
-        self.checkout = repository.checkout(name)
+        self.checkout = repository.checkout(name, store.run().plan)
         self.cwd = self.checkout.path / store.run().folder
         self.teardown_failure = ""
         """The output of the last tear-down, if it failed."""
