@@ -9,7 +9,8 @@ from fleettrio.testing.waiting import wait_until
 
 __all__ = ("CHECK", "PROFILE", "await_run", "changed", "profile", "review", "run", "shown")
 
-CHECK = "! test -e broken && ! test -e left -a -e right"
+CHECK = "! grep -qsvx v1 src/app.py && ! test -e broken && ! test -e left -a -e right"
+"""Also fails if the source file of `new_project` is broken, or a run would not start."""
 _SCRIPT = f"""
 reply() {{ echo "$ANSWER" | {sys.executable} -P -m fleettrio reply "$FLEETTRIO_MSG_ID" - "$@"; }}
 ANSWER='Done. All tests pass.'

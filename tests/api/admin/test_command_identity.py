@@ -14,7 +14,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.teams import new_project
 from tests.support.in_process import InProcessFleet
-from tests.support.runs import profile, run
+from tests.support.runs import CHECK, profile, run
 
 PROBE = """
 import fcntl, json, os, pathlib, sys, termios, time
@@ -64,7 +64,7 @@ def fleet(tmp_path):
 def test_neither_a_terminal_nor_the_token_makes_a_command_the_operator(fleet, tmp_path, command):
     repo = new_project(tmp_path)
     if command == "run":
-        done = run(fleet["own"], repo, ["DO: true"], "--check", f"{sys.executable} {tmp_path}/probe.py")
+        done = run(fleet["own"], repo, ["DO: true"], "--check", f"{sys.executable} {tmp_path}/probe.py; {CHECK}")
     else:
         done = fleet["own"].cli("spawn", "built", "--worktree", "--cwd", str(repo.folder))
     assert done.code == 0, done.err

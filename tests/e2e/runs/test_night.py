@@ -154,7 +154,7 @@ def test_a_restricted_host_needs_a_profile_for_runs_and_keeps_a_run_until_it_was
 
 def test_a_check_ends_with_its_daemon_and_is_torn_down_at_the_next_start(tmp_path):
     repo = new_project(tmp_path)
-    check = f"! test -e a || test -e {tmp_path}/go || {{ echo $$ >> {tmp_path}/checks; sleep 900; }}"
+    check = f"! test -e a || test -e {tmp_path}/go || {{ echo $$ >> {tmp_path}/checks; sleep 900; }}; {CHECK}"
     options = ("--setup", f"mkdir {tmp_path}/container", "--check", check, "--teardown", f"rmdir {tmp_path}/container")
     with Fleet(None, "box", more=PROFILE) as fleet:
         box = fleet["box"]

@@ -11,7 +11,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.teams import new_project
-from tests.support.runs import PROFILE, await_run, changed, review, run
+from tests.support.runs import CHECK, PROFILE, await_run, changed, review, run
 from tests.support.stored_runs import stored_run
 
 
@@ -32,7 +32,7 @@ def server(host, repo, tmp_path):
     file = tmp_path / "server"
     hang = f"touch half; setsid sleep 600 >/dev/null 2>&1 & echo $! > {file}; sleep 600"
     tasks = [f"DO: mkdir {tmp_path}/once && touch a", f"hunter2 DO: test -e {file} || {{ {hang}; }}; touch b"]
-    started = run(host, repo, tasks, "--check", "true", "--attempts", "1")
+    started = run(host, repo, tasks, "--check", CHECK, "--attempts", "1")
     assert started.code == 0, started.err
     return int(wait_until("the second task hangs", lambda: file.exists() and file.read_text(), 300))
 

@@ -124,22 +124,29 @@ class TestCombining:
 
 class TestTheCheckCanFail:
     @pytest.mark.parametrize(
-        ("options", "can_fail", "warnings"),
+        ("options", "can_fail", "refusal"),
         [
-            ({"check": CHECK}, True, 0),
-            ({"check": f"{CHECK} 2>&1 | tee test.out"}, True, 0),
-            ({"check": f"source /dev/null && cd ../../../../../../shop && {CHECK}"}, False, 1),
-            ({"check": f"{CHECK}; true"}, False, 1),
-            ({"check": f"yes | head -1 && {CHECK}"}, True, 1),
-            ({"check": f"(yes; {CHECK}) | head -1", "setup": "yes | head -1"}, True, 0),
-            ({"check": f"{CHECK} | cat && yes | head -1"}, False, 2),
-            ({"check": "true", "base_check": False}, None, 0),
-            ({"check": "true", "base": ":"}, None, 0),
+            ({"check": CHECK}, True, ""),
+            ({"check": f"{CHECK} 2>&1 | tee test.out"}, True, ""),
+            ({"check": f"source /dev/null && cd ../../../../../../shop && {CHECK}"}, False, "check-cannot-fail"),
+            ({"check": f"{CHECK}; true"}, False, "check-cannot-fail"),
+            ({"check": f"{CHECK}; true", "setup": CHECK}, False, "check-cannot-fail"),
+            ({"check": "test -e built.out", "setup": f"{CHECK} && touch built.out"}, True, ""),
+            ({"check": f"{CHECK}; true", "setup": "false"}, False, "setup-error"),
+            ({"check": f"yes | head -1 && {CHECK}"}, True, "pipeline-failed"),
+            ({"check": f"{CHECK} | tee test.out", "base": f"{PROJECT}; {BREAK}"}, True, "pipeline-failed"),
+            ({"check": f"{CHECK} | cat && false"}, True, "check-failed"),
+            ({"check": f"(yes; {CHECK}) | head -1", "setup": "yes | head -1"}, True, ""),
+            ({"check": "true", "base_check": False}, None, ""),
+            ({"check": "true", "base": ":"}, None, ""),
         ],
     )
-    def test_the_start_finds_out(self, night, options, can_fail, warnings):
-        view = night("touch a", **{"base": PROJECT} | options).finish()
-        assert (view.summary.exit_code, view.check_can_fail, len(view.warnings)) == (0, can_fail, warnings)
+    def test_the_start_finds_out(self, night, options, can_fail, refusal):
+        run = night("touch a", **{"base": PROJECT} | options)
+        view = run.finish()
+        assert (view.summary.state, view.summary.reason) == ("refused" if refusal else "finished", refusal)
+        assert (view.summary.exit_code, view.check_can_fail) == (FAILED if refusal else 0, can_fail)
+        assert (view.warnings, run.store.run().has_pipefail) == ([], True)
 
     def test_a_check_that_hangs_on_broken_sources_proves_nothing(self, night, monkeypatch):
         monkeypatch.setattr(base_check, "BROKEN_LIMIT_S", 0.3)

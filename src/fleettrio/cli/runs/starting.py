@@ -40,6 +40,20 @@ _REFUSALS = {
             "if the tasks are meant to repair the check, add --no-base-check"
         ),
     ),
+    "pipeline-failed": (
+        "the check passes on your HEAD only without `pipefail`, which would hide each failure before a `|`",
+        (
+            "correct the command before the `|`, or have it write to a file if `head` or `grep -q` cuts it short; "
+            "if the tasks are meant to repair the check, add --no-base-check"
+        ),
+    ),
+    "check-cannot-fail": (
+        "the check passes even if every source file is broken, so it would pass any work",
+        (
+            "keep the tests' exit code, which `;` and `|| true` lose, and have --setup install the project inside each "
+            "checkout; if the check is not meant to test the sources, as for documentation, add --no-base-check"
+        ),
+    ),
     "check-error": ("the check did not finish on your HEAD", "correct --check, or raise --idle-timeout"),
     "no-agent": ("no agent is ready", "correct that, or choose other agents with --with"),
 }

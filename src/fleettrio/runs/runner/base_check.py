@@ -14,15 +14,6 @@ from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 __all__ = ("BaseCheck",)
 
 BROKEN_LIMIT_S = 300.0
-_CANNOT_FAIL = (
-    "the check passes even if every source file is broken, so it does not test a task's work. The usual causes are an "
-    "editable install of another checkout (have --setup install the project inside each checkout), and a lost exit "
-    "code, as after `;` or `|| true`"
-)
-_NO_PIPEFAIL = (
-    "the check passes only without `pipefail`, so it runs without: a failure before the last command of a pipeline "
-    "goes unnoticed"
-)
 _NO_SETUP = (
     "set-up fails on your HEAD, so the first tasks start without it, and must make it work. Its output ends with"
 )
@@ -39,7 +30,7 @@ class BaseCheck:
         self._run = store.run()
 
     def refusal(self) -> Obstacle | None:
-        """Store what the commands show about the project. Return the failure of the base, if any."""
+        """Store what the commands show about the project. Return why they can give no true verdict, if so."""
         options = self._run.options
         if not (options.setup or options.check):
             return None
@@ -53,16 +44,10 @@ class BaseCheck:
         self._first.remove()
         verdict = self._try_base(has_check=has_check)
         warnings = []
-        if verdict.outcome == "check-failed" and (without := self._try_without_pipefail()):
-            verdict = without
-            if not self._store.run().has_pipefail:
-                warnings.append(_NO_PIPEFAIL)
-                can_fail = self._try_broken(broken) if broken else None
+        is_pipeline = verdict.outcome == "check-failed" and self._passes_without_pipefail()
         lacks_setup = verdict.outcome == "setup-error" and not (options.base_check or verdict.was_stopped)
         if lacks_setup:
             warnings.append(f"{_NO_SETUP}: {verdict.output[-500:].strip()}")
-        if can_fail is False:
-            warnings.append(_CANNOT_FAIL)
         if failure := self._second.teardown_failure:
             warnings.append(f"tear-down failed on your HEAD: {shorten(self._second.checkout.mask(failure), 500)}")
         self._first.remove()
@@ -74,7 +59,9 @@ class BaseCheck:
             run.base_bytes = verdict.used_bytes
             run.base_lacks_setup = lacks_setup
         if verdict.is_pass or lacks_setup:
-            return None
+            return Obstacle("check-cannot-fail") if can_fail is False else None
+        if is_pipeline:
+            return Obstacle("pipeline-failed", verdict.output)
         return Obstacle(verdict.reason, "\n".join((verdict.output, *self._hints(verdict))))
 
     def _choose_shell(self) -> None:
@@ -85,7 +72,7 @@ class BaseCheck:
             run.has_pipefail = has_bash
 
     def _try_broken(self, commit: str) -> bool | None:
-        verdict = self._first.verify(commit, self._watch("broken-sources"), limit_s=BROKEN_LIMIT_S)
+        verdict = self._first.try_check(commit, self._watch("broken-sources"), BROKEN_LIMIT_S)
         return None if verdict.was_stopped else not verdict.is_pass
 
     def _try_base(self, *, has_check: bool) -> Verdict:
@@ -94,17 +81,14 @@ class BaseCheck:
         self._second.reset(self._run.base)
         return self._second.set_up(self._watch())
 
-    def _try_without_pipefail(self) -> Verdict | None:
-        """Return a pass if the base has one, as `cmd | head` may without that option. Keep the option if possible."""
+    def _passes_without_pipefail(self) -> bool:
         if not (self._store.run().has_pipefail and "|" in self._run.options.check.replace("||", "")):
-            return None
+            return False
         self._set_pipefail(is_on=False)
-        without = self._try_base(has_check=True)
-        self._set_pipefail(is_on=True)
-        if not without.is_pass:
-            return None
-        self._set_pipefail(is_on=self._try_base(has_check=True).is_pass)  # the first failure may have been chance
-        return without
+        try:
+            return self._try_base(has_check=True).is_pass
+        finally:
+            self._set_pipefail(is_on=True)
 
     def _set_pipefail(self, *, is_on: bool) -> None:
         with self._store.editing_run() as run:

@@ -111,10 +111,15 @@ class Workspace:
         """Run set-up, and end what it has started."""
         return self._in_turn(watch, check="", limit_s=math.inf)
 
-    def verify(self, commit: str, watch: Watch, *, warm: bool = False, limit_s: float = math.inf) -> Verdict:
+    def verify(self, commit: str, watch: Watch, *, warm: bool = False) -> Verdict:
         """Check out a commit, set it up and check it. What set-up starts lasts until the check has ended."""
         self.reset(commit, warm=warm)
-        return self._in_turn(watch, self._store.run().options.check, limit_s)
+        return self._in_turn(watch, self._store.run().options.check, math.inf)
+
+    def try_check(self, commit: str, watch: Watch, limit_s: float) -> Verdict:
+        """Like `verify`, but run the check even after set-up has failed."""
+        self.reset(commit)
+        return self._in_turn(watch, self._store.run().options.check, limit_s, needs_setup=False)
 
     def has_shell(self, shell: str) -> bool:
         wrapper = wrapper_for(self._paths, self._profile, self.checkout.path, self.cwd, (shell, "-c"))
@@ -142,7 +147,7 @@ class Workspace:
         except (OSError, FleetTrioError):
             self.checkout.set_aside()
 
-    def _in_turn(self, watch: Watch, check: str, limit_s: float) -> Verdict:
+    def _in_turn(self, watch: Watch, check: str, limit_s: float, *, needs_setup: bool = True) -> Verdict:
         run = self._store.run()
         if not (run.options.setup or check):
             return Verdict("passed")
@@ -153,7 +158,7 @@ class Workspace:
             if run.extra.teardown:
                 self._needs_teardown.touch()
             try:
-                verdict = self._set_up_and_check(run, check, watch, time.monotonic() + limit_s)
+                verdict = self._set_up_and_check(run, check, watch, time.monotonic() + limit_s, needs_setup=needs_setup)
             except (OSError, FleetTrioError) as error:
                 if not is_disk_full(self._store.folder):
                     raise
@@ -165,7 +170,7 @@ class Workspace:
             verdict = self._blame_full_disk(run, verdict, room)
         return verdict._replace(output=self.checkout.mask(verdict.output), used_bytes=max(0, room - left))
 
-    def _set_up_and_check(self, run: Run, check: str, watch: Watch, deadline: float) -> Verdict:
+    def _set_up_and_check(self, run: Run, check: str, watch: Watch, deadline: float, *, needs_setup: bool) -> Verdict:
         def execute(step: str, line: str, *, pipefail: bool) -> Result:
             if not line:
                 return Result(0, "")
@@ -177,7 +182,7 @@ class Workspace:
             return is_disk_full(self._store.folder) or watch.is_cancelled()
 
         result = execute("setup", run.options.setup, pipefail=False)
-        if result.code != 0:
+        if result.code is None or (result.code and needs_setup):
             return Verdict("setup-error", result.output, result.code is None)
         # Without a check of the base, nobody knows which files the check always changes.
         modified = [] if run.options.base_check and check else self.checkout.modified()

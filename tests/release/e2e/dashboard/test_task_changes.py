@@ -9,6 +9,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND
 from tests.support.e2e.attention import manage
 from tests.support.e2e.teams import new_project
+from tests.support.runs import CHECK
 
 MARKUP = "<img src=x onerror=window.owned=1> **bold** `code`"
 PLAN = "- Add the cart.\n- Add the checkout.\n  After: 1\n- Add the receipt.\n  After: 2\n- Add the search.\n"
@@ -39,7 +40,7 @@ def repo(fleet, tmp_path):
     """A project whose run has finished, and has been fetched."""
     repo = new_project(tmp_path)
     (plan := tmp_path / "tasks.md").write_text(PLAN)
-    fleet["alpha"].ok("run", str(plan), "--on", "beta", "--with", "coder", "--check", "true", "--wait", cwd=repo.folder)
+    fleet["alpha"].ok("run", str(plan), "--on", "beta", "--with", "coder", "--check", CHECK, "--wait", cwd=repo.folder)
     return repo
 
 
