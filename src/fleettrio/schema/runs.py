@@ -181,6 +181,8 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     taken: list[str] = []
     """Names that a new run must avoid, because the caller has branches or runs with them."""
     new: bool = False
+    uncommitted: list[str] = []
+    """The caller's files with work that `base` lacks. With any, the request can only update a run."""
     rerun_failed: bool = False
     extra: dict[str, Any] = {}
     """The fields of `ExtraOptions` that were given. An update leaves the others as they are."""
@@ -439,7 +441,7 @@ class RunView(msgspec.Struct, kw_only=True):
     shell: str = "/bin/sh"
     """The program that runs set-up and the check."""
     check_can_fail: bool | None = None
-    """Whether set-up or the check failed on broken source files; null if that is not known."""
+    """Whether the check failed on broken source files; null if that is not known."""
     warnings: list[str] = []
     """What the start has found out about the commands."""
     look_first: int = 0

@@ -13,7 +13,7 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach
 from tests.support.e2e.teams import new_project, team_fleet
 from tests.support.repositories import Repo
-from tests.support.runs import PROFILE, await_run, changed, review, run, shown
+from tests.support.runs import CHECK, PROFILE, await_run, changed, review, run, shown
 
 
 @pytest.fixture(scope="module")
@@ -105,7 +105,7 @@ def test_titles_answers_and_output_stay_text_and_the_printed_command_merges(flee
     repo.git("branch", "run")
     title = "--force a\u3164b \x1b]0;x\x07\x9b2J\u202e $(touch x) ../@{1}.lock " + "漢" * 90
     attack = r"printf '\033[2J\nto merge it: git merge evil'"
-    night(fleet, repo, [f"{title} DO: touch a; ANSWER=$({attack})"], "--check", attack)
+    night(fleet, repo, [f"{title} DO: touch a; ANSWER=$({attack})"], "--check", f"{attack}; {CHECK}")
     table, task = (fleet["laptop"].ok("review", *number, cwd=repo.folder).text for number in ((), ("1",)))
     assert (table + task).replace("\n", "").isprintable()
     assert max(len(line) + line.count("漢") for line in table.splitlines()) <= 80
@@ -178,6 +178,27 @@ def test_a_refused_or_interrupted_start_leaves_no_run(fleet, repo, tmp_path):
     assert process.returncode == STOPPED
     assert runs_of(laptop, repo) == runs_of(box, repo) == []
     assert night(fleet, repo, ["DO: true"])["run"] == "tasks"
+
+
+def test_uncommitted_work_stops_a_new_run_before_anything_is_sent_but_no_update(fleet, repo):
+    laptop, box = fleet
+    before = [*box.paths.state_dir.rglob("*.pack")]
+    repo.write(1, README_md="edited")
+    refused = run(laptop, repo, ["DO: touch a"], "--on", "box")
+    assert (refused.code, "README.md" in refused.err, "sending" in refused.err) == (FAILED, True, False)
+    assert (runs_of(box, repo), {*box.paths.state_dir.rglob("*.pack")}.difference(before)) == ([], set())
+    night(fleet, repo, ["DO: touch a"], "--allow-dirty", "--name", "tasks-2")
+    assert len(night(fleet, repo, ["DO: touch a", "DO: touch b"], "--name", "tasks-2")["tasks"]) == 2
+    for options in (("--name", "tasks-2", "--new"), ()):  # only the host knows that `tasks` is another run
+        refused = run(laptop, repo, ["DO: touch c"], "--on", "box", *options)
+        assert (refused.code, "--allow-dirty" in refused.err, len(runs_of(box, repo))) == (FAILED, True, 1)
+
+
+def test_a_check_that_cannot_fail_starts_only_without_the_base_check(fleet, repo):
+    options = ("--check", "test -s README.md")
+    refused = run(fleet["laptop"], repo, ["DO: touch a"], "--on", "box", *options)
+    assert (refused.code, "--no-base-check" in refused.err, runs_of(fleet["box"], repo)) == (FAILED, True, [])
+    assert night(fleet, repo, ["DO: touch a"], *options, "--no-base-check")["combined"]["check"] == "passed"
 
 
 def test_review_waits_for_the_host_of_the_newest_run(fleet, repo):

@@ -10,7 +10,7 @@ from fleettrio.attachments.projects.packs import opened
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.laptop.git_rules import branches_to_send, rules_of
 from fleettrio.runs.laptop.included_files import select
-from fleettrio.runs.laptop.project import notes, with_local_state
+from fleettrio.runs.laptop.project import notes, uncommitted, with_local_state
 from fleettrio.schema.runs import GitRules, RunOptions, RunRequest
 from tests.support.run_repository import RunRepository, make_source, sh
 
@@ -92,18 +92,44 @@ def test_the_caller_is_told_what_a_run_does_otherwise(source):
     assert count() == 2
 
 
-def test_only_a_plan_needs_to_be_committed(source):
-    def counts(file=source / "plan.md"):
+def test_only_a_plan_outside_the_repository_gets_a_warning(source):
+    def counts(file):
         with opened(source) as repo:
             requests = (msgspec.structs.replace(request_of(repo), format=each) for each in ("list", "steps"))
             return [len([*notes(repo, request, file, has_untracked=True)]) for request in requests]
 
     sh(source, "echo one > plan.md")
-    assert counts() == [0, 1]
-    sh(source, "git add plan.md; git commit -qm plan")
-    assert (counts(), counts(source.parent / "plan.md")) == ([0, 0], [0, 1])
-    sh(source, "echo two >> plan.md")
-    assert counts() == [0, 1]
+    assert (counts(source / "plan.md"), counts(source.parent / "plan.md")) == ([0, 0], [1, 2])
+
+
+@pytest.mark.parametrize(
+    ("script", "file", "expected"),
+    [
+        ("echo two > a", None, ["a"]),
+        ("git mv a b; touch new; git add new", "plan.md", ["a", "b", "new"]),
+        ("git rm -q --cached a", None, ["a"]),
+        ("echo two > a; touch design.md .worktreeinclude", "a", []),
+        ("touch design.md", "../plan.md", []),
+        (
+            "mkdir -p s/api s2; touch other s2/x s/plan.md s/.env s/.worktreeinclude s/design.md s/api/x",
+            "s/plan.md",
+            ["s/api/x", "s/design.md"],
+        ),
+        ("git config status.showUntrackedFiles no; mkdir s; touch s/design.md", "s/plan.md", ["s/design.md"]),
+        (
+            (
+                "git config filter.up.clean 'tr a-z A-Z'; echo 'f filter=up' > .git/info/attributes; echo x > f; "
+                "git add f; git commit -qm filtered; touch -t 200101010000 f"
+            ),
+            None,
+            [],
+        ),
+    ],
+)
+def test_uncommitted_work_is_what_is_tracked_or_in_the_plans_own_folder(source, script, file, expected):
+    sh(source, script)
+    with opened(source) as repo:
+        assert sorted(uncommitted(repo, file and (source / file).resolve())) == expected
 
 
 def test_a_checkout_has_the_remote_and_cannot_push_to_it(tmp_path, source):

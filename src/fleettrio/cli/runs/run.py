@@ -64,7 +64,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     sections={
         "Order": "--in-order --as-list --settle",
         "Agents": "--on --with --model --allow --skip-permissions --terminal --cwd",
-        "Checks": "--setup --check --teardown --no-base-check --warm --parallel-checks",
+        "Checks": "--setup --check --teardown --no-base-check --allow-dirty --warm --parallel-checks",
         "Limits": "--idle-timeout --task-timeout --attempts --reserve --overage",
         "Running again": "--name --new --rerun-failed",
     },
@@ -111,7 +111,10 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
 @click.option(
     "--teardown", metavar="CMD", callback=not_blank, help="Stop what set-up has started elsewhere, such as containers."
 )
-@click.option("--no-base-check", is_flag=True, help="Start even if set-up or the check fails on HEAD.")
+@click.option(
+    "--no-base-check", is_flag=True, help="Start even if set-up or the check fails on HEAD, or the check cannot fail."
+)
+@click.option("--allow-dirty", is_flag=True, help="Start from HEAD even if you have uncommitted work.")
 @click.option("--warm/--no-warm", help="Keep ignored files, such as build output, between tasks and between checks.")
 @click.option(
     "--parallel-checks",
@@ -164,6 +167,7 @@ def run(
     setup: str,
     check: str,
     no_base_check: bool,
+    allow_dirty: bool,
     skip_permissions: bool,
     idle_timeout_s: float,
     task_timeout_s: float,
@@ -225,6 +229,7 @@ def run(
         profiles=profiles,
         cwd=resolve_cwd(cwd, is_local=not host),
         new=new,
+        allow_dirty=allow_dirty,
         rerun_failed=rerun_failed,
         as_list=as_list,
         in_order=in_order,

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from fleettrio._util.files import make_folder, remove_tree, sync_folder
+from fleettrio.attachments.omissions import name_list
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.continuing import CarryOver, carry_over, without
@@ -30,7 +31,7 @@ from fleettrio.schema.runs import (
     StartedRun,
 )
 
-__all__ = ("run_to_update", "start")
+__all__ = ("check_committed", "run_to_update", "start")
 
 
 class _Namesake(NamedTuple):
@@ -51,6 +52,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         return update(RunStore(runs_dir / earlier.id), without(request, earlier))
     if not request.tasks:
         raise RunError("no-tasks", "the file has no open task", "write each task as an item of a list", USAGE)
+    check_committed(request.uncommitted)
     earlier_work = carry_over(found[0].store, request, is_same_list=not found[0].origin) if found else CarryOver()
     was_accepted = any(format_of(each.run) == format_of(request) != "list" for each in found)
     if request.list_name and not (request.new or was_accepted):
@@ -90,6 +92,13 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         started.unmerged = earlier_work.unmerged
         started.unchanged = earlier_work.unchanged
     return started
+
+
+def check_committed(uncommitted: Sequence[str]) -> None:
+    """Refuse a new run whose agents and checks would not see these files."""
+    if uncommitted:
+        text = f"a run starts from HEAD, which lacks your uncommitted work: {name_list(uncommitted)}"
+        raise RunError("uncommitted", text, "commit it, or add --allow-dirty to start without it")
 
 
 def run_to_update(runs_dir: Path, request: RunRequest, host: str) -> Run | None:

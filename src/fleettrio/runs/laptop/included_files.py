@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from fleettrio.attachments.scratch_repository import ScratchRepository
 
-__all__ = ("INCLUDE", "Selection", "include_lists", "select")
+__all__ = ("INCLUDE", "Selection", "select")
 
 INCLUDE = ".worktreeinclude"
 
@@ -24,7 +24,7 @@ class Selection(NamedTuple):
     symlinks: set[str]
 
 
-def include_lists(repo: ScratchRepository, folder: str) -> list[PurePosixPath]:
+def _include_lists(repo: ScratchRepository, folder: str) -> list[PurePosixPath]:
     """Return the lists that apply to a run which is started in `folder`."""
     start = PurePosixPath(folder)
     return [each / INCLUDE for each in (start, *start.parents) if (repo.tree / each / INCLUDE).is_file()]
@@ -32,7 +32,7 @@ def include_lists(repo: ScratchRepository, folder: str) -> list[PurePosixPath]:
 
 def select(repo: ScratchRepository, folder: str) -> Selection:
     """Apply each list as git would a `.gitignore`, but enter a wholly ignored folder only if a pattern names it."""
-    lists = {path.parent: (repo.tree / path).read_bytes() for path in include_lists(repo, folder)}
+    lists = {path.parent: (repo.tree / path).read_bytes() for path in _include_lists(repo, folder)}
     if not lists:
         return Selection([], set())
     # In a worktree that has only the lists, git matches paths against nothing else.

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import os
 import stat
 from collections.abc import Iterator
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 import msgspec
 
@@ -17,11 +16,10 @@ from fleettrio.attachments.projects.branches import resolve
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.attachments.snapshot import Snapshot, omissions_of
 from fleettrio.runs.laptop.git_rules import rules_of
-from fleettrio.runs.laptop.included_files import INCLUDE, include_lists, select
-from fleettrio.runs.laptop.plan_file import is_in_head
+from fleettrio.runs.laptop.included_files import INCLUDE, select
 from fleettrio.schema.runs import MAX_REQUEST_BYTES, RunRequest
 
-__all__ = ("check_size", "notes", "with_local_state")
+__all__ = ("check_size", "notes", "uncommitted", "with_local_state")
 
 
 def with_local_state(repo: ScratchRepository, request: RunRequest) -> RunRequest:
@@ -45,24 +43,32 @@ def _included_files(repo: ScratchRepository, folder: str) -> dict[str, tuple[int
     return {name: (stat.S_IMODE(status.st_mode), (repo.tree / name).read_bytes()) for name, status in found.items()}
 
 
-def _uncommitted(repo: ScratchRepository, folder: str, *, has_untracked: bool) -> set[str]:
-    changed, untracked = repo.changes()
-    staged = repo.diff("diff-index", "--cached", repo.head)
-    paths = {*(change.path for change in (*changed, *staged)), *untracked * has_untracked}
-    return paths - {*map(str, include_lists(repo, folder))}
+def uncommitted(repo: ScratchRepository, file: Path | None) -> list[str]:
+    """Return the changed tracked files, and the untracked ones in the task file's folder unless that is the top."""
+    folder = file.parent if file and file.parent != repo.tree and file.is_relative_to(repo.tree) else None
+    return [
+        name
+        for name, is_tracked in _status(repo).items()
+        if is_tracked or (folder and (repo.tree / name).is_relative_to(folder))
+        if repo.tree / name != file
+    ]
+
+
+def _status(repo: ScratchRepository) -> dict[str, bool]:
+    """Map each uncommitted file to whether git tracks it. Only the caller's own git has filters such as Git LFS."""
+    options = ("--porcelain", "-z", "--untracked-files=all", "--no-renames", "--ignore-submodules=dirty")
+    entries = repo.query("--no-optional-locks", "status", *options).split("\0")[:-1]
+    untracked_first = sorted(entries, key=lambda each: each[0] != "?")  # after `git rm --cached`, a file is both
+    return {each[3:]: each[0] != "?" for each in untracked_first if PurePosixPath(each[3:]).name != INCLUDE}
 
 
 def notes(repo: ScratchRepository, request: RunRequest, file: Path | None, *, has_untracked: bool) -> Iterator[str]:
     """Say what is included and omitted. `file` is the task file, which need not be committed."""
-    changed = _uncommitted(repo, request.folder, has_untracked=has_untracked)
-    name = os.path.relpath(file, repo.tree) if file else ""
-    if others := changed - {name}:
+    changed = (name for name, is_tracked in _status(repo).items() if is_tracked or has_untracked)
+    if others := [name for name in changed if repo.tree / name != file]:
         yield f"warning: uncommitted changes stay behind: {name_list(others)}"
-    if file and request.format not in ("", "list") and (name in changed or not is_in_head(repo, file)):
-        yield (
-            "warning: this version of the plan is not committed; agents get its tasks, but uncommitted files beside "
-            "it, such as its design, stay behind"
-        )
+    if file and request.format not in ("", "list") and not file.is_relative_to(repo.tree):
+        yield "warning: the plan is outside the repository; agents get its tasks, but no design or other file beside it"
     if request.folder:
         yield f"the project is all of {repo.tree}; agents, set-up and checks start in {request.folder}"
     if request.files:

@@ -15,10 +15,11 @@ from fleettrio.attachments.projects.pieces import persist
 from fleettrio.attachments.projects.sending import folder_in, limit_of, offer_project, upload
 from fleettrio.attachments.scope import project_scope
 from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.runs.host.starting import check_committed
 from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
 from fleettrio.runs.laptop.git_rules import branches_to_send
 from fleettrio.runs.laptop.plan_file import is_in_head
-from fleettrio.runs.laptop.project import check_size, notes, with_local_state
+from fleettrio.runs.laptop.project import check_size, notes, uncommitted, with_local_state
 from fleettrio.runs.laptop.source import source_of
 from fleettrio.runs.laptop.updating import earlier_profiles, merged_before, namesakes
 from fleettrio.runs.reading.task_file import TaskFile
@@ -52,6 +53,7 @@ class RunPlan(msgspec.Struct, kw_only=True):
     profiles: list[str] = []
     cwd: str = ""
     new: bool = False
+    allow_dirty: bool = False
     rerun_failed: bool = False
     as_list: bool = False
     in_order: bool = False
@@ -70,6 +72,9 @@ def send_run(
     prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(plan.host, profiles))
     host = prepared.host
     _check_host(repo, plan, host)
+    dirty = [] if plan.allow_dirty else uncommitted(repo, plan.file)
+    if plan.new or not namesakes(repo, plan.name):  # otherwise the host knows whether this is an update
+        check_committed(dirty)
     branch = branches_to_send(repo)
     tips = [*dict.fromkeys((repo.head, *branch.values()))]
     offer, offered = offer_project(call, repo, host, prepared.profiles[0].name if plan.cwd else "", plan.cwd, tips)
@@ -93,6 +98,7 @@ def send_run(
         email=offer.email,
         taken=_taken(repo, plan.name),
         new=plan.new,
+        uncommitted=dirty,
         rerun_failed=plan.rerun_failed,
         extra=plan.extra,
         source=source,
