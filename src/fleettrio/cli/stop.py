@@ -25,7 +25,7 @@ from fleettrio.cli.common.output import echo, note, print_json
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import is_failure
-from fleettrio.schema import ControlResult, Prune, Pruned, Stop
+from fleettrio.schema import ControlResult, Pruned, Stop
 from fleettrio.schema.keys import Stranded, StrandedTasks
 from fleettrio.schema.teams import SKIPPED, Keep, Member, Members, Team, TeamReport, TeamResult
 from fleettrio.transports.text.sanitise import one_line
@@ -147,25 +147,31 @@ def _print_advice(results: list[TeamResult], targets: tuple[str, ...], printed: 
         note(f"to bring them back: fleettrio relaunch {shlex.join(targets)}")
 
 
-@click.command(epilog="\b\nExamples:\n  fleettrio prune\n  fleettrio prune --yes")
+@click.command(epilog="\b\nExamples:\n  fleettrio prune\n  fleettrio prune --yes\n  fleettrio prune run:tasks --yes")
+@click.argument("runs", nargs=-1, metavar="[run:NAME]...")
 @click.option("--yes", is_flag=True, help="Remove the leftovers instead of only listing them.")
 @json_option
-def prune(yes: bool, as_json: bool) -> int:
+def prune(runs: tuple[str, ...], yes: bool, as_json: bool) -> int:
     """Clean up what former agents have left behind.
 
     Lists their panes, worktrees, projects and inboxes, and removes them with --yes. Unsaved or unfetched work is always
     kept. Messages in a removed inbox are rejected, and their senders are notified.
 
-    Also lists this host's runs, and removes those that could not start, or have finished and were fetched.
+    Also lists this host's runs, and removes those that could not start, or whose tasks are all merged or dropped. In a
+    project, it looks only at that project's runs, and also removes the branches that your current branch has merged.
 
-    In a project, also removes the branches of the runs that your current branch has merged. A branch that has other
-    work stays.
+    With run:NAME or run:NAME@HOST, it removes only that run, once it has ended, even if its work is not merged or
+    fetched. Its branches stay.
     """
-    from fleettrio.cli.runs.prune import merged_branches  # not at start-up: `stop` does not need it
+    from fleettrio.cli.runs.prune import prune_here, prune_named  # not at start-up: `stop` does not need them
 
-    with connect() as client:
-        pruned: Pruned = client.call("prune", Prune(yes), 300.0)
-    pruned.orphans += merged_branches(remove=yes)
+    if not all(re.match(r"run:[^@]", each) for each in runs):
+        raise click.UsageError("name each run as run:NAME or run:NAME@HOST")
+    if runs:
+        pruned = Pruned(prune_named(runs, remove=yes))
+    else:
+        with connect() as client:
+            pruned = Pruned(prune_here(client, remove=yes))
     if as_json:
         print_json(pruned)
     for orphan in pruned.orphans if not as_json else ():
@@ -173,8 +179,12 @@ def prune(yes: bool, as_json: bool) -> int:
         echo(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 1500), indent="  ")
     if not pruned.orphans:
         note("nothing to prune")
+    elif runs and not yes:
+        note("nothing was removed; add --yes to remove a run that has ended")
     elif not yes:
         note("nothing was removed; `fleettrio prune --yes` removes those without unsaved work, then unused projects")
     elif any(orphan.kind in ("worktree", "project") and not orphan.gone for orphan in pruned.orphans):
         note("hint: fetch or copy the work that you need, then delete the folder: rm -rf PATH")
+    elif not runs and any(orphan.kind == "run" and not orphan.gone for orphan in pruned.orphans):
+        note("hint: `fleettrio prune run:NAME --yes` removes a finished run even if its work is not merged")
     return 3 if yes and not all(orphan.gone for orphan in pruned.orphans) else 0

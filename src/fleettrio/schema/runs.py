@@ -16,6 +16,7 @@ from msgspec import Meta
 from fleettrio.schema.base import Commit, Done, Line, Methods, Path
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
 from fleettrio.schema.projects import UploadProject
+from fleettrio.schema.spawns import Orphan
 
 __all__ = (
     "FEATURES",
@@ -31,6 +32,7 @@ __all__ = (
     "ExtraOptions",
     "GitRules",
     "ListRuns",
+    "MergedRun",
     "NewTask",
     "OneRun",
     "OneTask",
@@ -38,6 +40,7 @@ __all__ = (
     "PackedRun",
     "PrepareRun",
     "PreparedRun",
+    "PruneRun",
     "RunAgent",
     "RunOptions",
     "RunProfile",
@@ -207,7 +210,7 @@ class RunTransfer(msgspec.Struct, forbid_unknown_fields=True):
     """Complete a transfer.
 
     - `run.start`: Start the run that `run.upload` has described, or update the one with its name.
-    - `run.fetched`: Report that refs lead to all commits of a `run.pack`.
+    - `run.fetched`: Report that refs lead to all commits of a `run.pack`. The result names files that stay behind.
     """
 
     host: Line
@@ -549,6 +552,22 @@ class DownloadRun(msgspec.Struct, forbid_unknown_fields=True):
     length: Annotated[int, Meta(ge=1, le=PIECE_BYTES)]
 
 
+class MergedRun(msgspec.Struct, forbid_unknown_fields=True):
+    """Report the commits of a run whose changes the caller's own branch has. A run with other work does not expire."""
+
+    host: Line
+    run: Line
+    commits: Annotated[list[Commit], Meta(max_length=2_000)]
+
+
+class PruneRun(msgspec.Struct, forbid_unknown_fields=True):
+    """Describe a run as `prune` does. With `take`, remove it if it has ended, even if its work is not merged."""
+
+    host: Line
+    run: Line
+    take: bool = False
+
+
 def serves_stop(method: str, params: object) -> bool:
     """Return whether a call finds, stops or watches a run. Only these work between different releases."""
     return method in ("run.list", "run.stop") or (isinstance(params, ShowRun) and not params.first)
@@ -567,4 +586,6 @@ METHODS: Methods = {
     "run.pack": (PackRun, PackedRun),
     "run.download": (DownloadRun, Downloaded),
     "run.fetched": (RunTransfer, Done),
+    "run.merged": (MergedRun, Done),
+    "run.prune": (PruneRun, Orphan),
 }

@@ -100,6 +100,8 @@ class Prune(msgspec.Struct, forbid_unknown_fields=True):
 
     take: bool = False
     """Remove them instead of only listing them."""
+    project: str = ""
+    """Of the runs, only those with this root commit."""
 
 
 class Orphan(msgspec.Struct):

@@ -204,7 +204,7 @@ def test_a_check_that_cannot_fail_starts_only_without_the_base_check(fleet, repo
 def test_review_waits_for_the_host_of_the_newest_run(fleet, repo):
     laptop, box = fleet
     assert run(laptop, repo, ["DO: true"], "--name", "older", "--wait").code == 0
-    night(fleet, repo, ["DO: true"])
+    assert run(laptop, repo, ["DO: true"], "--on", "box").code == 0
     box.stop()
     try:
         process = laptop.popen("review", "--json", cwd=repo.folder)

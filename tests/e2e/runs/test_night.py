@@ -131,25 +131,32 @@ def test_a_profile_that_always_fails_costs_no_task(fleet, tmp_path):
     assert changed(repo, "main", "run/tasks/all") == ["a", "b", "c"]
 
 
-def test_a_restricted_host_needs_a_profile_for_runs_and_keeps_a_run_until_it_was_fetched_long_ago(tmp_path):
+def test_a_restricted_host_needs_a_profile_for_runs_and_keeps_a_run_until_it_is_merged_and_was_fetched_long_ago(
+    tmp_path,
+):
     repo = new_project(tmp_path)
     settings = "[clients]\nbuiltin_profiles = false\n" + PROFILE + profile("open") + "runs = true\n"
     with Fleet(None, "box", more=settings) as fleet:
         box = fleet["box"]
         assert (run(box, repo, ["DO: touch a"]).code, run_folders(box.paths.runs_dir)) == (FAILED, [])
         assert run(box, repo, ["DO: touch a"], "--wait", agents="open").code == 0
-        box.stop()
         [folder] = run_folders(box.paths.runs_dir)
+        repo.git("merge", "run/tasks/all")
+        assert run(box, repo, ["DO: touch b"], "--wait", agents="open").code == 0
+        box.stop()
+        [unmerged] = set(run_folders(box.paths.runs_dir)) - {folder}
         unfetched = shutil.copytree(folder, folder.with_name("unfetched"))
-        with RunStore(folder).editing_run() as old, RunStore(unfetched).editing_run() as other:
-            old.fetched_at -= KEEP_MS
+        for each in (folder, unmerged):
+            with RunStore(each).editing_run() as old:
+                old.fetched_at -= KEEP_MS
+        with RunStore(unfetched).editing_run() as other:
             other.id = unfetched.name
-            other.created_at += 1  # so it is looked at first
+            other.created_at += 1  # so it is looked at before the merged run, like the unmerged one
             other.since = 1
             other.fetched_at = 0
         box.up()
-        wait_until("the fetched run has expired", lambda: not folder.exists())
-        assert unfetched.exists()
+        wait_until("the merged run has expired", lambda: not folder.exists())
+        assert set(run_folders(box.paths.runs_dir)) == {unfetched, unmerged}
 
 
 def test_a_check_ends_with_its_daemon_and_is_torn_down_at_the_next_start(tmp_path):

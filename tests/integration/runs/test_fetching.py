@@ -10,6 +10,7 @@ from fleettrio.attachments.base import FileError
 from fleettrio.attachments.projects.packs import opened
 from fleettrio.errors import FAILED
 from fleettrio.runs.laptop.fetching import fetch_run
+from fleettrio.schema.base import Done
 from fleettrio.schema.files import Downloaded
 from fleettrio.schema.runs import Combined, PackedRun, RunOptions, RunSummary, RunView
 from tests.support.repositories import Repo
@@ -33,6 +34,8 @@ def fetch(repo, refs, shown, omitted=()):
         if method == "run.show":
             summary = msgspec.structs.replace(run, combined=Combined(ALL, shown.pop(0)))
             return RunView(summary=summary, options=RunOptions(), agents=[], detail="", tasks=[], next=0)
+        if method == "run.fetched":
+            return Done()
         return PackedRun(len(data), len(data), len(index), [*omitted]) if method == "run.pack" else Downloaded(data)
 
     with opened(repo.folder) as scratch:

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from fleettrio._util.processes import is_running
+from fleettrio.attachments.projects.packs import opened
 from fleettrio.cli.runs import starting
 from fleettrio.daemon.api.attention import methods
 from fleettrio.daemon.api.runs import runners
@@ -16,9 +17,10 @@ from fleettrio.daemon.api.runs.idle_sleep import kept_awake
 from fleettrio.daemon.launch.profiles import Profiles
 from fleettrio.deploy.services import logout
 from fleettrio.deploy.services.systemd import Systemd
-from fleettrio.errors import FAILED
+from fleettrio.errors import FAILED, NO_BROKER, USAGE
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.store import run_folders
+from fleettrio.runs.host.store import RunStore, run_folders
+from fleettrio.runs.laptop.finding import KnownRun, remember
 from fleettrio.runs.model.records import Attempt, Task
 from fleettrio.schema.runs import StartedRun
 from fleettrio.testing.waiting import wait_until
@@ -26,6 +28,7 @@ from tests.support.e2e.attention import NOTIFYING, items, manage, notified, wait
 from tests.support.e2e.calls import attach, call, send, take
 from tests.support.e2e.teams import new_project
 from tests.support.in_process import InProcessFleet, shared_process
+from tests.support.repositories import Repo
 from tests.support.runs import review
 from tests.support.stored_runs import stored_run
 
@@ -118,15 +121,86 @@ def test_prune_removes_only_the_runs_with_nothing_to_fetch(alone, repo):
     stored_run(alone.paths, repo, "refused", name="refused")
     kept.add(unsaved := stored_run(alone.paths, repo, name="unsaved", fetched_at=1).folder)
     (unsaved / "set-aside/agent").mkdir(parents=True)
-    stored_run(alone.paths, repo, fetched_at=2**50)
+    with RunStore(unsaved).editing(1) as task:
+        task.dropped_by = "review"
+    with stored_run(alone.paths, repo, fetched_at=2**50).editing(1) as task:
+        task.dropped_by = "review"
     with mock.patch.object(runners.Runners, "_run_once", idle_runner):
         orphans = {orphan.what: orphan for orphan in call(alone, "prune").orphans}
-        assert alone.cli("prune", "--yes").code == FAILED
+        assert alone.cli("prune", "--yes", cwd=repo.folder).code == FAILED
     assert [(each.kind, each.gone) for each in orphans.values()] == [("run", False)] * 6
     assert set(run_folders(alone.paths.runs_dir)) == kept
     assert str(unsaved / "set-aside") in orphans[str(unsaved)].detail
     repo.git(*shlex.split(re.search(r"`git (.*?)`", orphans[str(damaged)].detail)[1]))
     assert "new.txt" in repo.git("log", "--name-only", "--glob=refs/fleettrio/recovered")
+
+
+@pytest.mark.parametrize("option", ["--ff", "--squash"])
+def test_prune_removes_only_the_merged_runs_of_its_own_project(alone, repo, tmp_path, option):
+    def left(cwd):
+        alone.cli("prune", "--yes", cwd=cwd)
+        return {RunStore(folder).run().name for folder in run_folders(alone.paths.runs_dir)}
+
+    other = Repo.new(tmp_path / "other", b="1")
+    for project, name in ((repo, "tasks"), (repo, "unmerged"), (repo, "partly"), (other, "foreign")):
+        store = stored_run(alone.paths, project, name=name, text="tasks" if name == "partly" else name)
+        if name == "partly":
+            store.put(Task(n=2, key="", title="", text="", state="failed"))
+        review(alone, project, "--name", name)
+    other.git("merge", "run/foreign/all")
+    alone.ok("prune", cwd=other.folder)
+    repo.git("switch", "run/tasks/all")
+    assert left(repo.folder) == {"tasks", "unmerged", "partly", "foreign"}
+    repo.git("switch", "main")
+    repo.git("merge", option, "run/tasks/all")
+    repo.commit(0, "lead")
+    assert left(repo.folder) == {"unmerged", "partly", "foreign"}
+    assert left(tmp_path) == {"unmerged", "partly"}
+    assert "neither merged nor dropped: 2" in " ".join(alone.ok("prune", cwd=repo.folder).text.split())
+
+
+def test_prune_removes_a_named_run_on_its_host_once_it_has_ended(fleet, repo):
+    laptop, box = fleet
+    stored_run(box.paths, repo)
+    kept = {stored_run(box.paths, repo, state, name=state).folder for state in ("finished", "running")}
+    with mock.patch.object(runners.Runners, "_run_once", idle_runner):
+        commands = ("run: --yes", "run:finished", "run:running --yes", "run:tasks@box --yes")
+        codes = [laptop.cli("prune", *each.split(), cwd=repo.folder).code for each in commands]
+    assert (codes, set(run_folders(box.paths.runs_dir))) == ([USAGE, 0, FAILED, 0], kept)
+
+
+def test_review_and_prune_name_the_files_that_stay_on_the_host(alone, repo):
+    store = stored_run(alone.paths, repo)
+    assert alone.ok("review", cwd=repo.folder).err == ""
+    (checkout := Repository(store.folder).checkout("agent")).reset(repo.head)
+    checkout.prepared()
+    (checkout.path / "build").mkdir()
+    (checkout.path / "build/export.db").write_bytes(b"x" * 6 * 2**20)
+    (checkout.path / "a").touch()
+    assert checkout.save_ignored(1, checkout.snapshot("Export").commit) == {}
+    assert "build/export.db" in alone.ok("review", cwd=repo.folder).err
+    [orphan] = call(alone, "prune").orphans
+    repo.git(*shlex.split(re.search(r"build/export.db.*`git (.*?)`", orphan.detail)[1]))
+    assert "build/export.db" in repo.git("log", "--name-only", "--glob=refs/fleettrio/recovered")
+
+
+def test_a_fetched_run_is_reviewed_while_its_host_is_away(fleet, repo):
+    laptop, box = fleet
+    store = stored_run(box.paths, repo)
+    with opened(repo.folder) as scratch:
+        remember(scratch, KnownRun(store.folder.name, "tasks", "box", repo.head))
+    laptop.ok("review", cwd=repo.folder)
+    with store.editing(1) as task:
+        task.answer = task.output = "A later answer."
+        task.attempt.answers = [task.answer]
+    laptop.ok("review", cwd=repo.folder)
+    forms = (("1",), ("1", "--json"))
+    online = [laptop.ok("review", *each, cwd=repo.folder).text for each in forms]
+    assert "A later answer." in online[0]
+    laptop.ok("review", cwd=repo.folder)
+    box.stop()
+    away = [laptop.cli("review", *each, cwd=repo.folder) for each in forms]
+    assert [(each.code, each.text) for each in away] == [(NO_BROKER, text) for text in online]
 
 
 def test_a_run_whose_runner_always_fails_is_stopped_without_it(alone, repo, monkeypatch):

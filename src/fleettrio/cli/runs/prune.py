@@ -1,27 +1,70 @@
-"""The local branches among the results of `fleettrio prune`."""
+"""What `fleettrio prune` does about the runs of the caller's project, and about named runs."""
 
 from __future__ import annotations
+
+import contextlib
 
 from fleettrio._util.git import find_worktree_root
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.omissions import name_list
-from fleettrio.attachments.projects.packs import opened
+from fleettrio.attachments.projects.packs import first_commit, opened
+from fleettrio.attachments.projects.pieces import persist
+from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.cli.common.output import note, warn
 from fleettrio.cli.common.paths import reportable_directory
+from fleettrio.cli.runs.session import Session
+from fleettrio.client.connection import CallFailed, Client
+from fleettrio.runs.laptop.fetching import read_run
+from fleettrio.runs.laptop.finding import forget, known_runs
+from fleettrio.runs.laptop.merged import report_merged
 from fleettrio.runs.laptop.pruning import prune_branches
-from fleettrio.schema import Orphan
+from fleettrio.schema import Orphan, Prune
+from fleettrio.schema.runs import ListRuns, PruneRun
 
-__all__ = ("merged_branches",)
+__all__ = ("prune_here", "prune_named")
+
+_LIMIT_S = 300.0
 
 
-def merged_branches(*, remove: bool) -> list[Orphan]:
-    """Return the merged branches of this project's runs, and name those that stay."""
+def prune_here(client: Client, *, remove: bool) -> list[Orphan]:
+    """Prune this host. In a project, leave the runs of other projects alone, and include the merged branches."""
+    with _repository() as repo:
+        project = first_commit(repo) if repo and repo.head else ""
+        if repo and project and client.welcome.is_person:
+            _report_merges(client, repo, project)
+        orphans: list[Orphan] = client.call("prune", Prune(remove, project), _LIMIT_S).orphans
+        return orphans + (_merged_branches(repo, remove=remove) if repo else [])
+
+
+def prune_named(addresses: tuple[str, ...], *, remove: bool) -> list[Orphan]:
+    """Prune these runs on their hosts, even if their work is not merged."""
+    orphans: list[Orphan] = []
+    with contextlib.closing(Session()) as session, _repository() as repo:
+        for run in {run.id: run for run in (session.find(repo, each) for each in addresses)}.values():
+            orphans.append(persist(session.call, "run.prune", PruneRun(run.host, run.id, remove)))
+            if repo and orphans[-1].gone:
+                forget(repo, run.id)
+    return orphans
+
+
+def _repository() -> contextlib.AbstractContextManager[ScratchRepository | None]:
     here = reportable_directory(required=False)
-    if not (here and find_worktree_root(here)):
-        return []
+    return opened(here) if here and find_worktree_root(here) else contextlib.nullcontext()
+
+
+def _report_merges(client: Client, repo: ScratchRepository, project: str) -> None:
+    for host in sorted({client.welcome.host, *(run.host for run in known_runs(repo))}):
+        try:
+            for run in client.call("run.list", ListRuns(host, project), _LIMIT_S).runs:
+                if run.fetched_at:
+                    report_merged(client.call, repo, read_run(client.call, host, run.id))
+        except (CallFailed, FileError) as error:
+            warn(f"{host} was not told what you have merged, so it keeps this project's runs: {error}")
+
+
+def _merged_branches(repo: ScratchRepository, *, remove: bool) -> list[Orphan]:
     try:
-        with opened(here) as repo:
-            merged, kept = prune_branches(repo, remove=remove)
+        merged, kept = prune_branches(repo, remove=remove)
     except FileError as error:
         warn(f"the branches of runs were not pruned: {error}")
         return []

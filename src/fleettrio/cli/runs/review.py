@@ -29,7 +29,7 @@ from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.task_report import print_task
 from fleettrio.cli.runs.view import as_document, status_of
 from fleettrio.client.errors import CallFailed
-from fleettrio.errors import FAILED
+from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.runs.laptop.diffs import diff_of
 from fleettrio.runs.laptop.fetching import Review, fetch_run, read_run, read_without_fetching
 from fleettrio.runs.laptop.merged import is_on_own_branch
@@ -100,7 +100,7 @@ def review(
     An agent may read the review of the project that it works in. It fetches nothing, and cannot change a task.
 
     Exits with 6 if the run is unfinished, with 0 if all work is fetched and nothing is left to decide, and otherwise
-    with 3.
+    with 3. If the host is away, it shows a finished run as last fetched, and 8 replaces 0.
     """
     changes = [option for option, is_given in (("--again", again), ("--drop", drop), ("--accept", accept)) if is_given]
     is_change = bool(changes)
@@ -113,8 +113,7 @@ def review(
     with contextlib.ExitStack() as stack:
         with opened(working_directory()) as repo:
             session = stack.enter_context(contextlib.closing(Session(only_reads=not is_change)))
-            session.while_away = "branches that you have fetched stay usable: git branch --list 'run/*'"
-            run = session.find(repo, name)
+            run = session.find(repo, name) if is_change or wait else session.find_to_read(repo, name)
         if is_change:
             change_tasks(session, run, tasks, again, accept=accept)
         accepted = (tasks or range(MAX_TASKS + 1)) if accept else ()
@@ -158,7 +157,7 @@ def show_review(
         _print_tasks(view, details, diffs, repo.settings.get("core.pager"), is_operator=session.is_operator)
     else:
         print_run(view, name, is_merged=merged == [view.summary.combined], is_brief=is_brief)
-    return view.summary.exit_code
+    return view.summary.exit_code or NO_BROKER * bool(session.saved)
 
 
 def _detail(session: Session, view: RunView, n: int) -> TaskDetail:
@@ -197,7 +196,7 @@ def _fetch(
     session: Session, repo: ScratchRepository, run: RunSummary, progress: Progress, accepted: Collection[int]
 ) -> Review:
     """Fetch a run. If the host cannot pack its branches, as on a full disk, return it without them."""
-    if not session.is_operator:
+    if session.saved or not session.is_operator:
         return Review(read_without_fetching(session.call, repo, run), [])
     try:
         return fetch_run(session.call, repo, run, progress, accepted)

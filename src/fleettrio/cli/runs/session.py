@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import os
 import time
@@ -21,13 +22,16 @@ from fleettrio.client.link import RECONNECT_S
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_fleet
-from fleettrio.runs.laptop.finding import find_run
+from fleettrio.runs.laptop.finding import find_run, matching_runs
+from fleettrio.runs.laptop.saved_reviews import SavedReview, load_review
 from fleettrio.schema.runs import RunSummary, RunView, ShowRun
 
 __all__ = ("Session",)
 
 _FIRST_POLL_S = 0.1
 _LAST_POLL_S = 2.0
+_AWAY_S = 3.0
+"""How long a host may take to return before the saved copy of its run is used."""
 
 
 class Session:
@@ -51,8 +55,8 @@ class Session:
         self._status = ""
         self.host = self._client.welcome.host
         self.line = ProgressLine()
-        self.while_away = ""
-        """What the caller can do while a host cannot be reached."""
+        self.saved: SavedReview | None = None
+        """What answers in place of a host that is away."""
 
     def close(self) -> None:
         self.line.clear()
@@ -63,6 +67,8 @@ class Session:
         self._client = connect(warns=False)
 
     def call(self, method: str, params: msgspec.Struct) -> Any:
+        if self.saved:
+            return self.saved.answer(method, params)
         host = getattr(params, "host", "")
         failures = self._failures.pop(host, 0)
         try:
@@ -73,8 +79,6 @@ class Session:
                 if failures == 1:  # the caller has not given up
                     self.line.clear()
                     note(f"waiting for {host or self.host}: {error}")
-                    if self.while_away:
-                        note(self.while_away)
             raise
 
     def _call(self, method: str, params: msgspec.Struct) -> Any:
@@ -114,6 +118,17 @@ class Session:
             self.line.clear()
             for warning in warnings:
                 warn(warning)
+
+    def find_to_read(self, repo: ScratchRepository, address: str) -> RunSummary:
+        """Like `find`, but continue with the copy from the run's last fetch if its host is away."""
+        for run in matching_runs(repo, address.removeprefix("run:"))[:1]:
+            with contextlib.suppress(CallFailed):  # `find` deals with a run that has gone
+                saved = load_review(repo, run.id)
+                if saved and not next(self.watch(run.host, run.id, time.monotonic() + _AWAY_S), None):
+                    warn(f"{run.host} is away, so this is the run as you last fetched it, without any later change")
+                    self.saved = saved
+                    return saved.view.summary
+        return self.find(repo, address)
 
     def watch(self, host: str, run_id: str, deadline: float = math.inf, *, first: int = 0) -> Iterator[RunView]:
         """Yield `run.show`'s result repeatedly until `deadline`, and wait for a host that is away."""

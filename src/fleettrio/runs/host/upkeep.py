@@ -6,12 +6,16 @@ import contextlib
 import shlex
 from pathlib import Path
 
+from fleettrio._util.answers import shorten
 from fleettrio._util.process_trees import end_tree
 from fleettrio._util.shell_commands import end_commands
+from fleettrio.attachments.omissions import name_list
+from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.objects import write_durably
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import edits, views
 from fleettrio.runs.host.consequences import changing_tasks
+from fleettrio.runs.host.continuing import merged_tasks
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.runs.model import states
 from fleettrio.runs.model.records import Run, RunError, now_ms
@@ -20,16 +24,21 @@ from fleettrio.schema.runs import Combined
 __all__ = (
     "damage_of",
     "describe",
+    "describe_remains",
     "end_agents",
     "end_processes",
     "erase_tasks",
     "excuse_attempts",
+    "files_left",
     "force_stop",
     "leave_behind",
+    "may_remove",
+    "note_merged",
     "unsaved_work",
 )
 
 _OTHER_BOOT = "interrupted"
+_BUILD_OUTPUT = "refs/kept/build-output-*"
 
 
 def describe(run: Run) -> str:
@@ -44,6 +53,46 @@ def unsaved_work(folder: Path) -> str:
     if not any((path := folder / "set-aside").glob("*")):
         return ""
     return f"checkouts that could not be saved are only in {path}; copy what you need, and delete that folder"
+
+
+def files_left(folder: Path) -> str:
+    """Name the ignored files that no fetch gets, because they are large and look like build output."""
+    git = Repository(folder).objects.git
+    commits = git("for-each-ref", "--format=%(objectname)", _BUILD_OUTPUT).split()
+    if not (names := {name for commit in commits for name in changed_files(git, f"{commit}^", commit)}):
+        return ""
+    fetch = ["git", "fetch", str(folder / "repo.git"), f"{_BUILD_OUTPUT}:refs/fleettrio/recovered/{folder.name}/*"]
+    return (
+        f"these large ignored files are only on the run's host, and are removed with the run: {name_list(names)}; "
+        f"to get them, run `{shlex.join(fetch)}` in a clone there"
+    )
+
+
+def note_merged(store: RunStore, commits: list[str]) -> None:
+    with store.editing_run() as run:
+        run.merged = commits
+
+
+def may_remove(store: RunStore, *, is_named: bool) -> bool:
+    """Return whether a run is no longer needed. One that its operator has named only needs to have ended."""
+    run = store.run()
+    return not unsaved_work(store.folder) and (run.is_over if is_named else run.is_disposable and not _undecided(store))
+
+
+def describe_remains(store: RunStore) -> str:
+    """Say why a run is still needed, and what would be lost with it."""
+    run = store.run()
+    text = describe(run)
+    if run.fetched_at and (numbers := _undecided(store)):
+        text += f", but has tasks that are neither merged nor dropped: {shorten(', '.join(map(str, numbers)), 100)}"
+    return "; ".join(filter(None, (text, unsaved_work(store.folder), files_left(store.folder))))
+
+
+def _undecided(store: RunStore) -> list[int]:
+    run = store.run()
+    merged = merged_tasks(store, run.merged)
+    tasks = store.tasks() if run.state == "finished" else ()
+    return [task.n for task in tasks if not (task.n in merged or task.dropped_by or task.state == "no-change")]
 
 
 def damage_of(store: RunStore) -> RunError | None:

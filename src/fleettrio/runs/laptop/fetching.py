@@ -24,6 +24,7 @@ from fleettrio.attachments.projects.pieces import in_pieces, persist
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.runs.laptop.overwrites import hold_overwriting
+from fleettrio.runs.laptop.saved_reviews import save_review
 from fleettrio.schema.base import Commit
 from fleettrio.schema.runs import (
     Combined,
@@ -89,7 +90,9 @@ def fetch_run(
     """Fetch the run's branches, and return the state that they belong to. `accepted` may overwrite ignored files."""
     name = f"run-{hashlib.sha256(run.id.encode()).hexdigest()[:16]}"
     with locked(repo.common_dir / _LOCKS / name):
-        return _fetch(call, repo, run, f"{FETCHED}{name}/", progress, accepted)
+        review = _fetch(call, repo, run, f"{FETCHED}{name}/", progress, accepted)
+        save_review(call, repo, review.view)
+    return review
 
 
 def _fetch(
@@ -129,7 +132,7 @@ def _fetch(
     stuck = (name for name in names if name not in branches and not withdraw(repo, name, last + name))
     warnings += (f"{name} is out of date; do not merge it" for name in stuck)
     try:
-        persist(call, "run.fetched", transfer)
+        warnings += filter(None, [persist(call, "run.fetched", transfer).detail])
     except FleetTrioError as error:
         warnings.append(f"{run.host} was not told of this fetch, so it keeps the run: {error}")
     return Review(view, warnings)

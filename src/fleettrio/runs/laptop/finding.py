@@ -20,10 +20,11 @@ from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED
 from fleettrio.runs.host.views import UNREADABLE
+from fleettrio.runs.laptop.saved_reviews import discard_review
 from fleettrio.runs.model.records import now_ms
 from fleettrio.schema.runs import Combined, ListRuns, RunSummary, RunView, ShowRun
 
-__all__ = ("KnownRun", "find_run", "forget", "known_runs", "remember")
+__all__ = ("KnownRun", "find_run", "forget", "known_runs", "matching_runs", "remember")
 
 _FILE = "fleettrio-runs.json"
 _MAX_KNOWN = 200
@@ -48,12 +49,19 @@ def known_runs(repo: ScratchRepository) -> list[KnownRun]:
         return []
 
 
+def matching_runs(repo: ScratchRepository, address: str) -> list[KnownRun]:
+    """Return those of `known_runs` that match `[NAME][@HOST]`."""
+    name, _, host = address.partition("@")
+    return [run for run in known_runs(repo) if name in ("", run.name) and host in ("", run.host)]
+
+
 def remember(repo: ScratchRepository, run: KnownRun) -> None:
     _replace(repo, run.id, [run])
 
 
 def forget(repo: ScratchRepository, run_id: str) -> None:
     _replace(repo, run_id, [])
+    discard_review(repo, run_id)
 
 
 def _replace(repo: ScratchRepository, run_id: str, new: list[KnownRun]) -> None:
@@ -68,9 +76,7 @@ def find_run(
 ) -> RunSummary:
     """Return the newest run on `hosts` that matches `[NAME][@HOST]`. Without `repo`, it may be of any one project."""
     name, _, host = address.partition("@")
-    known = known_runs(repo) if repo else []
-    matching = [run for run in known if name in ("", run.name) and host in ("", run.host)]
-    recorded = _first_existing(call, repo, matching, warn) if repo else None
+    recorded = _first_existing(call, repo, matching_runs(repo, address), warn) if repo else None
     if recorded and name:
         return recorded
     project = first_commit(repo) if repo and repo.head else ""
@@ -88,7 +94,7 @@ def find_run(
             runs += _list(lambda method, params: persist(call, method, params), each, project)
         else:
             warn(f"{each} may have a newer run, but cannot be asked: {problem}")
-    older = {run.id for run in known} if recorded else set()
+    older = {run.id for run in known_runs(repo)} if repo and recorded else set()
     found = [*filter(None, [recorded]), *(run for run in runs if name in ("", run.name) and run.id not in older)]
     if not found:
         text = f"{'this project has' if repo else 'there is'} no run" + f" named {name}" * bool(name)

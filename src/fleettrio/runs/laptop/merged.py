@@ -8,13 +8,22 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 
-from fleettrio.attachments.base import FileError
+from fleettrio.attachments.base import Call, FileError
 from fleettrio.attachments.projects.branches import is_merged, unmerged
 from fleettrio.attachments.projects.packs import present
+from fleettrio.attachments.projects.pieces import persist
 from fleettrio.attachments.scratch_repository import Change, ScratchRepository
-from fleettrio.schema.runs import RunView
+from fleettrio.schema.runs import MergedRun, RunView
 
-__all__ = ("has_work_of", "is_on_own_branch", "merged_commits")
+__all__ = ("has_work_of", "is_on_own_branch", "merged_commits", "report_merged")
+
+
+def report_merged(call: Call, repo: ScratchRepository, view: RunView) -> list[str]:
+    """Return `merged_commits`, and tell the host, which keeps a run until its work is in a branch of the caller's."""
+    commits = [*merged_commits(repo, view)]
+    if is_on_own_branch(repo):
+        persist(call, "run.merged", MergedRun(view.summary.host, view.summary.id, commits))
+    return commits
 
 
 def merged_commits(repo: ScratchRepository, view: RunView) -> Iterator[str]:

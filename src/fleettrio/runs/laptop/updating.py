@@ -10,7 +10,7 @@ from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.client.errors import CallFailed
 from fleettrio.runs.laptop.fetching import read_run
 from fleettrio.runs.laptop.finding import KnownRun, known_runs
-from fleettrio.runs.laptop.merged import merged_commits
+from fleettrio.runs.laptop.merged import report_merged
 from fleettrio.schema.runs import RunSummary, ShowRun
 
 __all__ = ("earlier_profiles", "merged_before", "namesakes")
@@ -45,7 +45,7 @@ def merged_before(call: Call, repo: ScratchRepository, host: str, name: str, sou
         if run.base == repo.head:
             break
         try:
-            return [*merged_commits(repo, read_run(call, host, run.id))]
+            return report_merged(call, repo, read_run(call, host, run.id))
         except CallFailed as error:
             if error.reason not in _GONE:
                 raise

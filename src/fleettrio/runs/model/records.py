@@ -300,6 +300,8 @@ class Run(msgspec.Struct, kw_only=True):
     created_at: int = msgspec.field(default_factory=now_ms)
     since: int = msgspec.field(default_factory=now_ms)
     fetched_at: int = 0
+    merged: list[str] = []
+    """Its commits whose changes the operator's own branch had at the last `run.merged`."""
     state: str = "starting"
     reason: str = ""
     detail: str = ""

@@ -34,7 +34,10 @@ class PruneMethods:
     """The handler for `prune`."""
 
     def __init__(
-        self, executor: Executor, launcher: Launcher, prune_runs: Callable[[bool], Awaitable[list[schema.Orphan]]]
+        self,
+        executor: Executor,
+        launcher: Launcher,
+        prune_runs: Callable[[schema.Prune], Awaitable[list[schema.Orphan]]],
     ) -> None:
         self._prune_runs = prune_runs
         self._executor = executor
@@ -47,7 +50,7 @@ class PruneMethods:
 
     async def prune(self, params: schema.Prune, _caller: Caller, _connection: Connection) -> schema.Pruned:
         orphans = [*await self._panes(params.take), *await self._worktrees(params.take)]
-        orphans += await self._prune_runs(params.take)
+        orphans += await self._prune_runs(params)
         orphans += await self._launcher.prune_projects(remove=params.take)
         if session := self._executor.session:
             orphans += await self._inboxes(session, params.take)

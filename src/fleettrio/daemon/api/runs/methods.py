@@ -16,6 +16,7 @@ import trio
 from fleettrio._util.answers import shorten
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.runs.pruning import prune_run
 from fleettrio.daemon.api.runs.readers import READING, readable_project, refusal
 from fleettrio.daemon.api.runs.releases import UnknownRelease, check_same_release
 from fleettrio.daemon.api.runs.runners import Runners
@@ -31,9 +32,9 @@ from fleettrio.deploy.services.catalogue import platform_manager
 from fleettrio.deploy.services.logout import check_logout
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host import edits, packing, starting, views
+from fleettrio.runs.host import edits, packing, starting, upkeep, views
 from fleettrio.runs.model.records import Run
-from fleettrio.schema import Done, runs
+from fleettrio.schema import Done, Orphan, runs
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
 from fleettrio.schema.projects import UploadProject
 
@@ -92,6 +93,8 @@ class RunMethods:
             "run.pack": self._pack,
             "run.download": self._download,
             "run.fetched": self._fetched,
+            "run.merged": self._merged,
+            "run.prune": self._prune,
         }
         for method, (params, _) in runs.METHODS.items():
             calls.serve(method, params, functools.partial(self._serve, method, handlers[method]))
@@ -243,9 +246,21 @@ class RunMethods:
     async def _fetched(self, params: runs.RunTransfer, origin: Origin) -> Done:
         transfer = self._transfers.get(origin, params.transfer)
         transfer.file.unlink(missing_ok=True)
-        if transfer.state.revision is not None:
-            await self._edit(packing.note_fetched, self._runners.store(transfer.state.run), transfer.state.revision)
+        if transfer.state.revision is None:
+            return Done()
+        store = self._runners.store(transfer.state.run)
+        await self._edit(packing.note_fetched, store, transfer.state.revision)
+        return Done(await self._on_disk(upkeep.files_left, store.folder))
+
+    # --- removing
+
+    async def _merged(self, params: runs.MergedRun, _: Origin) -> Done:
+        async with self._runners.lock:  # an expiry waits for the next scan, since the caller may still need the run
+            await self._on_disk(upkeep.note_merged, self._runners.store(params.run), params.commits)
         return Done()
+
+    async def _prune(self, params: runs.PruneRun, _: Origin) -> Orphan:
+        return await prune_run(self._runners, params.run, remove=params.take, is_named=True)
 
 
 def _profiles_of(run: Run) -> list[str]:

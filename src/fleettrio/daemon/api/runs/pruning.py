@@ -6,27 +6,30 @@ import trio
 
 from fleettrio.daemon.api.runs.runners import Runners
 from fleettrio.errors import FleetTrioError
-from fleettrio.runs.host.store import RunStore, run_folders
-from fleettrio.runs.host.upkeep import describe, unsaved_work
-from fleettrio.schema import Orphan
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.host.upkeep import describe_remains
+from fleettrio.schema import Orphan, Prune
 
-__all__ = ("prune_runs",)
+__all__ = ("prune_run", "prune_runs")
 
 
-async def prune_runs(runners: Runners, remove: bool) -> list[Orphan]:
-    """List the runs. With `remove`, delete those that have nothing left to fetch."""
-    found = []
-    for folder in await trio.to_thread.run_sync(run_folders, runners.folder):
-        orphan = Orphan("run", str(folder), "")
-        try:
-            if damage := await runners.halt_if_damaged(folder.name):
-                orphan.detail = f"{damage}; {damage.hint}"
-            else:
-                run = await trio.to_thread.run_sync(RunStore(folder).run)
-                unsaved = await trio.to_thread.run_sync(unsaved_work, folder)
-                orphan.detail = describe(run) + f"; {unsaved}" * bool(unsaved)
-                orphan.gone = remove and await runners.remove(folder.name)
-        except (OSError, FleetTrioError) as error:
-            orphan.detail = str(error)
-        found.append(orphan)
-    return found
+async def prune_runs(runners: Runners, params: Prune) -> list[Orphan]:
+    """Prune the runs of a project, or all. A damaged one may be of any project."""
+    runs = await trio.to_thread.run_sync(runners.summaries)
+    chosen = (run for run in runs if not params.project or run.project in ("", params.project))
+    return [await prune_run(runners, run.id, remove=params.take) for run in chosen]
+
+
+async def prune_run(runners: Runners, run_id: str, *, remove: bool, is_named: bool = False) -> Orphan:
+    """Describe a run. With `remove`, delete it unless it is still needed."""
+    folder = runners.folder / run_id
+    orphan = Orphan("run", str(folder), "")
+    try:
+        if damage := await runners.halt_if_damaged(run_id):
+            orphan.detail = f"{damage}; {damage.hint}"
+        else:
+            orphan.detail = await trio.to_thread.run_sync(describe_remains, RunStore(folder))
+            orphan.gone = remove and await runners.remove(run_id, is_named=is_named)
+    except (OSError, FleetTrioError) as error:
+        orphan.detail = str(error)
+    return orphan

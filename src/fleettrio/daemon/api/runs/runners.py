@@ -29,7 +29,7 @@ from fleettrio.schema.runs import RunSummary
 __all__ = ("Runners",)
 
 KEEP_MS = 14 * 86_400_000
-"""How long a run stays after its results were fetched."""
+"""How long a run stays after its results were fetched, even if its work is merged or dropped."""
 _SCAN_S = 300.0
 _MIN_RETRY_S = 0.5
 _MAX_RETRY_S = 30.0
@@ -118,13 +118,12 @@ class Runners:
         finally:
             await trio.to_thread.run_sync(upkeep.end_processes, self.folder / run_id, subfolder)
 
-    async def remove(self, run_id: str) -> bool:
-        """Delete a run, unless it is unfinished or has work that was not fetched."""
+    async def remove(self, run_id: str, *, is_named: bool = False) -> bool:
+        """Delete a run, unless it is still needed."""
         async with self.lock:
             store = self.store(run_id)
             run = await trio.to_thread.run_sync(store.run)
-            unsaved = await trio.to_thread.run_sync(upkeep.unsaved_work, store.folder)
-            if unsaved or not run.is_disposable:
+            if not await trio.to_thread.run_sync(lambda: upkeep.may_remove(store, is_named=is_named)):
                 return False
             await self._delegates.retire(run.runner_name)
             await trio.to_thread.run_sync(remove_tree, store.folder.rename(self.folder / f".{run_id}"))
