@@ -16,6 +16,7 @@ git add .; git commit -qm first; git init -q --bare ../forge.git; git remote add
 """
 UV = """
 [ "$1" = sync ] && exec mkdir -p .venv
+grep -v '^[a-z]*$' *.py && exit 1
 [ -e lexer.py ] && echo FAILED lexer.py && exit 1
 [ -e writer.py -a ! -e export.toml ] && echo FAILED writer.py && exit 1
 test -d .venv -a -f .env
