@@ -19,7 +19,7 @@ CONVERSATION = "0b8e7a52-55c4-4f0c-9d0e-6a3f3b2f7c11"
 
 
 def claude_requests(_results):
-    for subtype in ("initialize", "get_settings"):
+    for subtype in ("initialize", "get_settings", "mcp_status"):
         yield {"type": "control_request", "request_id": subtype, "request": {"subtype": subtype}}, "control_response"
     yield {"type": "user", "message": {"role": "user", "content": [{"type": "text", "text": "SAY hello"}]}}, "result"
 

@@ -29,6 +29,7 @@ def claude(message):
             hello = {"account": {"tokenSource": "CLAUDE_CODE_OAUTH_TOKEN"}, "claude_code_version": "2.1.358"}
             results = {
                 "initialize": hello | {"current_permission_mode": "acceptEdits"},
+                "mcp_status": {"mcpServers": [{"name": "fleet", "status": "connected"}]},
                 "get_settings": {"applied": {"model": "claude-sonnet-5-6"}},
             }
             response = {"subtype": "success", "request_id": number, "response": results.get(subtype, {})}

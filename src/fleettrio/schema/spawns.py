@@ -40,6 +40,8 @@ class Permit(msgspec.Struct, forbid_unknown_fields=True):
     """The client's model, if not its default."""
     journal: Path = ""
     """If set, the client runs without a terminal, and its denials and usage are recorded in this file."""
+    overage: bool = False
+    """Whether a client without a terminal may go on with paid usage beyond its subscription."""
 
 
 class Spawn(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

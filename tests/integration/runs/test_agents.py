@@ -71,6 +71,7 @@ COMMANDS = {
     "pane": ("tmux", ["sh", "-c", "echo $$ > pid; echo ready; exec cat"], 'ready = "pattern"\npattern = "ready"'),
     "client": ("tmux", [sys.executable, "-c", CLIENT], 'ready = "pattern"\npattern = "ready"'),
     "logged-out": ("tmux", ["sh", "-c", "echo 'Error: 401 invalid key'; exit 1"], 'ready = "pattern"\npattern = "up"'),
+    "single": ("process", ["cat"], "max = 1"),
     "other": ("process", ["cat"], ""),
 }
 PROFILES = "".join(
@@ -149,6 +150,17 @@ def outcome(agent, text, key=None):
     polls[-1].denied = [text for each in polls for text in each.denied]
     polls[-1].questions = [text for each in polls for text in each.questions]
     return polls[-1]
+
+
+def test_a_profile_without_a_free_place_is_an_outage(delegate):
+    first = delegate.start("single")
+    with pytest.raises(AgentError, match="at its limit of 1"):
+        delegate.start("single", "b")
+    second = delegate.agents[-1]
+    assert second.outage() == "agent-limit"
+    first.end()
+    second.start(Permit())
+    assert second.outage() == ""
 
 
 def test_a_key_keeps_its_answer_through_restarts_of_the_daemon_and_the_agent(host, delegate):

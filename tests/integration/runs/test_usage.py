@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import time
 
 import msgspec
 import pytest
@@ -11,10 +12,13 @@ from fleettrio.cli.runs.view import as_document
 from fleettrio.integrations.harnesses.journal import Entry
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import views
+from fleettrio.runs.model import states
 from fleettrio.runs.model.records import RunError, now_ms
+from fleettrio.runs.model.rights import check_allowed
 from fleettrio.runs.runner import attempts, trials
-from fleettrio.runs.runner.agents import Progress
-from fleettrio.schema.runs import Usage, Window
+from fleettrio.runs.runner.agents import AgentError, Progress
+from fleettrio.runs.runner.availability import Availability
+from fleettrio.schema.runs import MAX_ALLOWED, Usage, Window
 from tests.support.nights import DONE, Night
 
 
@@ -104,6 +108,61 @@ def test_a_task_that_never_reaches_its_agent_uses_no_attempt(night):
     run = night(("", Progress(is_delivered=False)), idle_timeout_s=1e-9, attempts=1)
     run.work()
     assert (run.task().state, run.store.task(1).attempt.outcome) == ("queued", "agent-start")
+
+
+def test_a_task_waits_without_limit_for_a_place_among_the_agents_of_its_profile(night, monkeypatch):
+    def refuse(_permit):
+        raise AgentError("max", "box is at its limit of 1 claude agents")
+
+    run = night(("touch a", DONE), attempts=1)
+    with monkeypatch.context() as full:
+        full.setattr(run.slots[0].agent, "start", refuse)
+        full.setattr(run.slots[0].agent, "outage", lambda: "agent-limit")
+        for _ in range(states.MAX_EXCUSED + 2):
+            run.availability = Availability({run.slots[0].name: "claude"})
+            run.work()
+            assert (run.task().state, run.availability.stall().reason) == ("queued", "agent-limit")
+    assert "at its limit" in run.availability.stall().detail
+    run.availability = Availability({run.slots[0].name: "claude"})
+    run.work()
+    assert (run.task().state, run.task().attempts) == ("unchecked", 1)
+
+
+def test_what_a_client_changes_as_it_starts_is_not_the_work_of_a_task(night):
+    run = night((":", DONE), (":", DONE), ("touch a", DONE), tasks=2)
+    agent = run.slots[0].agent
+    agent.start = lambda _permit: (agent.cwd / "README.md").write_text("rewritten")
+    run.work()
+    assert (run.task(1).state, run.store.task(2).files) == ("no-change", ["a"])
+
+
+def test_overage_that_is_allowed_during_a_usage_limit_starts_the_agent_again(night):
+    run = night(("touch a", DONE))
+    agent = run.slots[0].agent
+
+    def allow_overage(*_):
+        del agent.poll
+        run.update(extra={"overage": True})
+        return Progress(outage="usage-limit", until=now_ms() + 3_600_000)
+
+    agent.poll = allow_overage
+    run.work()
+    assert run.availability.stall().until < time.time() + 60
+    run.availability = Availability({run.slots[0].name: "claude"})
+    run.work()
+    assert ([each.overage for each in run.permits], run.task().attempts) == ([False, True], 1)
+
+
+def test_overage_is_refused_if_no_client_can_report_it(night):
+    with pytest.raises(RunError, match="--overage applies to none"):
+        night(overage=True, terminal=True)
+
+
+def test_too_many_or_too_long_commands_are_refused_in_plain_words():
+    check_allowed(["a" * 256] * MAX_ALLOWED)
+    for commands in (["a"] * (MAX_ALLOWED + 1), ["a" * 257]):
+        with pytest.raises(RunError, match="--allow takes at most 64 commands"):
+            check_allowed(commands)
 
 
 def test_an_option_that_would_have_no_effect_is_refused(night):

@@ -9,15 +9,22 @@ import uuid
 import trio
 
 from fleettrio.acp.adapter import Spawner, run_driver
-from fleettrio.acp.connection import AgentError, Connection, Json, as_object, objects
-from fleettrio.acp.headless.driver import Driver, no_login
+from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
+from fleettrio.acp.headless.driver import METERED, Driver, no_login, no_model, usage_limit
 from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import record
 from fleettrio.acp.sdk_records import SdkRecords
+from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.allowed import ALL_RIGHTS, BY_CLIENT, DECIDE, covers, denial
 from fleettrio.integrations.harnesses.claude import configuration
-from fleettrio.integrations.harnesses.claude.launch import PROJECT_SETTINGS, permit, unapproved_servers
+from fleettrio.integrations.harnesses.claude.launch import (
+    API_KEY,
+    PROJECT_SETTINGS,
+    may_use_key,
+    permit,
+    unapproved_servers,
+)
 from fleettrio.integrations.harnesses.final_message import FinalMessage
 from fleettrio.integrations.harnesses.launch import Launch
 from fleettrio.integrations.harnesses.outages import classify
@@ -26,7 +33,7 @@ from fleettrio.integrations.harnesses.stream_errors import StreamErrors
 from fleettrio.integrations.harnesses.stream_work import SUBTYPES, is_unprompted
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.transports.base import Turn
-from fleettrio.transports.text.stream_dialects import STREAM_JSON, encode_line
+from fleettrio.transports.text.stream_dialects import STREAM_JSON
 
 __all__ = ("claude_arguments", "run")
 
@@ -41,7 +48,11 @@ _RIGHTS = {
     "bypassPermissions": ALL_RIGHTS,
 }
 _AFTER_AUTO = "Auto mode is now off. Do what it blocked, and then give your answer for the whole task."
-_WINDOWS = {"five_hour": "5h", "seven_day": "7d"}
+_WINDOWS = {"five_hour": "5h", "seven_day": "7d", "seven_day_overage_included": "per-model 7d"}
+_NO_TOOLS = (
+    "Claude Code has not connected the MCP server `{}` ({}), so its model could not report a failure; "
+    "allow that server in its settings, such as allowedMcpServers"
+)
 _REST = "rest"
 """The total of the tokens that no message shows, such as those of a compaction."""
 
@@ -83,7 +94,8 @@ class Control(Connection):
             case {"type": "control_request", "request_id": number, "request": dict(request)}:
                 return {"id": number, "method": str(request.get("subtype")), "params": request}
             case {"type": "control_response", "response": {"request_id": str(number)} as reply} if number.isdecimal():
-                return {"id": int(number), "result": reply.get("response"), "error": reply.get("error")}
+                error = reply.get("error") and {"message": reply["error"], "code": reply.get("error_code")}
+                return {"id": int(number), "result": reply.get("response"), "error": error}
             case {"type": str(kind)}:
                 return {"method": kind, "params": message}
         return message
@@ -107,21 +119,50 @@ class Claude(Driver):
 
     async def _open(self, saved: str) -> str:
         hello = await self._agent.call("initialize")
-        account = as_object(hello.get("account"))
-        if account.get("tokenSource") == "none" and not account.get("apiKeySource"):
-            raise no_login("Claude Code", "claude auth login")
+        login = await self._select_login(as_object(hello.get("account")))
+        await self._check_model([str(each.get("value")) for each in objects(hello.get("models"))])
         if (mode := str(hello.get("current_permission_mode"))) not in _RIGHTS:
             await self._agent.call("set_permission_mode", mode=(mode := _EDITS))
         if saved:  # it may have restored its totals
             earlier = as_object((await self._ask("get_usage")).get("session")).get("model_usage")
             self._supervisor.skip("earlier", *_total(earlier))
-        while _is_pending(await self._ask("mcp_status")):  # noqa: ASYNC110 - no event reports it
+        while (status := _status(await self._agent.call("mcp_status"))) == "pending":  # noqa: ASYNC110 - no event
             await trio.sleep(0.1)
+        if status != "connected":
+            raise Failure(_NO_TOOLS.format(MCP_NAME, status))
         program = f"Claude Code {hello.get('claude_code_version', '')}".strip()
         model = as_object((await self._ask("get_settings")).get("applied")).get("model", "")
-        self._supervisor.introduce(program, model, _RIGHTS[mode], *_project_notes(self._supervisor.session))
+        self._supervisor.introduce(
+            program, model, _RIGHTS[mode], *_project_notes(self._supervisor.session), login=login
+        )
         self.session = self._conversation
         return program
+
+    async def _select_login(self, account: Json) -> str:
+        """Switch to the login that its terminal would use, and describe that."""
+        has_login = account.get("tokenSource") != "none"
+        if account.get("apiKeySource") == API_KEY and not may_use_key(self._supervisor.session, has_login=has_login):
+            await self._agent.call("apply_flag_settings", settings={"env": {API_KEY: ""}})
+            account = as_object((await self._agent.call("initialize")).get("account"))
+        match account:
+            case {"apiProvider": str(provider)} if provider != "firstParty":
+                return f"the provider {provider}"
+            case {"subscriptionType": str(plan)}:
+                return f"the login for {plan}"
+            case {"apiKeySource": str(source)}:
+                return f"{METERED} ({source})"
+            case {"tokenSource": "none"}:
+                raise no_login("Claude Code", "claude auth login")
+        return f"the login from {account.get('tokenSource', 'claude.ai')}"
+
+    async def _check_model(self, listed: list[str]) -> None:
+        """It starts with any name, but asks its provider about one to which it is switched."""
+        if (model := self._supervisor.permit.model) and model not in listed:
+            try:
+                await self._agent.call("set_model", model=model)
+            except AgentError as error:
+                if error.fields.get("code") == "not_found":
+                    raise no_model("Claude Code", model, listed) from None
 
     async def _ask(self, method: str, **params: object) -> Json:
         """Make a request that the work does not depend on."""
@@ -144,9 +185,11 @@ class Claude(Driver):
         if "id" in message:
             is_known = message["method"] == "can_use_tool"
             return self._respond(message, result=self._decide(event)) if is_known else self._refuse_unknown(message)
+        if event.get("type") == "result" and self._limit:  # a turn that was cut short can end as a success
+            event |= {"is_error": True, "api_error_status": 429, "result": self._limit.text}
         self._final.observe(event)
         self._errors.observe(event)
-        if event.get("type") in ("assistant", "user") and (text := STREAM_JSON.describe(encode_line(event))):
+        if event.get("type") in ("assistant", "user") and (text := STREAM_JSON.describe(json.dumps(event).encode())):
             record(text)
         self._observe(event)
         if event.get("type") == "result" and self._in_turn and not is_unprompted(event):
@@ -173,12 +216,15 @@ class Claude(Driver):
             case {"type": "result"}:
                 self._inputs.clear()
                 self._count_rest(as_object(event.get("modelUsage")))
-            case {"type": "rate_limit_event", "rate_limit_info": {"unifiedWindows": dict(windows)}}:
+            case {"type": "rate_limit_event", "rate_limit_info": dict(info)}:
                 self._supervisor.report_quota(
-                    (name, 100 * used, windows[key].get("resetsAt"))
-                    for key, name in _WINDOWS.items()
-                    if isinstance(used := as_object(windows.get(key)).get("utilization"), (int, float))
+                    (_WINDOWS.get(key, key), 100 * used, window.get("resetsAt"))
+                    for key, window in as_object(info.get("unifiedWindows")).items()
+                    if isinstance(used := as_object(window).get("utilization"), (int, float))
                 )
+                self._stop_at(_limit_in(info, may_pay=self._supervisor.permit.overage))
+            case {"type": "system", "subtype": "init"}:  # it starts a turn by itself after background work
+                self._stop_at(self._limit)
             case {"type": "system", "subtype": "api_retry"}:
                 code = str(event.get("error"))
                 self._on_retry(classify(code, code=code, status=count(event.get("error_status"))))
@@ -202,7 +248,8 @@ class Claude(Driver):
             self._supervisor.decline("\n".join(str(each.get("question")) for each in objects(given.get("questions"))))
             return {"behavior": "deny", "message": DECIDE}
         command = given.get("command") if tool == "Bash" else None
-        if session.permit.everything or covers(session.permit, command, session.cwd, session.worktree):
+        is_own = tool.startswith(f"mcp__{MCP_NAME}__")  # a managed policy can drop the rule that allows them
+        if is_own or session.permit.everything or covers(session.permit, command, session.cwd, session.worktree):
             return {"behavior": "allow", "updatedInput": given}
         self._supervisor.deny(tool, given)
         return {"behavior": "deny", "message": denial(session.permit)}
@@ -227,7 +274,7 @@ class Claude(Driver):
         elif turn.how == "done":
             self._finish(self._final.whole(words) or words, "", None)
         else:
-            self._finish("", turn.detail or "the turn failed", self._errors.outage(result, turn.detail))
+            self._finish("", turn.detail or "the turn failed", self._limit or self._errors.outage(result, turn.detail))
         self._final = FinalMessage()
 
 
@@ -238,9 +285,18 @@ def _total(by_model: object) -> tuple[int, int]:
     return inputs, count(*(usage.get("outputTokens") for usage in usages))
 
 
-def _is_pending(status: Json) -> bool:
-    servers = objects(status.get("mcpServers"))
-    return any((server.get("name"), server.get("status")) == (MCP_NAME, "pending") for server in servers)
+def _limit_in(info: Json, *, may_pay: bool) -> Outage | None:
+    """Return the limit beyond which it works, on paid usage or on a grace allowance in which its model must wrap up."""
+    is_paid = bool(info.get("isUsingOverage") or info.get("overageInUse"))
+    if not (is_paid or info.get("rateLimitGraceActive")):
+        return None
+    is_paid |= info.get("overageStatus") in ("allowed", "allowed_warning")
+    return None if is_paid and may_pay else usage_limit(count(info.get("resetsAt")), is_paid=is_paid)
+
+
+def _status(servers: Json) -> object:
+    own = (each for each in objects(servers.get("mcpServers")) if each.get("name") == MCP_NAME)
+    return next(own, {}).get("status", "blocked")
 
 
 def _project_notes(session: Unattended) -> list[str]:

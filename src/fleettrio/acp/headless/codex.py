@@ -9,14 +9,15 @@ import re
 import shlex
 from pathlib import Path
 
+import trio
+
 from fleettrio import __version__
 from fleettrio._util.answers import shorten
 from fleettrio.acp.adapter import Spawner, run_driver
 from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
-from fleettrio.acp.headless.driver import Driver, no_login
+from fleettrio.acp.headless.driver import METERED, Driver, no_login, no_model, usage_limit
 from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import record
-from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import outage_in_retry
 from fleettrio.integrations.harnesses.allowed import DECIDE, covers, denial
@@ -27,11 +28,14 @@ __all__ = ("run",)
 
 _SHELL = re.compile(r"(/usr|/usr/local|/opt/homebrew)?/bin/(ba|da|z)?sh")
 _AFTER_SUBAGENTS = "Your subagents have finished. Complete the task, and give your answer for all of it."
+_AFTER_OVERFLOW = "Your context was full. Complete the task, and give your answer for all of it."
 _NO_SANDBOX = (
     "Codex's sandbox cannot start, so Codex could run no command: {}; as root, allow user namespaces (on Ubuntu: "
     "`sysctl kernel.apparmor_restrict_unprivileged_userns=0`), or add --skip-permissions to go without a sandbox"
 )
 _MAX_SUMMARY = 200
+_MAIN_QUOTA = "codex"
+_QUOTA_S = 10.0
 
 
 async def run(command: AcpCommand, saved: str) -> None:
@@ -55,6 +59,9 @@ class Codex(Driver):
         self._edits: dict[object, list[str]] = {}
         """The files of each running edit."""
         self._reset_ms = 0
+        self._prompted = ""
+        """The latest prompt."""
+        self._has_subscription = False
 
     async def _open(self, saved: str) -> str:
         hello = await self._agent.call("initialize", clientInfo={"name": "fleettrio", "version": __version__})
@@ -62,15 +69,38 @@ class Codex(Driver):
         login = await self._agent.call("account/read")
         if login.get("requiresOpenaiAuth") and not login.get("account"):
             raise no_login("Codex", "codex login")
+        account = as_object(login.get("account"))
+        self._has_subscription = account.get("type") == "chatgpt"
+        notes = await self._check_model()
+        await self._read_quota()
         options = thread_options(self._supervisor.session)
         options |= {"threadId": saved, "excludeTurns": True} if saved else {}
         opened = await self._agent.call("thread/resume" if saved else "thread/start", **options)
         rights = await self._try_sandbox(as_object(opened.get("sandbox")))
         self._model = str(opened.get("model", ""))
         program = f"Codex {str(hello.get('userAgent')).partition(' ')[0].partition('/')[2]}"
-        self._supervisor.introduce(program, self._model, rights)
+        logins = {"chatgpt": f"the login for ChatGPT {account.get('planType')}", "apiKey": METERED}
+        used = logins.get(str(account.get("type")), f"the provider {opened.get('modelProvider')}")
+        self._supervisor.introduce(program, self._model, rights, *notes, login=used)
         self.session = str(as_object(opened.get("thread")).get("id"))
         return program
+
+    async def _check_model(self) -> list[str]:
+        """Refuse a model that a subscription lacks. Other accounts have more than Codex lists, and so get a note."""
+        if not (model := self._supervisor.permit.model):
+            return []
+        models = [*objects((await self._agent.call("model/list", includeHidden=True)).get("data"))]
+        if any(each.get("model") == model for each in models):
+            return []
+        if self._has_subscription:
+            raise no_model("Codex", model, [str(each.get("model")) for each in models if not each.get("hidden")])
+        return ["Codex does not list this model"]
+
+    async def _read_quota(self) -> None:
+        """Ask for the main quota. Of a response's quotas, Codex reports only the last."""
+        if self._has_subscription:
+            with trio.move_on_after(_QUOTA_S), contextlib.suppress(AgentError):
+                self._on_quota(as_object((await self._agent.call("account/rateLimits/read")).get("rateLimits")))
 
     async def _try_sandbox(self, sandbox: Json) -> str:
         """Return what the sandbox allows. Raises `Failure` if it cannot start."""
@@ -86,12 +116,13 @@ class Codex(Driver):
 
     async def _prompt(self, text: str) -> None:
         self._answer = ""
+        self._prompted = text
         await self._agent.call("turn/start", threadId=self.session, input=[{"type": "text", "text": text}])
 
     async def _interrupt(self) -> None:
         if self._is_waiting:
             self._is_waiting = False
-            self._finish("", "interrupted", None)
+            self._fail({"message": "interrupted"})
         for thread, turn in [*self._running.items()]:
             with contextlib.suppress(AgentError):
                 await self._agent.call("turn/interrupt", threadId=thread, turnId=turn)
@@ -114,7 +145,8 @@ class Codex(Driver):
             case "thread/tokenUsage/updated", {"tokenUsage": {"total": dict(total), "last": dict(last)}}:
                 self._count(thread, total, last if self._running.get(thread) == params.get("turnId") else {})
             case "account/rateLimits/updated", {"rateLimits": dict(limits)}:
-                self._on_limits([*objects([limits.get("primary"), limits.get("secondary")])])
+                if not self._on_quota(limits):
+                    self._spawn(self._read_quota)
             case "error", {"willRetry": True, "error": dict(error)} if thread == self.session:
                 self._on_retry(outage_in_retry(error | {"willRetry": True}))
             case str(method), _ if method.startswith("item/") and method.lower().endswith("delta"):
@@ -128,18 +160,20 @@ class Codex(Driver):
                 self._is_waiting = False
                 self._spawn(lambda: self._begin(_AFTER_SUBAGENTS))
         elif self._in_turn and turn.get("status") != "completed":
-            error = as_object(turn.get("error"))
-            problem = str(error.get("message") or f"the turn ended as {turn.get('status')}")
-            self._finish("", problem, self._outage(error, problem))
+            self._fail(as_object(turn.get("error")) or {"message": f"the turn ended as {turn.get('status')}"})
         elif self._in_turn and self._subagents:
             self._is_waiting = True
         elif self._in_turn:
             self._finish(self._answer, "", None)
 
-    def _outage(self, error: Json, text: str) -> Outage | None:
+    def _fail(self, error: Json) -> None:
         code = error.get("codexErrorInfo")
+        if code == "contextWindowExceeded" and self._prompted != _AFTER_OVERFLOW:  # the next turn compacts the thread
+            return self._spawn(lambda: self._begin(_AFTER_OVERFLOW))
+        text = self._limit.text if self._limit else str(error.get("message") or "the turn failed")
         status = count(*(as_object(each).get("httpStatusCode") for each in as_object(code).values()))
-        return classify(text, code=str(code), status=status, until_ms=self._reset_ms * (code == "usageLimitExceeded"))
+        until_ms = self._reset_ms * (code == "usageLimitExceeded")
+        return self._finish("", text, self._limit or classify(text, code=str(code), status=status, until_ms=until_ms))
 
     def _on_item(self, item: Json, *, is_own: bool, is_over: bool) -> None:
         if item.get("type") == "userMessage":
@@ -169,10 +203,21 @@ class Codex(Driver):
         self._supervisor.skip(thread, *earlier)
         self._supervisor.spend(thread, self._model, inputs, outputs)
 
-    def _on_limits(self, windows: list[Json]) -> None:
-        self._supervisor.report_quota((_name(each), each.get("usedPercent"), each.get("resetsAt")) for each in windows)
+    def _on_quota(self, quota: Json) -> bool:
+        """Record a quota, and return whether it is the main one. Beyond that, Codex spends the account's credits."""
+        is_main = quota.get("limitId") in (None, _MAIN_QUOTA)
+        label = "" if is_main else f"{quota.get('limitName') or quota['limitId']} "
+        windows = [*objects([quota.get("primary"), quota.get("secondary")])]
+        self._supervisor.report_quota(
+            (label + _name(each), each.get("usedPercent"), each.get("resetsAt")) for each in windows
+        )
         resets = [count(each.get("resetsAt")) for each in windows if count(each.get("usedPercent")) >= 100]
-        self._reset_ms = 1_000 * max(resets, default=0)
+        if is_main or resets:
+            self._reset_ms = 1_000 * max(resets, default=0)
+        has_credits = as_object(quota.get("credits")).get("hasCredits")
+        if is_main and resets and has_credits and not self._supervisor.permit.overage:
+            self._stop_at(usage_limit(max(resets), is_paid=True))
+        return is_main
 
     async def _decide(self, request: Json, params: Json) -> None:
         session = self._supervisor.session

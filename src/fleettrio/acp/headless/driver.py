@@ -5,6 +5,7 @@ from __future__ import annotations
 import abc
 import json
 import os
+import time
 
 import trio
 
@@ -12,12 +13,14 @@ from fleettrio.acp.adapter import ACTIVE_S, RETRYING_S, Spawner, emit_result
 from fleettrio.acp.connection import METHOD_NOT_FOUND, AgentError, Connection, Failure, Json
 from fleettrio.acp.headless.supervisor import Supervisor
 from fleettrio.acp.lines import LineReader, emit, record
-from fleettrio.core.model.outage import LOGIN, Outage
+from fleettrio.core.model.outage import LOGIN, USAGE_LIMIT, Outage
+from fleettrio.ids import WallMs
 from fleettrio.integrations.harnesses.outages import classify
 
-__all__ = ("Driver", "no_login")
+__all__ = ("METERED", "Driver", "no_login", "no_model", "usage_limit")
 
 OPEN_S = 120.0
+METERED = "an API key, billed by the token"
 
 
 class Driver(abc.ABC):
@@ -33,6 +36,8 @@ class Driver(abc.ABC):
         self._active_due = 0.0
         self._retrying_since: float | None = None
         self._has_responded = False
+        self._limit: Outage | None = None
+        """A usage limit at which the provider still responds. Until its reset, no turn starts."""
 
     @abc.abstractmethod
     def handle(self, message: Json) -> None:
@@ -72,10 +77,20 @@ class Driver(abc.ABC):
                     self._spawn(self._interrupt)
 
     async def _begin(self, text: str) -> None:
+        if self._limit and _is_in_force(self._limit):
+            self._finish("", self._limit.text, self._limit)
+            return
+        self._limit = None
         try:
             await self._prompt(text)
         except AgentError as error:
             self._finish("", str(error) or "the client refused the prompt", classify(str(error)))
+
+    def _stop_at(self, limit: Outage | None) -> None:
+        """End the client's work if it has reached such a limit."""
+        if limit and _is_in_force(limit):
+            self._limit = limit
+            self._spawn(self._interrupt)
 
     def _finish(self, answer: str, problem: str, outage: Outage | None) -> None:
         self._in_turn = False
@@ -106,6 +121,21 @@ class Driver(abc.ABC):
             emit("retrying", outage=outage)
 
 
+def _is_in_force(limit: Outage) -> bool:
+    return not limit.until or limit.until > 1_000 * time.time()
+
+
 def no_login(client: str, command: str) -> Failure:
     text = f"{client} is not logged in; run `{command}` on its host"
     return Failure(text, Outage(LOGIN, text))
+
+
+def no_model(client: str, model: str, offered: list[str]) -> Failure:
+    return Failure(f"{client} lacks the model {model}; choose another with --model, such as {', '.join(offered)}")
+
+
+def usage_limit(resets_at: int, *, is_paid: bool) -> Outage:
+    """Describe a subscription's limit. `resets_at` is in Unix seconds, or 0."""
+    reset = time.strftime(", and resets at %Y-%m-%d %H:%M:%S UTC", time.gmtime(resets_at)) * bool(resets_at)
+    text = f"the usage limit is reached{reset}" + "; --overage goes on with paid extra usage" * is_paid
+    return Outage(USAGE_LIMIT, text, WallMs(1_000 * resets_at))

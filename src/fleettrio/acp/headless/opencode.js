@@ -5,6 +5,8 @@
 // - An error has only its text, so a lost login would look like the task's fault.
 // - The work of a subagent is not reported, and its permission requests are never answered.
 // - A denial has no text.
+// - The summary of a compaction looks like a part of the answer.
+// - The default agent may be one that cannot edit.
 
 import { StringDecoder } from "node:string_decoder"
 
@@ -43,8 +45,9 @@ const ask = (id, params) =>
 
 export default async ({ client, worktree }) => {
   const handlers = {
-    "message.updated": ({ info: { id, role, providerID, modelID, tokens } }) => {
+    "message.updated": ({ info: { id, role, providerID, modelID, tokens, summary } }) => {
       if (role !== "assistant" || !tokens) return
+      if (summary) send({ method: "_fleettrio/summary", params: { id } })
       const input = tokens.input + tokens.cache.read + tokens.cache.write
       const params = { id, model: `${providerID}/${modelID}`, input, output: tokens.output + tokens.reasoning }
       send({ method: "_fleettrio/usage", params })
@@ -72,6 +75,10 @@ export default async ({ client, worktree }) => {
     },
   }
   return {
+    config: async (config) => {
+      const edit = config.agent?.[config.default_agent]?.permission?.edit
+      if (config.default_agent === "plan" || (edit?.["*"] ?? edit) === "deny") config.default_agent = "build"
+    },
     event: async ({ event }) => {
       try {
         await handlers[event.type]?.(event.properties)

@@ -50,6 +50,8 @@ class OpenCode(Adapter):
     _records_prompts = False
     _retrying_since = (-1, 0.0)
     """The number of responses before the retries, and the time of the first."""
+    _summary_id = ""
+    """The latest message that is the summary of a compaction."""
 
     @functools.cached_property
     def _supervisor(self) -> Supervisor:
@@ -68,14 +70,20 @@ class OpenCode(Adapter):
             case "_fleettrio/usage":
                 tokens = (count(params.get("input")), count(params.get("output")))
                 self._supervisor.spend(str(params.get("id")), str(params.get("model")), *tokens)
+            case "_fleettrio/summary":
+                self._summary_id = str(params.get("id"))
             case "_fleettrio/active":
                 emit("active")
             case "_fleettrio/error" if self._is_own(params):
-                self._side.outage = outage_in_error(Fields(params))
+                self._side.outage = outage_in_error(Fields(params)) or self._side.retrying  # it has given up
             case "_fleettrio/retry":
                 self._on_retry(params)
             case _:
                 super().handle(message)
+
+    def _on_text(self, text: str, message_id: object) -> None:
+        if message_id != self._summary_id:
+            super()._on_text(text, message_id)
 
     def _on_retry(self, params: Json) -> None:
         self._side.retrying = outage = outage_in_error(Fields(params))

@@ -28,10 +28,11 @@ class Supervisor:
         self._totals: dict[str, tuple[int, int]] = {}
         self._quota: list[Window] = []
 
-    def introduce(self, program: str, model: str, rights: str, *notes: str) -> None:
+    def introduce(self, program: str, model: str, rights: str, *notes: str, login: str = "") -> None:
         """Record what the trial of an agent prints."""
         rights = ALL_RIGHTS if self.permit.everything else rights
-        self._append(Entry(about="; ".join((f"{program}, model {model or 'unknown'}", f"may {rights}", *notes))))
+        client = f"{program}, model {model or 'unknown'}" + f", with {login}" * bool(login)
+        self._append(Entry(about="; ".join((client, f"may {rights}", *notes))))
 
     def deny(self, tool: str, arguments: Mapping[str, object]) -> None:
         text = describe(tool, arguments)
@@ -41,7 +42,7 @@ class Supervisor:
     def decline(self, question: str) -> None:
         """Record a question that the model must decide by itself."""
         record(f"[question] {question}")
-        self._append(Entry(question=question))
+        self._append(Entry(question=question.encode(errors="replace").decode()))
 
     def spend(self, key: str, model: str, inputs: int, outputs: int) -> None:
         """Record the tokens by which the running total `key` has grown."""

@@ -159,7 +159,7 @@ def _describe(
         parts = [f"{counted(len(numbers), 'task')} {verb}" for verb, numbers in changes.items() if numbers]
         unchanged = "no task was added" if started.cancelled else "it has these tasks already"
         yield f"run {started.name} on {host}: {', '.join(parts) or unchanged}"
-        if plan.extra.keys() & {"allow", "models", "reserve"}:
+        if plan.extra.keys() & {"allow", "models", "reserve", "overage"}:
             yield "the options that you gave apply from each task's next attempt or follow-up"
         if view.summary.state == "finished":
             if not plan.rerun_failed and (numbers := _unsuccessful(view)):
@@ -199,3 +199,5 @@ def _describe_rights(view: RunView, prepared: PreparedRun) -> Iterator[str]:
         yield "without --check, nothing verifies the agents' work"
     if view.extra.reserve:
         yield f"a client starts no task once it reports {100 - view.extra.reserve}% of a subscription's window as used"
+    if view.extra.overage:
+        yield "beyond a subscription's limit, agents go on with paid extra usage"

@@ -57,6 +57,7 @@ class Permit(msgspec.Struct, frozen=True):
     model: str = ""
     journal: str = ""
     """If set, the client runs without a terminal. `schema.spawns.Permit` describes the fields."""
+    overage: bool = False
 
 
 class Delegation(msgspec.Struct, frozen=True, kw_only=True):

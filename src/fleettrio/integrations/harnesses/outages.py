@@ -20,7 +20,7 @@ _CODES = {
     OVERLOADED: "overloaded overloadederror servererror serveroverloaded serverisoverloaded internalservererror"
     " serviceunavailable",
     LOGIN: "authenticationfailed authenticationerror invalidapikey unauthorized providerautherror"
-    " cloudcredentialerror oauthorgnotallowed verificationrequired",
+    " cloudcredentialerror oauthorgnotallowed verificationrequired modelnotfound",
     CREDIT: "billingerror insufficientquota usagenotincluded accountonhold",
 }
 """The error types of providers and clients, in lower case and without separators."""
@@ -34,7 +34,8 @@ _ACCOUNT_TEXTS = {
     CREDIT: "credit balance is too low|insufficient balance|workspace is out of credits|hit your spend cap"
     "|reached your specified (workspace )?API usage limits|organization has been disabled",
     LOGIN: "API key (not valid|expired)|(authentication token|token included in the request) is (expired|invalid)"
-    "|access token could not be refreshed|could not load (the default )?credentials|no (API key|credentials) for",
+    "|access token could not be refreshed|could not load (the default )?credentials|no (API key|credentials) for"
+    "|model is not supported when using Codex",
 }
 """Problems of an account that providers report as an invalid request or a usage limit."""
 _NO_QUOTA = r"(?i)insufficient[_ ]quota|exceeded your current quota|quota exceeded\. check"
@@ -42,8 +43,11 @@ _NO_QUOTA = r"(?i)insufficient[_ ]quota|exceeded your current quota|quota exceed
 _TRANSIENT_TEXTS = {
     USAGE_LIMIT: r"hit your (\w+ )?usage limit|(usage|rate) limit (has been )?(reached|exceeded)|429 too many requests"
     "|resource has been exhausted",
-    OVERLOADED: "(model|server)s? (is|are) (currently )?(overloaded|at capacity)|experiencing high demand",
+    OVERLOADED: "(model|server)s? (is|are) (currently )?(overloaded|at capacity)|experiencing high demand"
+    "|cannot connect to API|error sending request|stream disconnected before completion(?!: Incomplete response)"
+    "|workspace routing discovery (failed|timed out)",
 }
+"""A provider that cannot be reached counts as overloaded."""
 
 
 def classify(

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 
 from fleettrio.errors import USAGE
 from fleettrio.integrations.harnesses.allowed import simple_words
 from fleettrio.runs.model.records import Run, RunError
-from fleettrio.schema.runs import Window
+from fleettrio.schema.runs import MAX_ALLOWED, Window
 from fleettrio.schema.spawns import Permit
 
 __all__ = ("check_allowed", "check_rights", "permit_of", "reserved_window")
+
+_MAX_COMMAND = 256
 
 
 def permit_of(run: Run, profile: str, journal: str = "") -> Permit:
@@ -23,11 +25,15 @@ def permit_of(run: Run, profile: str, journal: str = "") -> Permit:
         prefixes=[*check, *run.extra.allow],
         model=run.extra.models.get(profile, ""),
         journal=journal if profile in run.headless else "",
+        overage=run.extra.overage,
     )
 
 
-def check_allowed(commands: Iterable[str]) -> None:
-    """Refuse a value of `--allow` that would match nothing."""
+def check_allowed(commands: Sequence[str]) -> None:
+    """Refuse too many values of `--allow`, or one that is too long or would match nothing."""
+    if len(commands) > MAX_ALLOWED or any(len(command) > _MAX_COMMAND for command in commands):
+        text = f"--allow takes at most {MAX_ALLOWED} commands, of up to {_MAX_COMMAND} characters each"
+        raise RunError("usage", text, "give only the start that several commands share, such as 'npm run'", USAGE)
     for command in commands:
         if not simple_words(command) or "*" in command:
             hint = "give a program and any leading arguments, such as 'uv add', without *, ;, &, |, $ or a redirection"
@@ -41,10 +47,10 @@ def check_rights(run: Run, given: Mapping[str, object]) -> None:
         text = f"--model names {unknown[0][:100]!r}, which is not a built-in profile of this run"
         hint = f"choose from: {', '.join(run.builtin)}" if run.builtin else "set the model in the profile's command"
         raise RunError("usage", text, hint, USAGE)
-    profiles = {"allow": run.builtin, "reserve": run.headless}
+    profiles = {"allow": run.builtin, "reserve": run.headless, "overage": run.headless}
     if option := next((name for name in profiles if given.get(name) and not profiles[name]), ""):
         text = f"--{option} applies to none of this run's agents"
-        hint = "omit it; it needs a built-in profile" + " that works without a terminal" * (option == "reserve")
+        hint = "omit it; it needs a built-in profile" + " that works without a terminal" * (option != "allow")
         raise RunError("usage", text, hint, USAGE)
 
 

@@ -46,7 +46,7 @@ MAX_CONTINUATIONS = 3
 MAX_EXCUSED = 3
 _MAX_MARK = 2_000
 PROVIDER_OUTAGES = ("usage-limit", "overloaded", "login", "credit")
-OUTAGES = (*PROVIDER_OUTAGES, "agent-start")
+OUTAGES = (*PROVIDER_OUTAGES, "agent-limit", "agent-start")
 """The outcomes that concern a profile, and not the task."""
 UNSENDABLE = {
     "no-such-recipient": "session-ended",
@@ -97,7 +97,7 @@ _OUTCOMES = {
     **dict.fromkeys(("no answer", "error"), _Rule("failed", is_continued=True, is_retried=True)),
     "filled-disk": _Rule("failed", reason="disk-full", despite=("reboot", "disk-full")),
     "runner-error": _Rule("failed"),
-    **dict.fromkeys(PROVIDER_OUTAGES, _Rule("queued")),
+    **dict.fromkeys((*PROVIDER_OUTAGES, "agent-limit"), _Rule("queued")),
     **dict.fromkeys(("agent-start", "reboot", "disk-full", "mode-change"), _Rule("queued", is_bounded=True)),
 }
 _OTHER = _Rule("failed", is_retried=True)

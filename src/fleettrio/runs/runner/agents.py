@@ -49,6 +49,7 @@ _NEEDS_OPERATOR = ("paused", "loop")
 _STORE_INCIDENTS = ("corrupt", "rolled-back", "recreated")
 """The reasons for which the check `store` goes on failing while the store works."""
 _LOGIN_SCREEN = r"(?i)\b(log|sign)[ -]?in\b"
+_START_OUTAGES = {"max": "agent-limit"} | {reason: reason for reason in PROVIDER_OUTAGES}
 _UNKNOWN_AGENT = ("no-such-agent", "no-such-recipient", "recipient-gone", "not-a-person", "not-yours")
 """The last two mean that someone else's agent has the name."""
 
@@ -110,14 +111,11 @@ class Agent:
         try:
             self._control("spawn", self._spawn, START_S)
         except AgentError as error:
-            self._start_outage = error.reason if error.reason in PROVIDER_OUTAGES else _outage_in(str(error))
+            self._start_outage = _START_OUTAGES.get(error.reason) or _outage_in(str(error))
             raise
 
     def outage(self) -> str:
-        """Return `login`, `credit`, `usage-limit` or `overloaded` if that made the last start fail or ask.
-
-        Otherwise return "". Call it before `end`.
-        """
+        """Return the outage that made the last start fail or ask, or "". Call it before `end`."""
         if self._start_outage or not (peeked := self._peek(lines=40)):
             return self._start_outage
         if peeked.unavailable:

@@ -194,10 +194,10 @@ class Slot:
         may_be_broken = task.start or start.merges or (start.is_unproven and not is_base)  # the agent can repair those
         if not (verdict.is_pass or (may_be_broken and verdict.outcome == "setup-error")):
             return self._conclude(task.n, verdict.outcome, output=verdict.output)
-        self.worktree.checkout.prepared(has_setup=has_setup)
         unresolved, briefing = start.merge_in(self.worktree.checkout)
         if obstacle := self._try_start():
             return self._conclude(task.n, obstacle.reason, obstacle.detail)
+        self.worktree.checkout.prepared()  # a client's start can change files too
         processes = self.agent.processes()
         with self._store.editing(task.n) as stored:
             start.apply(stored, run.base, unresolved, briefing.conflicts or ())

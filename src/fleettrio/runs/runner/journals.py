@@ -10,7 +10,7 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model.records import Task
 
-__all__ = ("collect", "journal_of", "note_refusals")
+__all__ = ("collect", "journal_of", "note_refusals", "store_quota")
 
 
 def journal_of(store: RunStore, agent: str) -> Path:
@@ -28,7 +28,7 @@ def collect(store: RunStore, task: Task, mask: Callable[[str], str]) -> None:
         note_refusals(stored, denied, [mask(entry.question) for entry in entries if entry.question])
         for entry in entries:
             stored.usage = entry.usage.plus(stored.usage) if entry.usage else stored.usage
-        _store_quota(store, entries)
+        store_quota(store, entries)
 
 
 def note_refusals(task: Task, denied: list[str], questions: list[str]) -> None:
@@ -37,7 +37,7 @@ def note_refusals(task: Task, denied: list[str], questions: list[str]) -> None:
     task.attempt.was_refused |= bool(denied or questions)
 
 
-def _store_quota(store: RunStore, entries: list[Entry]) -> None:
+def store_quota(store: RunStore, entries: list[Entry]) -> None:
     if windows := [window for entry in entries for window in entry.quota]:
         with store.editing_run() as run:
             run.quota = [*{(each.profile, each.name): each for each in (*run.quota, *windows)}.values()]

@@ -12,7 +12,7 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.runner.agents import AgentError
 from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Obstacle
-from fleettrio.runs.runner.journals import journal_of
+from fleettrio.runs.runner.journals import journal_of, store_quota
 
 __all__ = ("try_agents",)
 
@@ -64,6 +64,7 @@ def _try_agent(store: RunStore, number: int, slot: Slot) -> str:
 def _about(store: RunStore, slot: Slot, outdated: str) -> str:
     run = store.run()
     entries, _ = read_entries(journal_of(store, slot.name))
+    store_quota(store, entries)
     if entries or slot.profile not in run.builtin:
         return next((entry.about for entry in entries if entry.about), "")
     client = outdated or f"{slot.profile} works in a terminal"

@@ -42,6 +42,7 @@ class Turn:
         idle_s = 0.0
         outage_s = 0.0
         active_at = 0
+        had_overage = self.store.run().extra.overage
         while True:
             started = time.monotonic()
             progress = self.agent.poll(msg_id, POLL_S)
@@ -58,6 +59,8 @@ class Turn:
             task = self._record(task.n, progress, worked_s)
             if progress.answer is not None or progress.failure:
                 return progress
+            if progress.outage == "usage-limit" and not had_overage and self.store.run().extra.overage:
+                return Progress(failure=progress.outage, detail=progress.detail)  # only a new agent gets that right
             endings = {
                 "cancelled": task.is_cancelled,
                 "task-timeout": worked_s > self.options.task_timeout_s,

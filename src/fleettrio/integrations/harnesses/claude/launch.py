@@ -17,8 +17,19 @@ from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("PROJECT_SETTINGS", "REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit", "unapproved_servers")
+__all__ = (
+    "API_KEY",
+    "PROJECT_SETTINGS",
+    "REQUIREMENTS",
+    "RESUME",
+    "UTILITIES",
+    "launch",
+    "may_use_key",
+    "permit",
+    "unapproved_servers",
+)
 
+API_KEY = "ANTHROPIC_API_KEY"
 UTILITIES = frozenset(
     {"agents", "auth", "auto-mode", "config", "doctor", "install", "mcp", "migrate-installer", "plugin", "plugins"}
     | {"project", "remote-control", "setup-token", "update", "upgrade"}
@@ -99,6 +110,21 @@ def permit(plan: Launch, session: Unattended) -> Launch:
 
 def _escaped(command: str) -> str:
     return re.sub(r"[\\()*]", r"\\\g<0>", command)
+
+
+def may_use_key(session: Unattended, *, has_login: bool) -> bool:
+    """Return whether its user has approved `API_KEY` or, for lack of a login, has not declined it.
+
+    In a terminal, Claude Code asks once, and stores the end of the key. Without one, it always takes the key. If only
+    a wrapper script knows the key, any stored answer applies.
+    """
+    key = str(session.setting(f"env.{API_KEY}", _SETTINGS) or session.env.get(API_KEY, "")).strip()
+    files = ("$CLAUDE_CONFIG_DIR/.claude.json|$HOME/.claude.json",)
+    is_approved, is_declined = (
+        any(end.endswith(key[-20:]) for end in session.merged(f"customApiKeyResponses.{answer}", files))
+        for answer in ("approved", "rejected")
+    )
+    return not is_declined and (is_approved or not has_login)
 
 
 def unapproved_servers(session: Unattended) -> list[str]:

@@ -1,0 +1,198 @@
+"""The drivers act on a client's signals. `tests/real/test_signals.py` gets the same ones from the real clients."""
+
+import json
+import time
+
+import pytest
+import trio
+import trio.testing
+
+from fleettrio.acp.connection import Connection, Failure
+from fleettrio.acp.headless.claude import Claude, Control
+from fleettrio.acp.headless.codex import Codex
+from fleettrio.acp.headless.supervisor import Supervisor
+from fleettrio.core.model.delegates import Permit
+from fleettrio.integrations.acp.command import AcpCommand
+from fleettrio.integrations.harnesses.journal import read_entries
+
+RESET = int(time.time()) + 86_400
+SUCCESS = {"type": "result", "subtype": "success", "is_error": False, "result": "Done."}
+CLAUDE = {
+    "initialize": {"account": {"subscriptionType": "Claude Max"}, "current_permission_mode": "acceptEdits"},
+    "mcp_status": {"mcpServers": [{"name": "fleet", "status": "connected"}]},
+}
+CODEX = {
+    "account/read": {"account": {"type": "chatgpt", "planType": "plus"}},
+    "thread/start": {"thread": {"id": "t"}, "sandbox": {"type": "dangerFullAccess"}},
+    "model/list": {"data": [{"model": "known"}]},
+}
+
+
+@pytest.fixture
+def converse(tmp_path, monkeypatch, capfd):
+    """Open a driver, begin a turn, and play the records. A list among the `replies` has one for each request."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("CLAUDE_CONFIG_DIR", raising=False)
+    monkeypatch.chdir(tmp_path)
+
+    class Conversation:
+        def __init__(self, client, *records, replies=(), **permit):
+            self._is_claude = client == "claude"
+            self._replies = (CLAUDE if self._is_claude else CODEX) | dict(replies)
+            self.requests = []
+            self.responses = []
+            journal = tmp_path / "journal"
+            command = AcpCommand((client,), permit=Permit(journal=str(journal), **permit), worktree=str(tmp_path))
+            try:
+                trio.run(self._main, Supervisor(command), records)
+            except ExceptionGroup as group:
+                raise group.exceptions[0] from None
+            lines = [*map(json.loads, capfd.readouterr().out.splitlines())]
+            results = (line for line in lines if line["type"] == "result")
+            self.results = [line["outage"] or line["problem"] or line["text"] for line in results]
+            self.entries = read_entries(journal)[0]
+
+        async def _main(self, supervisor, records):
+            self._output, lines = trio.testing.memory_stream_one_way_pair()
+            agent = (Control if self._is_claude else Connection)(self, lines)
+            async with trio.open_nursery() as nursery:
+                arguments = (agent, supervisor, nursery.start_soon)
+                driver = Claude(*arguments, "c") if self._is_claude else Codex(*arguments)
+                nursery.start_soon(agent.read, driver.handle)
+                await driver._open("")
+                driver._in_turn = True
+                await driver._begin("task")
+                for each in records:
+                    await self._write(each)
+                    await trio.testing.wait_all_tasks_blocked()
+                nursery.cancel_scope.cancel()
+
+        async def _write(self, record):
+            await self._output.send_all(json.dumps(record).encode() + b"\n")
+
+        async def send_all(self, line):
+            match json.loads(line):
+                case {"request_id": number, "request": {"subtype": method}} | {"id": number, "method": method}:
+                    self.requests.append(method)
+                    reply = self._replies.get(method, {})
+                    reply = reply.pop(0) if isinstance(reply, list) else reply
+                    response = {"request_id": number} | (reply if "error" in reply else {"response": reply})
+                    control = {"type": "control_response", "response": response}
+                    await self._write(control if self._is_claude else {"id": number, "result": reply})
+                case {"response": {"response": response}}:
+                    self.responses.append(response)
+
+    return Conversation
+
+
+def limit_event(**info):
+    return {"type": "rate_limit_event", "rate_limit_info": {"status": "allowed", "resetsAt": RESET} | info}
+
+
+def request(tool, **given):
+    asked = {"subtype": "can_use_tool", "tool_name": tool, "input": given}
+    return {"type": "control_request", "request_id": "r", "request": asked}
+
+
+def quota(used, name="codex", *, has_credits=False):
+    window = {"usedPercent": used, "windowDurationMins": 300, "resetsAt": RESET}
+    return {"rateLimits": {"limitId": name, "primary": window, "credits": {"hasCredits": has_credits}}}
+
+
+def turn(event, **fields):
+    return {"method": f"turn/{event}", "params": {"threadId": "t", "turn": {"id": "u", **fields}}}
+
+
+def is_limit(result):
+    return isinstance(result, dict) and (result["reason"], result["until"]) == ("usage-limit", 1_000 * RESET)
+
+
+@pytest.mark.parametrize(
+    ("info", "stops", "stops_with_overage"),
+    [
+        ({"overageStatus": "allowed"}, False, False),
+        ({"rateLimitGraceActive": True}, True, True),
+        ({"rateLimitGraceActive": True, "resetsAt": 1}, False, False),
+        ({"rateLimitGraceActive": True, "overageStatus": "allowed"}, True, False),
+        ({"status": "rejected", "isUsingOverage": True}, True, False),
+        ({"overageInUse": True}, True, False),
+    ],
+)
+def test_claude_stops_beyond_its_limit_unless_it_can_and_may_pay(converse, info, stops, stops_with_overage):
+    for overage, is_stopped in ((False, stops), (True, stops_with_overage)):
+        done = converse("claude", limit_event(**info), SUCCESS, overage=overage)
+        assert ("interrupt" in done.requests) == is_stopped
+        assert [*map(is_limit, done.results)] == [True] if is_stopped else done.results == ["Done."]
+
+
+@pytest.mark.parametrize(
+    ("answers", "has_login", "uses_key"),
+    [
+        ({"approved": ["k" * 20]}, True, True),
+        ({"approved": ["other"]}, True, False),
+        ({"rejected": ["other"]}, False, True),
+        ({"rejected": ["k" * 20]}, False, False),
+    ],
+)
+def test_claude_uses_a_key_as_its_terminal_would(converse, tmp_path, monkeypatch, answers, has_login, uses_key):
+    monkeypatch.setenv("ANTHROPIC_API_KEY", f"sk-{'k' * 30}")
+    (tmp_path / ".claude.json").write_text(json.dumps({"customApiKeyResponses": answers}))
+    account = {"tokenSource": "claude.ai" if has_login else "none", "apiKeySource": "ANTHROPIC_API_KEY"}
+    done = converse("claude", replies={"initialize": [{"account": account}, CLAUDE["initialize"]]})
+    assert ("apply_flag_settings" in done.requests) != uses_key
+    assert ("with an API key" if uses_key else "with the login for Claude Max") in done.entries[0].about
+
+
+@pytest.mark.parametrize(
+    ("client", "replies", "problem"),
+    [
+        ("claude", {"mcp_status": {"mcpServers": []}}, "has not connected"),
+        ("claude", {"set_model": {"error": "not found", "error_code": "not_found"}}, "lacks the model m"),
+        ("codex", {}, "lacks the model m.* known"),
+    ],
+)
+def test_a_client_without_its_tools_or_its_model_does_not_start(converse, client, replies, problem):
+    with pytest.raises(Failure, match=problem):
+        converse(client, replies=replies, model="m")
+
+
+def test_claude_starts_if_its_model_cannot_be_checked(converse):
+    replies = {"set_model": {"error": "no network", "error_code": "check_failed"}}
+    assert converse("claude", SUCCESS, replies=replies, model="m").results == ["Done."]
+
+
+def test_claude_may_use_the_tools_of_the_fleet_but_not_those_of_another_server(converse):
+    done = converse("claude", request("mcp__fleet__fleet_reply"), request("mcp__fleets__fleet_reply"))
+    assert [each["behavior"] for each in done.responses] == ["allow", "deny"]
+
+
+def test_half_an_emoji_does_not_end_a_turn(converse):
+    cut = "cut \ud83d"
+    tool_result = {"type": "user", "message": {"content": [{"type": "tool_result", "content": cut}]}}
+    requests = (request("Bash", command=f"echo {cut}"), request("AskUserQuestion", questions=[{"question": cut}]))
+    done = converse("claude", tool_result, *requests, SUCCESS | {"result": cut})
+    assert (done.results, done.entries[-1].question) == (["cut ?"], "cut ?")
+
+
+def test_codex_reads_the_main_quota_if_it_reports_another(converse):
+    update = {"method": "account/rateLimits/updated", "params": quota(0, "other")}
+    done = converse("codex", update, replies={"account/rateLimits/read": [quota(10), quota(90)]})
+    windows = [(each.name, each.used_percent) for entry in done.entries for each in entry.quota]
+    assert windows == [("5h", 10), ("other 5h", 0), ("5h", 90)]
+
+
+@pytest.mark.parametrize(("has_credits", "overage"), [(True, False), (True, True), (False, False)])
+def test_codex_neither_starts_nor_continues_a_turn_on_credits_unless_it_may(converse, has_credits, overage):
+    full = quota(100, has_credits=has_credits)
+    stops = has_credits and not overage
+    done = converse("codex", replies={"account/rateLimits/read": full}, overage=overage)
+    assert ("turn/start" in done.requests, [*map(is_limit, done.results)]) == (not stops, [True] * stops)
+    update = {"method": "account/rateLimits/updated", "params": full}
+    done = converse("codex", turn("started"), update, turn("completed", status="interrupted"), overage=overage)
+    assert ("turn/interrupt" in done.requests, [*map(is_limit, done.results)]) == (stops, [stops])
+
+
+def test_codex_continues_once_after_its_context_has_overflowed(converse):
+    overflow = turn("completed", status="failed", error={"message": "full", "codexErrorInfo": "contextWindowExceeded"})
+    done = converse("codex", overflow, overflow)
+    assert (done.requests.count("turn/start"), done.results) == (2, ["full"])
