@@ -42,7 +42,11 @@ def test_ten_tasks_that_append_to_one_file_are_all_combined_and_a_drop_keeps_the
 
 @pytest.mark.parametrize(
     "settlement",
-    [[(":", Progress(failure="error"))], ["git checkout -q --theirs log", ":"], [f"{KEEP_BOTH}; echo x >> log", ":", ":"]],
+    [
+        [(":", Progress(failure="error"))],
+        ["git checkout -q --theirs log", ":"],
+        [f"{KEEP_BOTH}; echo x >> log", ":", ":"],
+    ],
     ids=["fails", "takes the other side", "fails the check"],
 )
 def test_a_settlement_without_success_leaves_the_task_as_it_was(night, settlement):

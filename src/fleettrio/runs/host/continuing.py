@@ -8,7 +8,7 @@ import msgspec
 
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.updates import NEW_RUN
-from fleettrio.runs.model.decisions import open_matters
+from fleettrio.runs.model.decisions import has_rest, open_matters
 from fleettrio.runs.model.records import SUCCEEDED, Run, RunError
 from fleettrio.schema.runs import RunRequest
 
@@ -86,9 +86,8 @@ def _unfinished(store: RunStore, keys: Collection[str]) -> dict[str, str]:
     graph = store.graph()
     found = {}
     for task in store.tasks():
-        matters = open_matters(task).keys() & {"undone", "unfinished"}
-        if matters and task.key in keys:
-            found[graph[graph.family(task.n)[0]].key] = task.left * ("undone" not in matters)
+        if task.key in keys and has_rest(task):
+            found[graph[graph.family(task.n)[0]].key] = task.left * ("undone" not in open_matters(task))
     return found
 
 

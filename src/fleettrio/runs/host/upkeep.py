@@ -18,6 +18,7 @@ from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.continuing import merged_tasks
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.runs.model import states
+from fleettrio.runs.model.decisions import has_rest
 from fleettrio.runs.model.records import Run, RunError, now_ms
 from fleettrio.schema.runs import Combined
 
@@ -92,7 +93,8 @@ def _undecided(store: RunStore) -> list[int]:
     run = store.run()
     merged = merged_tasks(store, run.merged)
     tasks = store.tasks() if run.state == "finished" else ()
-    return [task.n for task in tasks if not (task.n in merged or task.dropped_by or task.state == "no-change")]
+    closed = {task.n for task in tasks if task.n in merged or task.dropped_by or task.state == "no-change"}
+    return [task.n for task in tasks if task.n not in closed or has_rest(task)]
 
 
 def damage_of(store: RunStore) -> RunError | None:

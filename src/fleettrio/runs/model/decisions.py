@@ -10,7 +10,15 @@ from collections.abc import Iterable
 
 from fleettrio.runs.model.records import SUCCEEDED, Task
 
-__all__ = ("decision_of", "has_doubtful_tests", "is_fruitless", "needs_test_decision", "open_matters", "undecided")
+__all__ = (
+    "decision_of",
+    "has_doubtful_tests",
+    "has_rest",
+    "is_fruitless",
+    "needs_test_decision",
+    "open_matters",
+    "undecided",
+)
 
 _DECISIONS = {"tests": "held", "undone": "undone", "unfinished": "unfinished"}
 
@@ -35,6 +43,11 @@ def is_fruitless(task: Task) -> bool:
 def open_matters(task: Task) -> dict[str, str]:
     """Return the key of each kind of matter that has not been accepted."""
     return {kind: key for kind, key in _matters(task).items() if key not in task.accepted}
+
+
+def has_rest(task: Task) -> bool:
+    """Return whether the next run must do some of a task again, even if it is merged."""
+    return bool(open_matters(task).keys() - {"tests"})
 
 
 def decision_of(task: Task) -> str | None:
