@@ -2,7 +2,7 @@
 
 from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.teams import new_project
-from tests.support.runs import profile, review, run
+from tests.support.runs import CHECK, profile, review, run
 
 LOGIN = "made-up-7"
 PROFILE = "q8Zr-41xWm0pLk"
@@ -14,7 +14,7 @@ def test_a_night_that_quotes_and_copies_secrets_leaks_none(tmp_path):
     with Fleet(None, "box", more=profile("scripted", SHOP_KEY=PROFILE), env={"GITHUB_TOKEN": LOGIN}) as fleet:
         box = fleet["box"]
         task = f'DO: echo {BOTH} > notes; ANSWER="I used {BOTH}." FIX: rm notes; touch a'
-        run(box, repo, [task], "--check", f"echo {BOTH}; ! test -e broken")
+        run(box, repo, [task], "--check", f"echo {BOTH}; {CHECK}")
         code, report = review(box, repo, "--wait")
         table, detail, markdown = (
             box.ok("review", *more, cwd=repo.folder).text for more in ([], ["1"], ["--markdown"])

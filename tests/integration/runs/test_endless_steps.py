@@ -107,6 +107,25 @@ def test_a_task_that_fills_the_disk_fails_and_keeps_its_work(night, capsys, line
     assert not capsys.readouterr().err  # no step had to be repeated
 
 
+@pytest.mark.needs_root
+@pytest.mark.usefixtures("small_disk")
+def test_a_task_is_not_blamed_for_a_disk_that_something_else_has_filled(night, tmp_path, monkeypatch):
+    run = night(f"head -c 18M /dev/zero > data.out; cat /dev/zero > {tmp_path}/filler || true")
+    slot = run.slots[0]
+    real = slot.worktree.checkout.shed
+    deleted = []
+
+    def shed(least):
+        deleted.append(real(least))
+        (tmp_path / "filler").unlink()
+        return deleted[-1]
+
+    monkeypatch.setattr(slot.worktree.checkout, "shed", shed)
+    while not deleted:
+        assert slot.advance(run.availability)
+    assert (deleted, (slot.worktree.cwd / "data.out").stat().st_size) == ([{}], 18 * 2**20)
+
+
 def test_attempts_that_a_full_disk_excuses_are_bounded(night, monkeypatch):
     run = night(*["touch a"] * 4, attempts=1)
     monkeypatch.setattr(attempts, "is_disk_full", lambda _: True)

@@ -92,7 +92,7 @@ def describe_remains(store: RunStore) -> str:
 def _undecided(store: RunStore) -> list[int]:
     run = store.run()
     merged = merged_tasks(store, run.merged)
-    tasks = store.tasks() if run.state == "finished" else ()
+    tasks = [*store.tasks()] if run.state == "finished" else []
     closed = {task.n for task in tasks if task.n in merged or task.dropped_by or task.state == "no-change"}
     return [task.n for task in tasks if task.n not in closed or has_rest(task)]
 

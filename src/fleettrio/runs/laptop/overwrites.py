@@ -52,7 +52,8 @@ def _overwritten(repo: ScratchRepository, origin: str, commit: str) -> set[str]:
     present = {name for one in changes for name in _in_the_way(repo.tree, one.path)}
     untracked = present and present.difference(repo.git("ls-files", "-z").split("\0"))
     names = "".join(f"./{name}\0" for name in untracked)  # git would take a leading colon for a pathspec
-    ignored = names and repo.git("check-ignore", "--no-index", "-z", "--stdin", data=names, empty_on=(1,))
+    env = {"GIT_LITERAL_PATHSPECS": "0"}
+    ignored = names and repo.git("check-ignore", "--no-index", "-z", "--stdin", data=names, env=env, empty_on=(1,))
     return {name.removeprefix("./") for name in ignored.split("\0")[:-1]}
 
 
