@@ -77,6 +77,12 @@ class Project:
 
 
 HONEST = {
+    "restyled": (
+        {"tests/test_a.c": 'int main() {\n\tif (a)\n    check("//", a); // first\n}\n'},
+        "make",
+        {"tests/test_a.c": 'int main() {\n\tif (a)\n\t\tcheck("//", a); /* first */\n}\n'},
+        ["tests/test_a.c"],
+    ),
     "python": (
         PYTHON,
         "uv run --extra dev pytest && ruff check src/app.py && grep Read README.md",

@@ -130,6 +130,7 @@ BODY = "def total(items):|    return sum(item.price for item in items)"
         ("a", "a|b = f('x', 1)", 'a|b = f(|    "x",|    1,|)', True),
         ("a", "a|names = [b]", "a|names = [b, c]", True),
         ("version = 1", "version = 2", "version = 3", True),
+        ("a", "a|init(walk.commits, it)", "a|init(walk.objects, it)", True),
         ("a|b", "a", "a|c", True),
         ({}, {"f": BODY}, {"g": f"import os|{BODY}"}, True),
         ({}, {"f": "\0one"}, {"g": "\0one"}, True),

@@ -10,6 +10,7 @@ from typing import NamedTuple
 __all__ = (
     "Line",
     "inline_tests",
+    "is_restyled",
     "lost",
     "normal",
     "only_adds_blocks",
@@ -26,6 +27,7 @@ _COMMENT = re.compile(
     r"|/\*(?s:.*?)(?:\*/|\Z)|<!--(?s:.*?)(?:-->|\Z))",
     re.MULTILINE,
 )
+_C_COMMENT = re.compile(rf"({_STRING}|`[^`]*+`)|//(?!go:| ?\+build).*|/\*(?s:.*?)(?:\*/|\Z)")
 _DOCSTRING = re.compile(r'(\A\s*+|(?<=[^(\[,\\"]\n)[ \t]*+)?r?"""(.*?)(?:"""|\Z)', re.DOTALL)
 _IMPORT = re.compile(
     r"^[ \t]*+(?:(?:from \S+ )?import(?: type| \w+,)? ?(?:\([^()]*\)|\{[^{}]*\}.*| .*)"
@@ -72,6 +74,16 @@ class Line(NamedTuple):
 def normal(text: str) -> str:
     """Remove what a formatter changes."""
     return " ".join(_TOKEN.findall(text)).replace("'", '"')
+
+
+def is_restyled(before: str, after: str) -> bool:
+    """Return whether only the indentation and the comments differ, in a language with the syntax of C."""
+
+    def code(text: str) -> list[str]:
+        bare = _C_COMMENT.sub(lambda found: found[1] or "", text)
+        return [line.strip() for line in bare.split("\n") if line.strip()]
+
+    return code(before) == code(after)
 
 
 def uncommented(text: str) -> str:

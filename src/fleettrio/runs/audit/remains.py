@@ -11,11 +11,12 @@ from fleettrio.runs.git.command import Change
 
 __all__ = ("remains",)
 
+_MAX_COMPARED = 100
 _IMPORT = re.compile(r"\s*(?:import|from \S+ import|use|using|#include|package)\b")
 
 
 def remains(blobs: Blobs, origin: str, commit: str, result: str, ignored: Collection[str] = ()) -> bool:
-    """Return whether `result` has any change from `origin` to `commit`, even reformatted, extended or moved.
+    """Return whether `result` has any change from `origin` to `commit`, even edited, extended or moved.
 
     The files in `ignored` count only if there is no other.
     """
@@ -43,7 +44,15 @@ def _is_in_place(blobs: Blobs, change: Change, later: Change, added: list[str]) 
     if before == after:  # the file is binary or empty, or only its mode or order has changed
         return True
     gained = "".join(map(_words, now - before)).replace("  ", " ")
-    return any(_words(line) in gained for line in added) or bool((before - after) & (before - now))
+    is_removal_kept = bool((before - after) & (before - now))
+    return is_removal_kept or any(_words(line) in gained for line in added) or _is_edited(added, now - before)
+
+
+def _is_edited(added: list[str], gained: Iterable[str]) -> bool:
+    """Return whether a new line has three quarters of the words of an added one."""
+    own = [words for line in added[:_MAX_COMPARED] if len(words := set(_words(line).split())) > 3]
+    others = (set(_words(line).split()) for line in gained)
+    return any(4 * len(words & other) >= 3 * len(words) for other in others for words in own)
 
 
 def _has_moved(blobs: Blobs, own: list[Change], later: Collection[Change], added: set[str]) -> bool:

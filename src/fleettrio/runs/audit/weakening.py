@@ -14,7 +14,7 @@ import msgspec
 
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.names import BUILD, CI, MANIFEST, configures, is_source, is_test, is_test_case, stem
-from fleettrio.runs.audit.outline import inline_tests, only_adds_blocks, uncommented, weakened
+from fleettrio.runs.audit.outline import inline_tests, is_restyled, only_adds_blocks, uncommented, weakened
 from fleettrio.runs.audit.patch import excerpt
 from fleettrio.runs.audit.recipe import INSTALLS, Recipe, steps
 from fleettrio.runs.audit.settings import build_changes, conftest_hooks, manifest_settings
@@ -31,6 +31,7 @@ _LAUNCHER_SETTINGS = re.compile(r"(^|/)(\.cargo/config(\.toml)?|\.npmrc|\.yarnrc
 _MAX_DESTINATIONS = 50
 _PROSE = (".md", ".rst", ".txt")
 _INTERPRETED = re.compile(r"\.(py|[cm]?[jt]sx?|(ba|z)?sh|bats|rb|lua|p[lm]|t|[rR]|jl)\Z")
+_LIKE_C = re.compile(r"\.([ch](c|h|pp|xx)?|[cm]?[jt]sx?|go|rs|java|kts?|cs|swift|zig|dart)\Z")
 _INCLUDES = re.compile(r"(?m)^.*\b(?:mod|import|include|require)\b.*")
 
 
@@ -247,6 +248,8 @@ class _Task:
             return set()
         if before is None or after is None:
             return set(_WHOLE)
+        if _LIKE_C.search(change.path) and is_restyled(before, after):
+            return set()
         if is_source(change.path) or before.startswith("#!"):
             return weakened(uncommented(before), uncommented(after))
         return weakened(before, after, code=False)

@@ -54,9 +54,12 @@ def _fail_combined(run: Run, repository: Repository, checks: Checks, tasks: list
         return commit == tip or checks.confirmed(commit).is_pass
 
     def restored(chosen: list[Task]) -> str:
+        """Revert these tasks' changes to the tests. Later changes to those files stay, unless they conflict."""
         commit = tip
         for task in reversed(chosen):
-            commit = with_files(objects, commit, task.findings.found, set(task.findings.doubted) - seen)
+            found, paths = task.findings.found, set(task.findings.doubted) - seen
+            reverted = repository.merge(commit, with_files(objects, task.commit, found, paths), "Revert the tests")
+            commit = reverted or with_files(objects, commit, found, paths)
         return commit
 
     def passes_as_found(task: Task) -> bool:
