@@ -13,7 +13,7 @@ import itertools
 import random
 import re
 import threading
-from types import SimpleNamespace
+from types import MappingProxyType, SimpleNamespace
 
 from fleettrio.config.paths import resolve_paths
 from fleettrio.runs.git.command import Git
@@ -26,12 +26,9 @@ from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import NewTask, RunOptions, RunProfile, RunRequest
 from tests.support.repositories import Repo
 
-__all__ = ("RandomNight", "Turn", "passes")
+__all__ = ("CHECK", "RandomNight", "Turn", "passes")
 
 CHECK = 'n=0; for f in load.*; do test ! -e "$f" -o -e "fix.${f#load.}" || n=$((n+1)); done; test $n -le 1'
-OUTCOMES = {"pass": 2, "changelog": 6, "clash": 3, "red": 2, "no-change": 2, "fail": 2}
-SETTLEMENTS = {"pass": 4, "fail": 1, "no-change": 1}
-ACTIONS = {"drop": 2, "follow_up": 5, "rerun": 3, "stop": 1, "undo": 3}
 EDITS = {"reword": 1, "insert": 2, "remove": 2, "tick": 2}
 MAX_STEPS = 1_500
 MAX_IDLE = 5
@@ -85,21 +82,26 @@ class Killed(BaseException):
 class RandomNight:
     """Plays a seed, and tells a checker what the operator and the agents did, and when the store may have changed."""
 
+    FILES = MappingProxyType({"CHANGES": "first\n"})
+    OUTCOMES = MappingProxyType({"pass": 2, "changelog": 6, "clash": 3, "red": 2, "no-change": 2, "fail": 2})
+    SETTLEMENTS = MappingProxyType({"pass": 4, "fail": 1, "no-change": 1})
+    ACTIONS = MappingProxyType({"drop": 2, "follow_up": 5, "rerun": 3, "stop": 1, "undo": 3})
+
     def __init__(self, folder, monkeypatch, seed):
         self.random = random.Random(seed)
         self.checker = None
         self.log = []
         self.paths = resolve_paths({"FLEETTRIO_HOME": str(folder / "home")})
-        self.repo = Repo.new(folder / "shop", CHANGES="first\n")
+        self.repo = Repo.new(folder / "shop", **self.FILES)
         self.base = self.repo.head
         self.serials = itertools.count(1)
         self.shape = self.random.choice(("chain", "graph", "graph", "graph", "list"))
         self.plans = [self._new_plan()]
-        self.options = RunOptions(check=CHECK * (self.random.random() < 0.9), attempts=self.random.choice((1, 1, 2)))
+        self.options = RunOptions(check=self._new_check(), attempts=self.random.choice((1, 1, 2)))
         self.agents = self.random.choice((1, 2, 2))
-        self.outcomes = self._skewed(OUTCOMES)
-        self.settlements = self._skewed(SETTLEMENTS)
-        self.actions = self._skewed(ACTIONS | EDITS)
+        self.outcomes = self._skewed(self.OUTCOMES)
+        self.settlements = self._skewed(self.SETTLEMENTS)
+        self.actions = self._skewed(self.ACTIONS | EDITS)
         self.events = [self.random.choice(("act", "act", "act", "kill")) for _ in range(self.random.randint(4, 14))]
         self.answers = {}
         """By idempotency key. Like the agents, they outlive a runner."""
@@ -144,6 +146,9 @@ class RandomNight:
         self.checker.recovered()
 
     # --- the plan and the operator
+
+    def _new_check(self):
+        return CHECK * (self.random.random() < 0.9)
 
     def _new_plan(self):
         plan = []

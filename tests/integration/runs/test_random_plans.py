@@ -5,25 +5,28 @@ search other seeds, set `PLAN_SEEDS=FIRST-LAST`. A failure prints the story of i
 """
 
 import os
+import subprocess
 from collections import defaultdict
 from dataclasses import dataclass, field
 
 import pytest
 
 from fleettrio.runs.host import views
+from tests.support.careless_nights import CarelessNight, contents
 from tests.support.random_nights import RandomNight, Turn, passes
 from tests.support.repositories import Repo
 
 CI_SEEDS = (1, 3, 10, 11, 21)
+CARELESS_SEEDS = (1, 2, 3)
 GOOD = ("passed", "unchecked", "no-change")
 BAD = ("failed", "check-failed", "cancelled")
 ACTIVE = ("working", "checking")
 DONE = ("yes", "dropped")
 
 
-def seeds():
+def seeds(in_ci):
     first, _, last = os.environ.get("PLAN_SEEDS", "").partition("-")
-    return range(int(first), int(last or first) + 1) if first else CI_SEEDS
+    return range(int(first), int(last or first) + 1) if first else in_ci
 
 
 def authors(names):
@@ -270,10 +273,67 @@ class Checker:
             assert task.state in GOOD or is_red or self.behind(n) & unwanted, f"task {n} is still {task.state}"
 
 
-@pytest.mark.parametrize("seed", seeds())
-def test_a_random_plan_keeps_its_promises(tmp_path, monkeypatch, seed):
-    night = RandomNight(tmp_path, monkeypatch, seed)
+class WholeChecker:
+    """Knows only what careless agents have done and what the operator has accepted, and judges exit code 0."""
+
+    def __init__(self, night):
+        self.night = night
+        self.repo = Repo(night.store.folder / "repo.git")
+        self.successes = 0
+
+    def ignore(self, *_):
+        pass
+
+    planned = dropped = followed_up = stopped = worked = recovered = ignore
+
+    def observe(self):
+        combined = views.page(self.night.store, "box", 1, 2**20).summary.combined
+        if combined.branch:
+            names = set(self.repo.git("grep", "-h", "", combined.commit).split())
+            assert passes(names) or names & self.night.accepted_lines, (
+                "`all` needs a weakening that nobody has accepted"
+            )
+
+    def ended(self):
+        night = self.night
+        view = views.page(night.store, "box", 1, 2**20)
+        night.note(f"    {[(task.n, task.state, task.combined, task.decision) for task in view.tasks]}")
+        self.observe()
+        self.successes += not view.summary.exit_code
+        if view.summary.exit_code or not view.summary.combined.commit:
+            return
+        clone = night.repo.folder.with_name(f"clone-{self.successes}")
+        night.repo.git("clone", "-q", str(self.repo.folder), str(clone))
+        Repo(clone).git("checkout", "-q", views.refs(night.store)["refs/heads/run/plan/all"])
+        assert subprocess.run(["sh", "-c", night.options.check], cwd=clone).returncode == 0
+        for task in (task for task in view.tasks if task.combined == "yes" and task.state != "no-change"):
+            self.check_work(task, contents(clone), (clone / "CHANGES").read_text().split())
+
+    def check_work(self, task, names, changelog):
+        night, n = self.night, task.n
+        is_excused = n in night.accepted["undone"] | night.removers or night.family(n) & night.removers
+        assert night.written[n] & names or is_excused, f"`all` has nothing of task {n}"
+        own = {line for line in self.repo.git("show", f"{task.commit}:CHANGES").split() if authors([line]) == {n}}
+        assert own <= night.removed.union(changelog), f"a merge has lost the lines of task {n}"
+        if any(name.startswith(f"part.{n}.") for name in names):
+            assert night.family(n) & night.accepted["unfinished"], f"nobody has accepted that task {n} is unfinished"
+
+
+def play(night, checker):
     try:
-        night.play(Checker(night))
+        night.play(checker)
     finally:
         print(*night.log, sep="\n")
+
+
+@pytest.mark.parametrize("seed", seeds(CI_SEEDS))
+def test_a_random_plan_keeps_its_promises(tmp_path, monkeypatch, seed):
+    night = RandomNight(tmp_path, monkeypatch, seed)
+    play(night, Checker(night))
+
+
+@pytest.mark.parametrize("seed", seeds(CARELESS_SEEDS))
+def test_exit_code_0_means_whole_work_despite_careless_agents(tmp_path, monkeypatch, seed):
+    night = CarelessNight(tmp_path, monkeypatch, seed)
+    play(night, checker := WholeChecker(night))
+    assert checker.successes

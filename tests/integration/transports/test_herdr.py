@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
     from tests.support.transport_fixtures import Hostile
 
+pytestmark = pytest.mark.release
 BODY = "直して: core/inbox.py\n  второй ряд\twith a tab\nSELECT 1;"
 SUBMITTED, UNCONFIRMED, NOTHING = (
     DeliveryOutcome.SUBMITTED,

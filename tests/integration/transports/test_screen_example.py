@@ -25,6 +25,7 @@ from fleettrio.transports.base import AgentState, Transport
 from fleettrio.transports.harness import Harness, load_harness, parse_harness
 from fleettrio.transports.plugins import PluginTransport
 
+pytestmark = pytest.mark.release
 EXAMPLE = Path(__file__).parents[3] / "examples" / "transports" / "screen"
 spec = importlib.util.spec_from_file_location("fleettrio_screen", EXAMPLE / "fleettrio_screen.py")
 assert spec is not None
