@@ -36,6 +36,7 @@ def stored_run(paths, repo, state="finished", *, name="tasks", text="Add a file"
         task.history = [Attempt(agent=run.agents[0].name, started_at=now_ms(), outcome="passed")]
         run.agents[0].state = "ready"
         run.combined = Combined(f"run/{name}/all", task.commit, "passed")
+        run.combined_revision = run.revision
         run.enter(state)
         for field, value in fields.items():
             setattr(run, field, value)

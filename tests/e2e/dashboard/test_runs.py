@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from fleettrio.runs.model.records import Attempt, Task, now_ms
+from fleettrio.runs.model.records import Attempt, Findings, Task, now_ms
 from fleettrio.schema.runs import Usage
 from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.attention import manage
@@ -128,6 +128,21 @@ def test_task_of_a_managed_host_is_followed_up_and_dropped(fleet, page, tmp_path
     page.click("#confirm [data-action=drop]")
     expect(page.locator("[data-action=confirm-drop]")).to_be_hidden()
     assert (store.task(1).dropped_by, store.run().fetched_at) == ("review", 0)
+
+
+def test_held_task_of_a_managed_host_is_accepted(fleet, page, tmp_path):
+    store = stored_run(fleet["beta"].paths, new_project(tmp_path), undecided={1: "held"})
+    with store.editing(1) as task:
+        task.findings = Findings(original_check="failed", lines=f"+{MARKUP}\n")
+    page.evaluate("hash => location.hash = hash", f"#/run/{store.folder.name}@beta")
+    expect(page.locator("dt:text('Combined') + dd code")).to_have_text("run/tasks/proposed")
+    page.click("dt:text('To decide') + dd a")
+    expect(page.locator("[data-key=tests] pre")).to_contain_text(MARKUP)
+    page.click("[data-action=accept]")
+    expect(page.locator("[data-action=accept]")).to_be_hidden()
+    page.click("#detail .heading a")
+    expect(page.locator("dt:text('Combined') + dd code")).to_have_text("run/tasks/all")
+    expect(page.locator("#detail code", has_text="git merge")).to_have_count(0)
 
 
 def test_link_to_no_run_says_so(page):

@@ -38,7 +38,7 @@ const taskLinks = (numbers) => numbers.length && numbers.map((n, index) => [inde
 const isFixedLater = (task) => task.notes.includes("left-failing") && task.combined === "yes";
 
 /** Only a task that needs a look is red, so that the cause of a failure stands out from its consequences. */
-const taskBadge = (task) => badge(task.to_decide.length ? "held" : task.state === "blocked" || task.combined === "dropped" || isFixedLater(task) ? "neutral" : task.state, task.state);
+const taskBadge = (task) => badge(task.to_decide.length ? "undecided" : task.state === "blocked" || task.combined === "dropped" || isFixedLater(task) ? "neutral" : task.state, task.state);
 
 const diffSize = ({ files, insertions, deletions }) =>
   files > 0 && [`${count(files, "file")} `, h("span", { class: "added" }, `+${insertions}`), " ", h("span", { class: "removed" }, `−${deletions}`)];
@@ -79,6 +79,7 @@ const remarks = (task) => [...new Set([
   task.questions.length && `asked ${count(task.questions.length, "question")}`,
   task.attempts > 1 && count(task.attempts, "attempt"),
   task.kept.some((ref) => !/\/build-output[^/]*$/.test(ref)) && "has other work kept",
+  task.withheld.length && "has work with a secret, which stays on the host",
 ])].filter(Boolean).join(" · ");
 
 const runItem = (run) =>
@@ -124,7 +125,7 @@ function overview({ summary: run, options, agents, detail, tasks, warnings, look
         Agents: agents.length && agents.map((one) => h("div", {}, agentLink(`${one.name}@${run.host}`, one.name), " ", one.state !== "ready" && [badge(one.state), " ", name(one.detail)])),
         "Set-up": options.setup && code(options.setup),
         Check: options.check ? code(options.check) : "none",
-        Combined: (branch || proposed) && [code(branch || proposed), " ", run.state !== "finished" ? badge("neutral", "not final") : proposed ? badge("held") : badge(check ?? "unchecked")],
+        Combined: (branch || proposed) && [code(branch || proposed), " ", run.state !== "finished" ? badge("neutral", "not final") : proposed ? badge("undecided", "held") : badge(check ?? "unchecked")],
         "To decide": taskLinks(undecided),
         Settled: settled.length && `${taskList(settled)}: worth a look, because an agent has resolved the conflicts`,
         Next: nextSteps(run),
@@ -172,6 +173,7 @@ const taskDetails = ({ task, text, follow_ups, answers, history, output, files, 
     Tokens: task.usage && tokens(task.usage),
     Attempts: history.length && history.map(attempt),
     Kept: task.kept.length && task.kept.map((ref) => h("div", {}, code(ref))),
+    "Kept on the host": task.withheld.length && task.withheld.map(command),
     Next: !state.run.summary.fetched_at && nextSteps(state.run.summary),
   }), changeButtons(task)),
   card("caveat", "Not done, according to the answer", verbatim(task.caveat)),

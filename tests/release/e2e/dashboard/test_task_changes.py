@@ -50,12 +50,12 @@ def page(repo, open_page, url):
     page = open_page(url, viewport={"width": 390, "height": 844}, has_touch=True)
     page.click(".tab-runs")
     page.click("#detail li a >> nth=0")
-    expect(merge_advice(page)).to_be_visible()
+    expect(fetched_hint(page)).to_be_visible()
     return page
 
 
-def merge_advice(page):
-    return page.locator("#detail code", has_text="git merge")
+def fetched_hint(page):
+    return page.locator("#detail .hint", has_text="safe in your clone")
 
 
 def exchange(page):
@@ -80,7 +80,7 @@ def review(fleet, repo, *options):
     return fleet["alpha"].ok("review", *options, "--wait", "--json", cwd=repo.folder).json()
 
 
-def test_merge_is_advised_only_after_the_follow_up_has_finished_and_been_fetched(fleet, repo, page, hold):
+def test_results_count_as_fetched_only_after_the_follow_up_has_finished(fleet, repo, page, hold):
     open_task(page, 4)
     page.tap("[data-action=open-follow-up]")
     page.fill("#compose textarea", MARKUP)
@@ -92,13 +92,13 @@ def test_merge_is_advised_only_after_the_follow_up_has_finished_and_been_fetched
         leave_task(page)
         expect(page.locator("[data-key=summary] [data-value=running]")).to_be_visible()
         expect(page.locator("[data-key=summary] [data-value=passed]")).to_be_hidden()
-        expect(merge_advice(page)).to_be_hidden()
+        expect(fetched_hint(page)).to_be_hidden()
     finally:
         hold.unlink()
     expect(page.locator("[data-key=summary] [data-value=done]")).to_be_visible()
-    expect(merge_advice(page)).to_be_hidden()
+    expect(fetched_hint(page)).to_be_hidden()
     review(fleet, repo)
-    expect(merge_advice(page)).to_be_visible()
+    expect(fetched_hint(page)).to_be_visible()
     assert repo.git("show", "run/tasks/all:search.txt").split() == ["line"] * 2
     open_task(page, 4)
     expect(exchange(page)).to_have_text([f"1 {MARKUP}", MARKUP, f"2 {MARKUP}"])
