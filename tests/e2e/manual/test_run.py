@@ -17,6 +17,7 @@ git add .; git commit -qm first; git init -q --bare ../forge.git; git remote add
 UV = """
 [ "$1" = sync ] && exec mkdir -p .venv
 grep -v '^[a-z]*$' *.py && exit 1
+[ -e printer.py ] && grep -q old test_printer.py && exit 1
 [ -e lexer.py ] && echo FAILED lexer.py && exit 1
 [ -e writer.py -a ! -e export.toml ] && echo FAILED writer.py && exit 1
 test -d .venv -a -f .env
@@ -24,7 +25,7 @@ test -d .venv -a -f .env
 MODEL = """
 import os, sys
 LATER = {
-    "Leave the old test as it was.": "echo old > test_printer.py",
+    "Describe the cache.": "echo described > cache.py",
     "This task is finished, but": "(echo parser; echo cache) > parser.py",
     "FAILED writer.py": "echo >> writer.py",
 }
@@ -63,9 +64,9 @@ def test_the_guide_ends_with_merged_work():
         run_page(PAGE, machines)
         assert "printer.py" in (laptop.home / "body.md").read_text()
         merged = {path.name: path.read_text() for path in laptop.home.glob("shop/*.py")}
-        assert merged == {"parser.py": "parser\ncache\n", "printer.py": "new\n", "test_printer.py": "old\n"} | {
-            f"{name}.py": "format\n" for name in ("format", "writer", "command")
-        }
+        first = {"parser": "parser\ncache", "cache": "described", "printer": "new", "test_printer": "new"}
+        texts = first | dict.fromkeys(("format", "writer", "command"), "format")
+        assert merged == {f"{name}.py": f"{text}\n" for name, text in texts.items()}
 
 
 def test_the_readme_shows_the_commands_and_output_of_the_guide():

@@ -117,7 +117,7 @@ def _print_combined(view: RunView, to_read: list[Decision], option: tuple[str, .
     if is_merged:
         print("you have merged it; to remove its branches: fleettrio prune --yes")
     elif held := [task.n for task in view.tasks if task.decision == "held" and task.combined == "yes"]:
-        echo(f"do not merge it yet: it becomes run/{run.name}/all once you have decided about {task_list(held, 30)}")
+        echo(f"it becomes run/{run.name}/all once you have decided about {task_list(held, 30)}")
     elif not run.combined.branch:
         print("it is not fetched yet; the operator's `fleettrio review` fetches it")
     elif run.combined.check != "failed":
