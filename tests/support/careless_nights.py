@@ -15,6 +15,8 @@ __all__ = ("TEST", "CarelessNight", "contents")
 
 TEST = "limit.test.sh"
 SHARED = ("CHANGES", TEST)
+PLAIN = {"weaken": "red", "one-side": "changelog", "part": "changelog"}
+"""What a careless agent does besides."""
 SIDES = (r"(?ms)^<{7}.*?^={7}\n|^>{7}[^\n]*\n", r"(?ms)^<{7}[^\n]*\n|^={7}.*?^>{7}[^\n]*\n")
 
 
@@ -28,12 +30,14 @@ class CarelessNight(RandomNight):
 
     FILES = MappingProxyType({"CHANGES": "first\n", TEST: "strict\n"})
     OUTCOMES = MappingProxyType(RandomNight.OUTCOMES | {"weaken": 3, "undo": 3, "one-side": 2, "part": 3})
-    SETTLEMENTS = MappingProxyType(RandomNight.SETTLEMENTS | {"weaken": 1, "undo": 1, "one-side": 3, "part": 1})
+    SETTLEMENTS = MappingProxyType(RandomNight.SETTLEMENTS | {"weaken": 1, "undo": 1, "one-side": 6, "part": 1})
     ACTIONS = MappingProxyType(RandomNight.ACTIONS | {"accept": 5})
 
     def __init__(self, *arguments):
         self.written = defaultdict(set)
         """By task."""
+        self.logged = set()
+        """The files that their task has also named in the changelog."""
         self.removed = set()
         """By a task that undoes another, or in a follow-up, which may choose a side."""
         self.removers = set()
@@ -118,9 +122,10 @@ class CarelessNight(RandomNight):
             (cwd / name).write_text(name)
         if outcome == "weaken":
             (cwd / TEST).write_text((cwd / TEST).read_text().replace("strict\n", "") + f"{name}\n")
-        written = super()._write(cwd, kind, n, "red" if outcome == "weaken" else outcome, found - undone)
+        written = super()._write(cwd, kind, n, PLAIN.get(outcome, outcome), found - undone)
         assert outcome != "weaken" or not passes(contents(cwd))
         self.written[n] |= contents(cwd) - before
+        self.logged |= written.intersection(changelog.read_text().split())
         return written
 
 

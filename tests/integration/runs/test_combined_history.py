@@ -56,7 +56,7 @@ def test_repairs_and_follow_ups_keep_the_earlier_answers(tmp_path, monkeypatch):
 
 
 def test_a_task_that_a_settlement_brings_in_early_has_its_own_commit(tmp_path, monkeypatch):
-    lines = ["echo 1 | tee a log", "echo 2 | tee b log x", "echo 3 | tee c x", "echo 12 > log; echo 23 > x"]
+    lines = ["echo 1 | tee a log", "echo 2 | tee b log x", "echo 3 | tee c x", "echo 1 2 > log; echo 2 3 > x"]
     run = Night(
         tmp_path, monkeypatch, [step(line, f"Did {n}.") for n, line in enumerate(lines, 1)], tasks=3, settle=True
     )

@@ -17,7 +17,8 @@ from tests.support.random_nights import RandomNight, Turn, passes
 from tests.support.repositories import Repo
 
 CI_SEEDS = (1, 3, 10, 11, 21)
-CARELESS_SEEDS = (1, 2, 3)
+CARELESS_SEEDS = (2, 11, 15)
+"""Together, they need each kind of decision, and the search for lost work."""
 GOOD = ("passed", "unchecked", "no-change")
 BAD = ("failed", "check-failed", "cancelled")
 ACTIVE = ("working", "checking")
@@ -306,15 +307,16 @@ class WholeChecker:
         night.repo.git("clone", "-q", str(self.repo.folder), str(clone))
         Repo(clone).git("checkout", "-q", views.refs(night.store)["refs/heads/run/plan/all"])
         assert subprocess.run(["sh", "-c", night.options.check], cwd=clone).returncode == 0
-        for task in (task for task in view.tasks if task.combined == "yes" and task.state != "no-change"):
-            self.check_work(task, contents(clone), (clone / "CHANGES").read_text().split())
+        names = contents(clone)
+        assert names & night.logged <= night.removed.union((clone / "CHANGES").read_text().split()), "a line is lost"
+        for task in view.tasks:
+            if task.combined == "yes" and task.state != "no-change":
+                self.check_work(task.n, names)
 
-    def check_work(self, task, names, changelog):
-        night, n = self.night, task.n
+    def check_work(self, n, names):
+        night = self.night
         is_excused = n in night.accepted["undone"] | night.removers or night.family(n) & night.removers
         assert night.written[n] & names or is_excused, f"`all` has nothing of task {n}"
-        own = {line for line in self.repo.git("show", f"{task.commit}:CHANGES").split() if authors([line]) == {n}}
-        assert own <= night.removed.union(changelog), f"a merge has lost the lines of task {n}"
         if any(name.startswith(f"part.{n}.") for name in names):
             assert night.family(n) & night.accepted["unfinished"], f"nobody has accepted that task {n} is unfinished"
 

@@ -55,14 +55,15 @@ class _File:
         self._new = merge - base
         self._replaced = base - merge
         self._gone = merge - final
-        self._is_rewritten = bool(final - merge)
+        self._rewritten = _words(final - merge)
         self._written = written
         self._written_words = _words(written)
 
     def losses(self, ours: str, theirs: str) -> tuple[str, ...]:
-        """New lines in place of both sides, such as the sum of two counts, discard neither."""
+        """A new version of the lines of both sides, such as the sum of two counts, discards neither."""
         both = (self.loss(ours, theirs), self.loss(theirs, ours))
-        return () if all(both) and self._is_rewritten else both
+        common = _words(_lines(ours)) & _words(_lines(theirs))
+        return () if all(both) and common and common <= self._rewritten else both
 
     def loss(self, side_text: str, other_text: str) -> str:
         """Return what one side of a hunk has changed, if none of that has survived."""
@@ -76,7 +77,7 @@ class _File:
             return f"(the removal of these lines)\n{_shown(other_text, removed)}" if is_back else ""
         own_words = _words(added) - _words(other) - _words(self._replaced) - _words(side - added)
         words = own_words or _words(added)
-        is_blended = 2 * len(words & self._written_words) >= len(words)
+        is_blended = 2 * len(words & self._written_words) > len(words)
         return "" if is_blended or _is_within(added, other_text) else _shown(side_text, added)
 
 
