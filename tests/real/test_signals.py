@@ -207,13 +207,14 @@ def test_the_answer_after_background_work_waits_for_the_reset_too(desk):
     desk.log_in_to_claude()
     model = desk.listen()
     model.calls["wait"] = ("Bash", {"command": "sleep 3", "run_in_background": True})
-    model.reactions = [("Begin", "CALL wait"), ("", "SAY waiting"), ("", "HOLD limit SAY wrapped"), ("", "CALL second")]
+    model.reactions = [("Begin", "CALL wait"), ("<task-notification>", "HOLD limit SAY wrapped"), ("", "CALL second")]
     desk.run(["Begin."])
-    await_run(desk.host, desk.repo, lambda _: len(model.inputs) == 3, 60)
+    await_run(desk.host, desk.repo, lambda _: len(model.reactions) == 1, 60)
+    requests = len(model.inputs)
     model.limit_claude(GRACE, RESET_S)
     model.gates["limit"].set()
     assert desk.results() == [(1, ["second"])]
-    assert model.waited_for_reset(3)
+    assert model.waited_for_reset(requests)
 
 
 @pytest.mark.clients("claude")
@@ -353,6 +354,7 @@ def test_codex_keeps_its_work_when_its_context_overflows(desk):
 @pytest.mark.parametrize(("agent", "is_kept"), [("plan", False), ("reader", False), ("writer", True)])
 def test_opencode_works_as_an_agent_that_can_edit_and_its_start_is_no_change(desk, agent, is_kept):
     agents = {"reader": {"permission": {"edit": "deny"}}, "writer": {"prompt": "You are the writer."}}
+    agents = {name: settings | {"mode": "primary"} for name, settings in agents.items()}
     (desk.repo.folder / "opencode.json").write_text(json.dumps({"default_agent": agent, "agent": agents}))
     desk.repo.git("add", "opencode.json")
     desk.repo.git("commit", "-m", "Configure opencode")

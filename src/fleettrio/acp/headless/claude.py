@@ -120,7 +120,8 @@ class Claude(Driver):
     async def _open(self, saved: str) -> str:
         hello = await self._agent.call("initialize")
         login = await self._select_login(as_object(hello.get("account")))
-        await self._check_model([str(each.get("value")) for each in objects(hello.get("models"))])
+        models = (each for each in objects(hello.get("models")) if each.get("description") != "Custom model")
+        await self._check_model([str(each.get("value")) for each in models])
         if (mode := str(hello.get("current_permission_mode"))) not in _RIGHTS:
             await self._agent.call("set_permission_mode", mode=(mode := _EDITS))
         if saved:  # it may have restored its totals
@@ -156,7 +157,7 @@ class Claude(Driver):
         return f"the login from {account.get('tokenSource', 'claude.ai')}"
 
     async def _check_model(self, listed: list[str]) -> None:
-        """It starts with any name, but asks its provider about one to which it is switched."""
+        """It starts with any name, and lists it as custom, but asks its provider about one to which it is switched."""
         if (model := self._supervisor.permit.model) and model not in listed:
             try:
                 await self._agent.call("set_model", model=model)
