@@ -42,7 +42,7 @@ class CarelessNight(RandomNight):
         """By a task that undoes another, or in a follow-up, which may choose a side."""
         self.removers = set()
         self.accepted = defaultdict(set)
-        """The tasks, by the cause of their decision."""
+        """The tasks, by the cause of their decision. A follow-up also answers for an undone task."""
         self.accepted_lines = set()
         self._discarded = {}
         super().__init__(*arguments)
@@ -66,6 +66,9 @@ class CarelessNight(RandomNight):
 
     def _act(self, action="", n=0):
         action = action or self._choose(self.actions)
+        if action == "follow_up":
+            n = n or self.random.choice(self.store.numbers())
+            self.accepted["undone"].update([n] if views.detail(self.store, n).task.undone_by else ())
         if action != "accept":
             return super()._act(action, n)
         numbers = [n] if n else self.random.choice(([], [self.random.choice(self.store.numbers())]))
@@ -111,7 +114,7 @@ class CarelessNight(RandomNight):
         victims = [each for each in sorted(self.written) if each not in self.family(n) and self.written[each] & before]
         undone = self.written[self.random.choice(victims)] if outcome == "undo" and victims else set()
         self.removed |= undone
-        self.removers.update([n] if undone or before - contents(cwd) else ())
+        self.removers.update([n] if undone or outcome == "weaken" or before - contents(cwd) else ())
         for name in undone & found:
             (cwd / name).unlink()
         for path in (cwd / name for name in SHARED):
@@ -125,7 +128,8 @@ class CarelessNight(RandomNight):
         written = super()._write(cwd, kind, n, PLAIN.get(outcome, outcome), found - undone)
         assert outcome != "weaken" or not passes(contents(cwd))
         self.written[n] |= contents(cwd) - before
-        self.logged |= written.intersection(changelog.read_text().split())
+        if kind == "work":  # a settlement's line may be reworded by the next one
+            self.logged |= written.intersection(changelog.read_text().split())
         return written
 
 

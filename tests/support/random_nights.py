@@ -396,6 +396,7 @@ class RandomNight:
         monkeypatch.setattr(RunStore, "transaction", transaction)
         monkeypatch.setattr(Git, "run", git)
         monkeypatch.setattr(workspace, "run_command", command)
+        monkeypatch.setattr(attempts, "_STARTING", contextlib.nullcontext())  # one thread plays all slots
         monkeypatch.setattr(attempts, "Agent", self._agent)
         monkeypatch.setattr(runner, "threading", SimpleNamespace(Thread=thread, Event=threading.Event))
         monkeypatch.setattr(runner, "time", SimpleNamespace(sleep=self._pause, monotonic=float))

@@ -80,6 +80,17 @@ def test_a_step_that_a_later_one_has_undone_needs_a_decision(night, undo):
     assert (run.finish().summary.exit_code, run.task().decision) == (0, None)
 
 
+@pytest.mark.parametrize(("was_shown", "decision"), [(True, None), (False, "undone")])
+def test_a_follow_up_closes_only_a_decision_that_was_open(night, was_shown, decision):
+    run = night("touch a", "rm a; touch b", "touch c", tasks=2, after={2: [1]})
+    if was_shown:
+        run.finish()
+    else:
+        run.work()
+    edits.follow_up(run.store, 1, "Add c.", "")
+    assert run.finish().tasks[0].decision == decision
+
+
 def test_a_follow_up_may_undo_its_own_step_but_no_other(night):
     run = night("touch a", "touch b", "rm a b; touch c", tasks=2, after={2: [1]})
     run.finish()

@@ -310,7 +310,7 @@ class WholeChecker:
         names = contents(clone)
         assert names & night.logged <= night.removed.union((clone / "CHANGES").read_text().split()), "a line is lost"
         for task in view.tasks:
-            if task.combined == "yes" and task.state != "no-change":
+            if task.combined == "yes" and night.written[task.n]:
                 self.check_work(task.n, names)
 
     def check_work(self, n, names):

@@ -122,6 +122,7 @@ def _later_task(store: RunStore, graph: Graph, step: Task, successors: list[Node
         text=step.text,
         after=graph.furthest([node.n for node in combinable]),
         continues=step.n,
+        restores=bool(step.undone_by),
         earlier_answer=step.answer or "",
         left=next(
             (each.left for each in map(store.task, graph.family(step.n)) if "unfinished" in open_matters(each)), ""

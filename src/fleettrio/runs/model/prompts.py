@@ -137,7 +137,8 @@ def _neighbours(task: Task, briefing: Briefing) -> Iterator[str]:
 def _history(task: Task) -> Iterator[str]:
     follow_ups = [*task.follow_ups.values()]
     if follow_ups or task.is_settling:
-        done = "Its work is in your files" if task.start or task.continues else "None of its work is in your files"
+        is_present = (task.start or task.continues) and not task.restores
+        done = "Its work is in your files" if is_present else "None of its work is in your files"
         opening = _SETTLE if task.is_settling else f"This task was attempted before. {done}."
         answer = fit_answer(task.earlier_answer.encode(), _MAX_ANSWERS).decode()
         yield f"{opening} Its answer was:\n{answer or '(none)'}"

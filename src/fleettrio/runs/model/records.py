@@ -168,6 +168,8 @@ class Task(Result, kw_only=True):
     blocked_by: list[int] = []
     continues: int = 0
     """The step whose follow-up it is. The file does not have such a task."""
+    restores: bool = False
+    """Whether that step was known to be undone when this follow-up was asked for."""
     is_left_failing: bool = False
     """Whether it is `check-failed` by its agent's decision, so that a successor can start."""
     is_cancelled: bool = False
