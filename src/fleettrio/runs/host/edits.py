@@ -14,7 +14,7 @@ from fleettrio.errors import USAGE
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import follow_ups
-from fleettrio.runs.model.decisions import open_matters, undecided
+from fleettrio.runs.model.decisions import has_rest, open_matters, undecided
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, RunError, Task
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, ChangeTask, Combined
@@ -58,10 +58,10 @@ def accept(store: RunStore, numbers: list[int]) -> str:
     with store.editing_run() as run:
         for task in map(store.task, numbers or store.numbers()):
             if matters := open_matters(task):
+                rest = "; the next run will not do the rest of it" * has_rest(task)
                 task.accepted += matters.values()
                 store.put(task)
                 run.fetched_at = 0
-                rest = "; the next run will not do the rest of it" * ("unfinished" in matters or "undone" in matters)
                 lines.append(f"task {task.n} is accepted{rest}")
         if run.combined_revision == run.revision:  # or else the combined work may have an earlier result
             run.undecided = undecided(store.tasks())
