@@ -12,10 +12,11 @@ import textwrap
 from collections.abc import Iterator
 
 from fleettrio.cli.common.display import clean_unframed, one_line
-from fleettrio.cli.runs.decisions import Decision, lists_of
-from fleettrio.cli.runs.remarks import diff_size, remarks_of
-from fleettrio.cli.runs.usage import describe_usage, total_usage
-from fleettrio.cli.runs.view import conversation_of, status_of, task_list, verdict_of
+from fleettrio.cli.runs.view import conversation_of
+from fleettrio.runs.wording.decisions import Decision, lists_of
+from fleettrio.runs.wording.remarks import diff_size, remarks_of
+from fleettrio.runs.wording.status import status_of, task_list, verdict_of
+from fleettrio.runs.wording.usage import describe_usage, total_usage
 from fleettrio.schema.runs import MAX_TEXT, RunView, TaskDetail
 
 __all__ = ("MAX_LENGTH", "as_markdown")

@@ -10,9 +10,10 @@ import click
 
 from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.output import echo, note, print_json, warn
-from fleettrio.cli.runs.view import counted, print_quoted
+from fleettrio.cli.runs.view import print_quoted
 from fleettrio.runs.reading.plans import read_plan
 from fleettrio.runs.reading.task_file import CONTEXT, TaskFile, TaskFileError
+from fleettrio.runs.wording.status import counted
 from fleettrio.schema.runs import MAX_REQUEST_BYTES
 
 __all__ = ("describe_reading", "list_keys", "load", "print_tasks", "read")

@@ -9,10 +9,11 @@ from fleettrio._util.usertext import escaped
 from fleettrio.cli.agents.peek_view import command_line
 from fleettrio.cli.common.display import BODY_MARK, one_line
 from fleettrio.cli.common.output import echo, print_table, width
-from fleettrio.cli.runs.decisions import Decision, lists_of
-from fleettrio.cli.runs.remarks import diff_size, matters_of, remarks_of
 from fleettrio.cli.runs.usage import describe_use, remedy_for_denials
-from fleettrio.cli.runs.view import changed_lines, print_quoted, ranges, status_of, task_list, verdict_of
+from fleettrio.cli.runs.view import changed_lines, print_quoted
+from fleettrio.runs.wording.decisions import Decision, lists_of
+from fleettrio.runs.wording.remarks import diff_size, matters_of, remarks_of
+from fleettrio.runs.wording.status import ranges, status_of, task_list, verdict_of
 from fleettrio.schema.runs import RunTask, RunView
 
 __all__ = ("print_run",)

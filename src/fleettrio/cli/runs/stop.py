@@ -12,8 +12,8 @@ from fleettrio.cli.agents.control import exit_code, print_result
 from fleettrio.cli.common.output import print_json
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.runs.session import Session
-from fleettrio.cli.runs.view import status_of
 from fleettrio.client.errors import CallFailed
+from fleettrio.runs.wording.status import status_of
 from fleettrio.schema.runs import OneRun, RunSummary
 from fleettrio.schema.teams import TeamReport, TeamResult
 

@@ -9,11 +9,13 @@ from fleettrio._util.usertext import escaped
 from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.common.display import clean_unframed, one_line
 from fleettrio.cli.common.output import echo, format_time
-from fleettrio.cli.runs.remarks import conflict_of, diff_size, doubts_of, matters_of
-from fleettrio.cli.runs.usage import describe_usage, remedy_for_denials
-from fleettrio.cli.runs.view import conversation_of, counted, print_quoted, task_list
+from fleettrio.cli.runs.usage import remedy_for_denials
+from fleettrio.cli.runs.view import conversation_of, print_quoted
 from fleettrio.runs.laptop.diffs import origin_of
 from fleettrio.runs.reading.task_file import CONTEXT
+from fleettrio.runs.wording.remarks import conflict_of, diff_size, doubts_of, matters_of
+from fleettrio.runs.wording.status import counted, task_list
+from fleettrio.runs.wording.usage import describe_usage
 from fleettrio.schema.runs import RunTask, RunView, TaskDetail
 
 __all__ = ("print_task",)

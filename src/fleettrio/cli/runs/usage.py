@@ -10,25 +10,14 @@ from collections.abc import Iterator
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import format_time
 from fleettrio.integrations.harnesses.allowed import BY_CLIENT, missing_prefixes
-from fleettrio.schema.runs import RunTask, RunView, Usage
+from fleettrio.runs.wording.usage import describe_usage, total_usage
+from fleettrio.schema.runs import RunTask, RunView
 from fleettrio.schema.spawns import Permit
 
-__all__ = ("describe_usage", "describe_use", "remedy_for_denials", "total_usage")
+__all__ = ("describe_use", "remedy_for_denials")
 
 _MAX_OPTIONS = 6
 _COMMAND = re.compile(r"^command: (.*)$", re.MULTILINE)
-
-
-def total_usage(view: RunView) -> Usage | None:
-    total = None
-    for task in view.tasks:
-        total = task.usage.plus(total) if task.usage else total
-    return total
-
-
-def describe_usage(usage: Usage) -> str:
-    models = f" ({one_line(', '.join(usage.models), 200)})" * bool(usage.models)
-    return f"tokens: {usage.input_tokens:,} in, {usage.output_tokens:,} out{models}"
 
 
 def describe_use(view: RunView) -> Iterator[str]:

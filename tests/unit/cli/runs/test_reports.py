@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.cli.runs.run_report import print_run
 from fleettrio.cli.runs.task_report import print_task
-from fleettrio.cli.runs.view import ranges
+from fleettrio.runs.wording.status import ranges
 from fleettrio.schema.runs import AttemptView, TaskDetail
 from tests.support.run_views import BASE, task, view
 

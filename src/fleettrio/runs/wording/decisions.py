@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from fleettrio.cli.common.display import one_line
-from fleettrio.cli.runs.remarks import conflict_of, doubts_of, matters_of
-from fleettrio.cli.runs.view import counted, task_list
 from fleettrio.runs.model.excerpts import NEEDS_PERSON
+from fleettrio.runs.wording.remarks import conflict_of, doubts_of, matters_of
+from fleettrio.runs.wording.status import counted, task_list
 from fleettrio.schema.runs import RunTask, RunView
+from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("Decision", "lists_of")
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.omissions import name_list
-from fleettrio.cli.runs.view import counted, ranges, task_list
+from fleettrio.runs.wording.status import counted, ranges, task_list
 from fleettrio.schema.runs import RunTask
 
 __all__ = ("conflict_of", "diff_size", "doubts_of", "matters_of", "remarks_of")

@@ -1,0 +1,1 @@
+"""The words in which `fleettrio review` and the dashboard describe a run, without I/O."""

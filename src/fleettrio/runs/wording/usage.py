@@ -1,0 +1,20 @@
+"""The phrases for what a run's agents have used."""
+
+from __future__ import annotations
+
+from fleettrio.schema.runs import RunView, Usage
+from fleettrio.transports.text.sanitise import one_line
+
+__all__ = ("describe_usage", "total_usage")
+
+
+def total_usage(view: RunView) -> Usage | None:
+    total = None
+    for task in view.tasks:
+        total = task.usage.plus(total) if task.usage else total
+    return total
+
+
+def describe_usage(usage: Usage) -> str:
+    models = f" ({one_line(', '.join(usage.models), 200)})" * bool(usage.models)
+    return f"tokens: {usage.input_tokens:,} in, {usage.output_tokens:,} out{models}"
