@@ -81,7 +81,7 @@ class ScratchRepository:
             text = f"the repository of {tree} uses objects from another place"
             raise FileError(text, reason="foreign-objects", hint="run `fleettrio send --attach-git` in a shell")
 
-        self._scratch = scratch = Path(tempfile.mkdtemp(dir=folder))
+        self.scratch = scratch = Path(tempfile.mkdtemp(dir=folder))
         copied = (f"{key}={self.settings[key]}" for key in _COPIED_SETTINGS if key in self.settings)
         self._options = [f"--git-dir={scratch}", "--work-tree=.", *(part for one in copied for part in ("-c", one))]
         env = git_environment(str(tree)) | {"GIT_DEFAULT_HASH": self.object_format}
@@ -171,7 +171,7 @@ class ScratchRepository:
         """Yield the id and the contents of each object, except those that a partial clone lacks."""
         wanted = sorted(set(objects))
         for start in range(0, len(wanted), _OBJECTS_AT_ONCE):
-            with tempfile.TemporaryFile(dir=self._scratch) as file:
+            with tempfile.TemporaryFile(dir=self.scratch) as file:
                 self.git("cat-file", "--batch", data="\n".join(wanted[start : start + _OBJECTS_AT_ONCE]), output=file)
                 file.seek(0)
                 while header := file.readline().decode().split():
@@ -194,15 +194,15 @@ class ScratchRepository:
         """Add files and symlinks to the index."""
         options = self._options
         if self.is_confined:  # git would follow a symlink that replaces a file after it was listed
-            _copy_files(self.tree, paths, self._scratch / "files")
-            options = [*options, "-C", str(self._scratch / "files")]
+            _copy_files(self.tree, paths, self.scratch / "files")
+            options = [*options, "-C", str(self.scratch / "files")]
         command = ("update-index", "--add", "--replace", "-z", "--stdin")
         self._run(options, command, git_environment(str(self.tree)), data="".join(f"{path}\0" for path in paths))
 
     def write_patch(self, old: str, new: str, output: IO[bytes], *, binary: bool = True) -> None:
         """Write the diff of two trees, from git's objects alone. Without `binary`, it is only for reading."""
         # Given an index, git reads an unchanged worktree file in place of its blob, although a filter made them differ.
-        env = {"GIT_INDEX_FILE": str(self._scratch / "no-index")}
+        env = {"GIT_INDEX_FILE": str(self.scratch / "no-index")}
         options = ("--binary", "--full-index") if binary else ()
         self.git("diff-tree", "-p", *options, "-M", old, new, env=env, output=output)
 

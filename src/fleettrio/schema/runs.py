@@ -29,6 +29,7 @@ __all__ = (
     "Changes",
     "Combined",
     "DownloadRun",
+    "EarlierWork",
     "ExtraOptions",
     "GitRules",
     "ListRuns",
@@ -38,6 +39,7 @@ __all__ = (
     "OneTask",
     "PackRun",
     "PackedRun",
+    "Part",
     "PrepareRun",
     "PreparedRun",
     "PruneRun",
@@ -45,6 +47,7 @@ __all__ = (
     "RunOptions",
     "RunProfile",
     "RunRequest",
+    "RunResults",
     "RunSummary",
     "RunTask",
     "RunTransfer",
@@ -54,6 +57,7 @@ __all__ = (
     "StartedRun",
     "TaskDetail",
     "TaskDiff",
+    "UpdateRun",
     "Usage",
     "Window",
 )
@@ -102,6 +106,8 @@ class PreparedRun(msgspec.Struct):
     """`FEATURES`. Both ends of a run have the same release, so a caller need not consult it."""
     logout_fix: str = ""
     """The command that the host needs, if a logout there would stop its daemon."""
+    limit: int = 0
+    """The size of the largest git pack."""
 
 
 class NewTask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -154,6 +160,19 @@ class GitRules(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     settings: dict[Line, Line] = {}
 
 
+class EarlierWork(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """What the earlier runs of a task file mean for its items."""
+
+    runs: list[Line] = []
+    """Their ids."""
+    done: list[Line] = []
+    """The keys of the items to omit."""
+    dropped: list[Line] = []
+    """Those among them that were dropped."""
+    left: dict[Line, str] = {}
+    """By key, what to add to an item's text: the rest of its work, or its follow-ups."""
+
+
 class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
     """What `run.upload` carries, as MessagePack."""
 
@@ -202,8 +221,7 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     """The name of the run if the file were read as a list. Empty if the caller has chosen the name."""
     list_keys: list[Line] = []
     """The keys of its open items in that reading, if the file is a plan."""
-    merged: list[Commit] = []
-    """Commits of an earlier run with this name, whose changes `base` has. The new run omits their tasks."""
+    earlier: EarlierWork = msgspec.field(default_factory=EarlierWork)
 
 
 class RunTransfer(msgspec.Struct, forbid_unknown_fields=True):
@@ -228,12 +246,6 @@ class StartedRun(msgspec.Struct, kw_only=True):
     repeated: list[int] = []
     cancelled: list[int] = []
     """The listed tasks that stay cancelled. The last four are numbers of tasks."""
-    continues: str = ""
-    """The name of the run whose remaining tasks a new run has taken over."""
-    unmerged: list[int] = []
-    """The tasks of that run that succeeded, but whose work the new base lacks."""
-    unchanged: list[int] = []
-    """The tasks of that run that changed nothing, and that the new run omits."""
 
 
 class ListRuns(msgspec.Struct, forbid_unknown_fields=True):
@@ -286,6 +298,8 @@ class RunSummary(msgspec.Struct, kw_only=True):
     combined: Combined
     exit_code: int
     """That of `fleettrio review`."""
+    is_stopped: bool = False
+    """Whether the operator's last command was `stop`."""
 
 
 class Runs(msgspec.Struct):
@@ -305,7 +319,11 @@ class OneRun(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class ShowRun(msgspec.Struct, forbid_unknown_fields=True):
-    """Return a run, and as many of its tasks as fit."""
+    """Return a run, and as many of its tasks as fit.
+
+    - `run.show`: Return it for a review.
+    - `run.results`: Return what the next run of its file must know. `first` then counts the parts.
+    """
 
     host: Line
     run: Line
@@ -427,6 +445,8 @@ class RunTask(msgspec.Struct, kw_only=True):
     """Likewise, the folder with copies of those files, once it is accepted."""
     withheld: list[str] = []
     """The commands that show, on the host, the kept work that has a secret and is therefore never fetched."""
+    is_update: bool = False
+    """Whether it is the merge of the caller's branch. That is listed only if it has needed an agent."""
 
 
 class RunView(msgspec.Struct, kw_only=True):
@@ -450,6 +470,56 @@ class RunView(msgspec.Struct, kw_only=True):
     look_first: int = 0
     """The task that blocks the most others, or 0."""
     quota: list[Window] = []
+
+
+class Part(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """One change that an item has asked for: its first result, or that of a follow-up."""
+
+    n: int
+    """The number of its task."""
+    key: str
+    """That of its item."""
+    context: str = ""
+    """A digest of the item's context."""
+    state: Literal["succeeded", "no-change", "open", "dropped", "removed"]
+    """`removed` means that the file no longer has the item."""
+    after: list[int] = []
+    """The positions of the parts that it builds on, from 0."""
+    origin: Commit | None = None
+    commit: Commit | None = None
+    final: Commit | None = None
+    """The last commit that was built on it: the combined one, or else its task's."""
+    follow_ups: list[str] = []
+    """Those that it has answered or, without a commit, has yet to answer."""
+    left: str = ""
+    """What its agent has left undone, unless that was accepted."""
+    is_rest: bool = False
+    """Whether it only finishes the work of an earlier run."""
+
+
+class RunResults(msgspec.Struct, kw_only=True):
+    """What a clone records of a run, and keeps after the host has removed it."""
+
+    summary: RunSummary
+    revision: int
+    stem: str
+    """The name that was asked for."""
+    source: str
+    folder: str
+    cwd: str
+    format: str
+    in_order: bool
+    profiles: list[str]
+    """The last six are as in `RunRequest`."""
+    options: RunOptions
+    extra: ExtraOptions
+    head: Commit
+    """The caller's newest commit that the combined work has."""
+    omitted: list[str]
+    """The keys of the items that earlier runs had done."""
+    parts: list[Part]
+    """Each comes after those that it builds on."""
+    next: int = 0
 
 
 class OneTask(msgspec.Struct, forbid_unknown_fields=True):
@@ -522,6 +592,17 @@ class ChangeTask(msgspec.Struct, forbid_unknown_fields=True):
     """Further tasks. If one of them cannot be changed, none is."""
 
 
+class UpdateRun(msgspec.Struct, forbid_unknown_fields=True):
+    """Merge a commit of the caller's into the combined work. `run.upload` has sent a git pack with its history."""
+
+    host: Line
+    run: Line
+    transfer: Line
+    commit: Commit
+    branch: Line
+    """The name by which the caller knows the commit."""
+
+
 class PackRun(msgspec.Struct, forbid_unknown_fields=True):
     """Pack a run's results. The last three fields are as for `work.pack`."""
 
@@ -553,11 +634,13 @@ class DownloadRun(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class MergedRun(msgspec.Struct, forbid_unknown_fields=True):
-    """Report the commits of a run whose changes the caller's own branch has. A run with other work does not expire."""
+    """Report the tasks of a run that the caller's own branch no longer needs. A run with other work does not expire."""
 
     host: Line
     run: Line
-    commits: Annotated[list[Commit], Meta(max_length=2_000)]
+    tasks: Annotated[list[int], Meta(max_length=MAX_TASKS)]
+    revision: int
+    """That of `run.results`. The report lapses when the results change."""
 
 
 class PruneRun(msgspec.Struct, forbid_unknown_fields=True):
@@ -579,9 +662,11 @@ METHODS: Methods = {
     "run.start": (RunTransfer, StartedRun),
     "run.list": (ListRuns, Runs),
     "run.show": (ShowRun, RunView),
+    "run.results": (ShowRun, RunResults),
     "run.task": (OneTask, TaskDetail),
     "run.diff": (OneTask, TaskDiff),
     "run.change": (ChangeTask, Done),
+    "run.update": (UpdateRun, Done),
     "run.stop": (OneRun, Done),
     "run.pack": (PackRun, PackedRun),
     "run.download": (DownloadRun, Downloaded),

@@ -19,12 +19,13 @@ UV = """
 grep -v '^[a-z]*$' *.py && exit 1
 [ -e printer.py ] && grep -q old test_printer.py && exit 1
 [ -e lexer.py ] && echo FAILED lexer.py && exit 1
-[ -e writer.py -a ! -e export.toml ] && echo FAILED writer.py && exit 1
+[ -e writer.py ] && ! grep -q bucket export.toml && echo FAILED writer.py && exit 1
 test -d .venv -a -f .env
 """
 MODEL = """
 import os, sys
 LATER = {
+    "- Name the bucket": "sed -i '/^[<=>]/d' export.toml",
     "Describe the cache.": "echo described > cache.py",
     "This task is finished, but": "(echo parser; echo cache) > parser.py",
     "FAILED writer.py": "echo >> writer.py",
@@ -35,8 +36,11 @@ WORK = {
     "Fix the lexer.": "echo lexer > lexer.py",
     "Fix the cache.": "echo cache > parser.py",
     "Define the export format.": "echo format > format.py",
+    "Add the export settings.": "echo format = 1 > export.toml",
+    "Filter exports by date.": "cp format.py filter.py",
     "Write exports to the bucket.": "cp format.py writer.py",
     "Add the export command.": "cp writer.py command.py",
+    "Export every week.": "cp command.py schedule.py",
 }
 prompt = sys.stdin.read()
 own = prompt.partition("Do only your own task")[0]
@@ -65,8 +69,14 @@ def test_the_guide_ends_with_merged_work():
         assert "printer.py" in (laptop.home / "body.md").read_text()
         merged = {path.name: path.read_text() for path in laptop.home.glob("shop/*.py")}
         first = {"parser": "parser\ncache", "cache": "described", "printer": "new", "test_printer": "new"}
-        texts = first | dict.fromkeys(("format", "writer", "command"), "format")
+        texts = first | dict.fromkeys(("format", "filter", "writer", "command", "schedule"), "format")
         assert merged == {f"{name}.py": f"{text}\n" for name, text in texts.items()}
+        assert (laptop.home / "shop/export.toml").read_text() == 'bucket = "exports"\nformat = 1\n'
+
+
+def test_two_nights_of_a_plan_take_eight_commands():
+    commands = re.findall(r"(?m)^(?:fleettrio|git merge) .*", PAGE.partition("## Run a plan\n")[2])
+    assert len(["fleettrio connect box", *commands]) <= 8
 
 
 def test_the_readme_shows_the_commands_and_output_of_the_guide():

@@ -1,14 +1,16 @@
 """What a file does to an earlier run of it: after a merge of a part, and if it is read differently."""
 
-import msgspec
 import pytest
 
 from fleettrio.attachments.projects.packs import opened
-from fleettrio.runs.host import starting, views
+from fleettrio.runs.host import results, starting, upkeep
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.laptop.merged import merged_commits
+from fleettrio.runs.laptop.continuing import continuation, refresh
+from fleettrio.runs.laptop.finding import KnownRun, remember
 from fleettrio.runs.laptop.plan_file import Place, place_of
+from fleettrio.runs.laptop.run_plan import RunPlan
 from fleettrio.runs.model.records import RunError
+from fleettrio.runs.reading.task_file import TaskFile
 from fleettrio.schema.runs import Combined, NewTask, RunOptions, RunProfile, RunRequest
 from tests.support.e2e.teams import new_project
 from tests.support.run_repository import sh
@@ -26,30 +28,42 @@ class Project:
         self.store = None
         self.sh("git config user.name A; git config user.email a@b.test")
 
-    def run(self, plan, **fields):
+    def run(self, plan, ticked=(), **fields):
         """Return the result of `fleettrio run`, or the reason for its refusal."""
         items = (item.partition(":") for item in plan.split())
+        tasks = [NewTask(key, key, key, [*filter(None, after.split(","))]) for key, _, after in items]
+        fields = {"name": "tasks", "source": "clone/file", "format": "sections", "list_name": "tasks"} | fields
+        asked = {name: value for name, value in fields.items() if name in RunPlan.__struct_fields__}
+        plan = RunPlan(tasks=TaskFile(tasks, [*ticked], []), options=RunOptions(), directory=self.repo.folder, **asked)
         with opened(self.repo.folder) as repo:
-            merged = [*merged_commits(repo, views.page(self.store, "", 1, 2**20))] if self.store else []
-        request = RunRequest(
-            name="tasks",
-            project=self.root,
-            project_name="project",
-            base=self.repo.head,
-            tasks=[NewTask(key, key, key, [*filter(None, after.split(","))]) for key, _, after in items],
-            options=RunOptions(),
-            source="clone/file",
-            format="sections",
-            list_name="tasks",
-            merged=merged,
-        )
-        request = msgspec.structs.replace(request, **fields)
-        try:
-            started = starting.start(self.folder, self.repo.folder, request, [RunProfile("agent", False, False)], "")
-        except RunError as error:
-            return error.reason
+            refresh(self.call, repo, plan)
+            try:
+                continued = continuation(repo, plan)
+                request = RunRequest(
+                    project=self.root,
+                    project_name="project",
+                    base=self.repo.head,
+                    tasks=continued.tasks.tasks,
+                    ticked=continued.tasks.ticked,
+                    options=RunOptions(),
+                    earlier=continued.earlier,
+                    **fields,
+                )
+                started = starting.start(self.folder, self.repo.folder, request, [RunProfile("a", False, False)], "")
+            except RunError as error:
+                return error.reason
+            remember(repo, KnownRun(started.id, started.name, "", request.base, request.source))
+        self.notes = continued.notes
         self.store = RunStore(self.folder / started.id)
+        if started.is_new:
+            self.store.enter("running")
         return started
+
+    def call(self, method, params):
+        store = RunStore(self.folder / params.run)
+        if method == "run.merged":
+            return upkeep.note_merged(store, params)
+        return results.page(store, "", params.first, 0)
 
     def finish(self, combined="", **outcomes):
         """End the run. An outcome is a state, or a shell line whose work passes and is put on the task's branch."""
@@ -61,6 +75,7 @@ class Project:
                 task.state = "passed" if " " in outcome else outcome
                 if task.state == "passed":
                     self.sh(f"git switch -qC {task.key} {tips[task.n]}; {outcome}; save")
+                    task.origin = tips[task.n]
                     task.commit = tips[task.n] = self.repo.head
                     task.combined = "yes" if task.key in combined else "conflict"
                 self.store.put(task)
@@ -105,15 +120,15 @@ def test_a_new_run_has_only_what_head_lacks(project, merge, rest):
     if rest is None:
         assert started == "head-moved"
     else:
-        assert (started.name, started.continues, project.plan()) == ("tasks-2", "tasks", rest)
+        assert (started.name, project.plan()) == ("tasks-2", rest)
 
 
 def test_a_step_that_only_undoes_another_is_not_taken_for_merged(project):
     project.run("a b:a")
     project.finish("ab", a="touch kept shim", b="rm shim")
     project.sh("git merge -q --squash a; save")
-    assert project.run("a b:a").unmerged == [2]
-    assert project.plan() == "b"
+    project.run("a b:a")
+    assert (project.plan(), project.notes[-1].partition(",")[0]) == ("b", "task 2 of the run tasks had finished")
 
 
 def test_later_rounds_repeat_nothing(project):
@@ -123,10 +138,11 @@ def test_later_rounds_repeat_nothing(project):
     with project.store.editing(3) as task:
         task.dropped_by = "review"
     project.sh("git merge -q all")
-    assert project.run(plan, source="other/file") == "head-moved"
+    assert project.run("a b", source="clone/other") == "head-moved"
     assert project.run(f"{plan} new:dropped") == "dropped-step"
     second = project.run(plan)
-    assert (project.plan(), second.unchanged) == ("b late:b c:late d:c", [2])
+    assert project.plan() == "b late:b c:late d:c"
+    assert project.notes[-1].startswith("task 2 of the run tasks changed nothing")
     again = project.run(plan)
     assert (again.id, again.added, again.dropped) == (second.id, [], [])
     project.run(plan.replace("a idle:a", "new a:new idle:a"))
@@ -143,8 +159,9 @@ def test_later_rounds_repeat_nothing(project):
     assert (project.run(plan.replace("b:idle", ""), ticked=["b"]).name, project.plan()) == ("tasks-4", "d")
     project.finish("d", d="touch d")
     project.sh("git merge -q all")
-    assert project.run(plan) == "head-moved"
-    assert project.run(plan, new=True).added == [*range(1, 8)]
+    assert project.run(plan) == "no-tasks"
+    project.run(plan, new=True)
+    assert project.plan() == "idle dropped late:idle"
 
 
 def test_only_the_same_reading_updates_a_run(project):
@@ -158,7 +175,6 @@ def test_only_the_same_reading_updates_a_run(project):
 
     def run(reading, name):
         plan, fields = readings[reading]
-        project.store = None
         return project.run(plan, name=name, list_name="", **fields)
 
     accepted = set()

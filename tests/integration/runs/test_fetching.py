@@ -12,7 +12,7 @@ from fleettrio.errors import FAILED
 from fleettrio.runs.laptop.fetching import fetch_run
 from fleettrio.schema.base import Done
 from fleettrio.schema.files import Downloaded
-from fleettrio.schema.runs import Combined, PackedRun, RunOptions, RunSummary, RunView
+from fleettrio.schema.runs import Combined, PackedRun, RunOptions, RunResults, RunSummary, RunView
 from tests.support.repositories import Repo
 
 ALL = "run/tasks/all"
@@ -34,6 +34,8 @@ def fetch(repo, refs, shown, omitted=()):
         if method == "run.show":
             summary = msgspec.structs.replace(run, combined=Combined(ALL, shown.pop(0)))
             return RunView(summary=summary, options=RunOptions(), agents=[], detail="", tasks=[], next=0)
+        if method == "run.results":
+            return RunResults(**dict.fromkeys(RunResults.__struct_fields__, "") | {"summary": run})
         if method == "run.fetched":
             return Done()
         return PackedRun(len(data), len(data), len(index), [*omitted]) if method == "run.pack" else Downloaded(data)

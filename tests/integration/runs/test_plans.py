@@ -125,14 +125,21 @@ def test_no_step_waits_for_one_that_will_never_start(night, edit, expected):
     assert states(run) == expected
 
 
-def test_a_follow_up_of_an_early_step_comes_after_the_finished_ones_and_a_drop_takes_all(night):
-    run = night("touch a", "touch b", "test -e b && touch c", tasks=2, after={2: [1]})
+def test_a_follow_up_comes_after_the_finished_steps_and_belongs_to_its_own(night):
+    run = night(
+        "touch a", "touch b", "test -e b && touch c", "test -e a && ! test -e b && touch d", tasks=2, after={2: [1]}
+    )
     run.finish()
     assert len({edits.follow_up(run.store, 1, "More.", "key") for _ in range(2)}) == 1
     assert run.update().dropped == []
     assert [(task.after, task.combined) for task in run.finish().tasks] == [([], "yes"), ([1], "yes"), ([2], "yes")]
-    assert edits.drop(run.store, 2).endswith("3")
-    assert [task.combined for task in run.finish().tasks] == ["yes", "dropped", "dropped"]
+    edits.drop(run.store, 2)
+    view = run.finish()
+    assert [(task.after, task.combined) for task in view.tasks] == [([], "yes"), ([1], "dropped"), ([1], "yes")]
+    files = sh(run.store.folder / "repo.git", f"git diff --name-only {run.request.base} {view.summary.combined.commit}")
+    assert (files.split(), run.prompts[-1].count("More.")) == (["a", "d"], 1)
+    edits.drop(run.store, 1)
+    assert [task.combined for task in run.finish().tasks] == ["dropped"] * 3
 
 
 def test_an_edit_relinks_what_has_not_begun_and_cannot_remove_what_is_built_on(night):

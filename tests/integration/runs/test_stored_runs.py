@@ -242,8 +242,11 @@ def test_only_a_branch_of_the_callers_without_dropped_tasks_counts_as_merged(alo
     assert is_merged()
     with store.editing_run() as run, store.editing(1) as task:
         task.combined = "dropped"
+        task.dropped_by = "review"
         run.combined.commit = run.base
+        store.put(Task(n=2, key="", title="", text="", commit=task.commit, combined="dropped", dropped_by="review"))
     assert not is_merged()
+    assert re.findall(r"warning: .*task (\d)", alone.ok("review", cwd=repo.folder).err) == ["1"]  # 2 changed nothing
 
 
 @pytest.mark.parametrize("is_lingering", [False, True])

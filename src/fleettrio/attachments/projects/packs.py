@@ -17,7 +17,17 @@ from fleettrio.attachments.packing import Limit, pack_objects
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.errors import FAILED
 
-__all__ = ("SAMPLES", "first_commit", "git_errors", "import_pack", "opened", "present", "sample_history", "write_pack")
+__all__ = (
+    "SAMPLES",
+    "STRICT",
+    "first_commit",
+    "git_errors",
+    "import_pack",
+    "opened",
+    "present",
+    "sample_history",
+    "write_pack",
+)
 
 SAMPLES = 128
 """The number of commits by which two hosts find the history that they share."""
@@ -26,6 +36,8 @@ _HARMLESS = (
     *("missingSpaceBeforeDate", "missingSpaceBeforeEmail", "zeroPaddedDate", "zeroPaddedFilemode"),
 )
 """Defects that old tools have left in many repositories."""
+STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in _HARMLESS)
+"""The option with which `index-pack` checks each object."""
 
 
 @contextlib.contextmanager
@@ -90,9 +102,8 @@ def write_pack(
 
 def import_pack(repo: ScratchRepository, path: Path, *commits: str) -> None:
     """Add a pack to the real repository, and check that it then has the whole history of `commits`."""
-    strict = ",".join(f"{name}=ignore" for name in _HARMLESS)
     # `--strict` also requires every file that a new tree lists.
-    check, missing = ("--fsck-objects", "allow-promisor") if repo.is_partial else (f"--strict={strict}", "error")
+    check, missing = ("--fsck-objects", "allow-promisor") if repo.is_partial else (STRICT, "error")
     with path.open("rb") as file:
         repo.write("index-pack", "--stdin", "--fix-thin", check, given=file)
     tips = (f"{commit}^{{commit}}" for commit in commits)

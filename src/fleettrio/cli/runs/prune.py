@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 
 from fleettrio._util.git import find_worktree_root
 from fleettrio.attachments.base import FileError
@@ -14,10 +15,10 @@ from fleettrio.cli.common.output import note, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.runs.session import Session
 from fleettrio.client.connection import CallFailed, Client
-from fleettrio.runs.laptop.fetching import read_run
 from fleettrio.runs.laptop.finding import forget, known_runs
-from fleettrio.runs.laptop.merged import report_merged
+from fleettrio.runs.laptop.progress import progress_since, report_merged
 from fleettrio.runs.laptop.pruning import prune_branches
+from fleettrio.runs.laptop.results import fetch_results
 from fleettrio.schema import Orphan, Prune
 from fleettrio.schema.runs import ListRuns, PruneRun
 
@@ -41,6 +42,8 @@ def prune_named(addresses: tuple[str, ...], *, remove: bool) -> list[Orphan]:
     orphans: list[Orphan] = []
     with contextlib.closing(Session()) as session, _repository() as repo:
         for run in {run.id: run for run in (session.find(repo, each) for each in addresses)}.values():
+            if repo and repo.head and run.project == first_commit(repo):
+                fetch_results(functools.partial(persist, session.call), repo, run.host, run.id)
             orphans.append(persist(session.call, "run.prune", PruneRun(run.host, run.id, remove)))
             if repo and orphans[-1].gone:
                 forget(repo, run.id)
@@ -55,9 +58,9 @@ def _repository() -> contextlib.AbstractContextManager[ScratchRepository | None]
 def _report_merges(client: Client, repo: ScratchRepository, project: str) -> None:
     for host in sorted({client.welcome.host, *(run.host for run in known_runs(repo))}):
         try:
-            for run in client.call("run.list", ListRuns(host, project), _LIMIT_S).runs:
-                if run.fetched_at:
-                    report_merged(client.call, repo, read_run(client.call, host, run.id))
+            runs = client.call("run.list", ListRuns(host, project), _LIMIT_S).runs
+            for results in [fetch_results(client.call, repo, host, run.id) for run in runs if run.fetched_at]:
+                report_merged(client.call, repo, results, progress_since(repo, results))
         except (CallFailed, FileError) as error:
             warn(f"{host} was not told what you have merged, so it keeps this project's runs: {error}")
 

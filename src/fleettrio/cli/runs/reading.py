@@ -85,7 +85,8 @@ def print_tasks(found: TaskFile, *, as_json: bool) -> None:
         print_quoted(heading, own if is_repeated else task.text)
         if is_repeated:
             print(f"with the context of task {first_with[context]}")
-    echo(describe_reading(found))
+    if rows:
+        echo(describe_reading(found))
     echo("nothing was sent")
 
 

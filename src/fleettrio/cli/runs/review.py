@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import io
 import os
 import re
@@ -13,7 +14,6 @@ import click
 import msgspec
 
 from fleettrio.attachments.base import Progress
-from fleettrio.attachments.projects.branches import is_merged
 from fleettrio.attachments.projects.packs import opened
 from fleettrio.attachments.projects.pieces import is_transient, persist
 from fleettrio.attachments.scratch_repository import ScratchRepository
@@ -30,10 +30,11 @@ from fleettrio.cli.runs.task_report import print_task
 from fleettrio.cli.runs.view import as_document, status_of
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED, NO_BROKER
+from fleettrio.runs.laptop.branch_updates import Position, position_of, send_head
 from fleettrio.runs.laptop.diffs import diff_of
 from fleettrio.runs.laptop.fetching import Review, fetch_run, read_run, read_without_fetching
-from fleettrio.runs.laptop.merged import is_on_own_branch
-from fleettrio.schema.runs import MAX_TASKS, Combined, OneTask, RunSummary, RunTask, RunView, TaskDetail
+from fleettrio.runs.laptop.results import fetch_results, load_results, local_name
+from fleettrio.schema.runs import MAX_TASKS, OneTask, RunSummary, RunView, TaskDetail
 
 __all__ = ("review", "show_review")
 
@@ -52,12 +53,19 @@ def _numbers(_context: click.Context, _parameter: click.Parameter, words: tuple[
     return [*numbers]
 
 
+def _instruction(context: click.Context, parameter: click.Parameter, text: str | None) -> str:
+    if text and re.fullmatch(r"[0-9]+(?:[-, ]+[0-9]+)*", text):
+        raise click.BadParameter(f"{text!r} is a number; name the tasks first, as in `review {text} --again 'TEXT'`")
+    return not_blank(context, parameter, text)
+
+
 @click.command(
     epilog="\b\nExamples:\n"
     "  fleettrio review\n"
     "  fleettrio review 3 5-7\n"
     "  fleettrio review 3 --again 'Keep the old name as an alias.' --wait\n"
     "  fleettrio review 2 --accept\n"
+    "  fleettrio review --update\n"
     "  fleettrio review 4 5 --drop --name tasks-2\n"
     "  fleettrio review --markdown > night.md",
 )
@@ -68,7 +76,7 @@ def _numbers(_context: click.Context, _parameter: click.Parameter, words: tuple[
 @click.option(
     "--again",
     metavar="TEXT",
-    callback=not_blank,
+    callback=_instruction,
     help="Continue each TASK with this instruction, in a new task if finished steps build on it.",
 )
 @click.option(
@@ -77,13 +85,22 @@ def _numbers(_context: click.Context, _parameter: click.Parameter, words: tuple[
 @click.option(
     "--accept", is_flag=True, help="Accept each held, unfinished or undone TASK as it is; without a number, all."
 )
+@click.option("--update", is_flag=True, help="Merge your branch into the combined work, and wait for its check.")
 @click.option("--wait", is_flag=True, help="Show progress until the run has finished.")
 @click.option(
     "--markdown", is_flag=True, help="Print each task's answers, notes, usage and files, as a pull request's body."
 )
 @json_option
 def review(
-    tasks: list[int], name: str, again: str, drop: bool, accept: bool, wait: bool, markdown: bool, as_json: bool
+    tasks: list[int],
+    name: str,
+    again: str,
+    drop: bool,
+    accept: bool,
+    update: bool,
+    wait: bool,
+    markdown: bool,
+    as_json: bool,
 ) -> int:
     """Fetch a run's branches, and show what needs a decision.
 
@@ -97,29 +114,48 @@ def review(
     A task is held if it may pass only through its changes to the tests or the check, or if merging it would overwrite
     an ignored file. Until you accept, correct or drop it, the combined work is run/NAME/proposed.
 
+    If your branch has gained commits since the run began, --update makes merging it a fast-forward to a checked commit.
+    An agent settles any conflict.
+
     An agent may read the review of the project that it works in. It fetches nothing, and cannot change a task.
 
     Exits with 6 if the run is unfinished, with 0 if all work is fetched and nothing is left to decide, and otherwise
     with 3. If the host is away, it shows a finished run as last fetched, and 8 replaces 0.
     """
-    changes = [option for option, is_given in (("--again", again), ("--drop", drop), ("--accept", accept)) if is_given]
+    given = {"--again": again, "--drop": drop, "--accept": accept, "--update": update}
+    changes = [option for option, is_given in given.items() if is_given]
     is_change = bool(changes)
     if changes[1:] or (markdown and as_json):
         raise click.UsageError(f"{' and '.join(changes) if changes[1:] else '--markdown and --json'} conflict")
     if (again or drop) and not tasks:
         raise click.UsageError("--again and --drop need a task's number, as in `fleettrio review 3 --drop`")
+    if update and tasks:
+        raise click.UsageError("--update takes no task's number")
     if as_json and len(tasks) > 1 and not is_change:
         raise click.UsageError("--json shows one task at a time; without a number, it lists all")
     with contextlib.ExitStack() as stack:
         with opened(working_directory()) as repo:
             session = stack.enter_context(contextlib.closing(Session(only_reads=not is_change)))
             run = session.find(repo, name) if is_change or wait else session.find_to_read(repo, name)
-        if is_change:
+            if update:
+                results = fetch_results(functools.partial(persist, session.call), repo, run.host, run.id)
+                with progress_bar("sending your branch") as progress:
+                    outcome = send_head(session.call, repo, results, progress)
+                note(outcome)
+        if is_change and not update:
             change_tasks(session, run, tasks, again, accept=accept)
         accepted = (tasks or range(MAX_TASKS + 1)) if accept else ()
         shown = [] if is_change else tasks
         return show_review(
-            session, run, shown, name, accepted, wait=wait, as_json=as_json, markdown=markdown, is_brief=is_change
+            session,
+            run,
+            shown,
+            name,
+            accepted,
+            wait=wait or update,
+            as_json=as_json,
+            markdown=markdown,
+            is_brief=is_change,
         )
 
 
@@ -141,22 +177,25 @@ def show_review(
     with opened(working_directory()) as repo:
         with progress_bar("fetching the branches") as progress:
             view, warnings = _fetch(session, repo, run, progress, accepted)
-        merged = [each for each in _mergeable(repo, view) if each.commit and is_merged(repo, each.commit)]
+        results = load_results(repo, local_name(run.id))
+        is_current = results and results.summary.combined.commit == view.summary.combined.commit
+        position = position_of(repo, results) if results and is_current else Position()
         details = [_detail(session, view, n) for n in tasks or [task.n for task in view.tasks if markdown]]
         diffs = [diff_of(session.call, repo, run, each.task) for each in details if not (as_json or markdown)]
-    dropped = (each.n for each in merged if isinstance(each, RunTask))
-    warnings += (f"your branch has task {n}, which was dropped; merging again does not remove it" for n in dropped)
+    position = position._replace(is_merged=position.is_merged and not position.dropped)
+    for n in position.dropped:
+        warnings.append(f"your branch has task {n}, which was dropped; merging again does not remove it")
     session.line.clear()
     for warning in warnings:
         warn(warning)
     if as_json:
-        print_json(as_document(view, *details))
+        print_json(as_document(view, *details) | {"behind": position.behind})
     elif markdown:
         _print_markdown(view, details)
     elif details:
         _print_tasks(view, details, diffs, repo.settings.get("core.pager"), is_operator=session.is_operator)
     else:
-        print_run(view, name, is_merged=merged == [view.summary.combined], is_brief=is_brief)
+        print_run(view, name, position, is_brief=is_brief)
     return view.summary.exit_code or NO_BROKER * bool(session.saved)
 
 
@@ -210,18 +249,6 @@ def _fetch(
     for task in view.tasks:
         task.branch = None
     return Review(view, [warning])
-
-
-def _mergeable(repo: ScratchRepository, view: RunView) -> list[Combined | RunTask]:
-    """Return the combined branch and the dropped tasks, if they are here and HEAD is a branch of the caller's own.
-
-    A task without changes is omitted, because its commit has only the work of its predecessors.
-    """
-    if not is_on_own_branch(repo, view.summary.name):
-        return []
-    results: list[Combined | RunTask] = [view.summary.combined]
-    results += (task for task in view.tasks if task.combined == "dropped" and task.changes.files)
-    return [each for each in results if each.branch]
 
 
 def _wait(session: Session, run: RunSummary) -> None:

@@ -18,14 +18,16 @@ from fleettrio.cli.common.options import DURATION, json_option, not_blank
 from fleettrio.cli.common.output import echo, note, print_json
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.common.transfer import progress_bar
-from fleettrio.cli.runs.reading import describe_reading, list_keys, load, print_tasks, read
+from fleettrio.cli.runs.dry_run import print_dry_run
+from fleettrio.cli.runs.reading import describe_reading, list_keys, load, read
 from fleettrio.cli.runs.review import show_review
 from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.starting import report, start
 from fleettrio.cli.runs.view import as_document
 from fleettrio.deploy.downloads.tmux import ensure_tmux
 from fleettrio.runs.laptop.plan_file import Place, place_of, run_name
-from fleettrio.runs.laptop.sending import RunPlan, send_run
+from fleettrio.runs.laptop.run_plan import RunPlan
+from fleettrio.runs.laptop.sending import send_run
 from fleettrio.runs.model.rights import check_allowed
 from fleettrio.schema.runs import RunOptions
 
@@ -36,7 +38,7 @@ _MAX_AGENTS = 64
 
 def _profiles(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> list[str]:
     profiles: list[str] = []
-    for part in (part.strip() for value in values for part in value.split(",")):
+    for part in (part.strip() for value in filter(None, values) for part in value.split(",")):
         if not (found := re.fullmatch(r"([^\s:@]+)(?::([1-9][0-9]{0,3}))?", part)):
             raise click.BadParameter(
                 f"{part!r} is not PROFILE or PROFILE:N" + "; name the host with --on" * ("@" in part)
@@ -48,9 +50,14 @@ def _profiles(_ctx: click.Context, _param: click.Parameter, values: tuple[str, .
 
 
 def _models(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    values = (*filter(None, values),)
     if wrong := [value for value in values if not re.fullmatch(r"[^\s=]+=[^\s-]\S{0,199}", value)]:
         raise click.BadParameter(f"{wrong[0]!r} is not PROFILE=NAME, such as claude=sonnet")
     return {profile: name for profile, _, name in (value.partition("=") for value in values)}
+
+
+def _command(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
+    return not_blank(context, parameter, value or None)
 
 
 def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> float:
@@ -106,10 +113,10 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     help="Start no task for a client that has only this share of a subscription's window left.",
 )
 @click.option("--overage/--no-overage", help="Go on with paid extra usage once a subscription's limit is reached.")
-@click.option("--setup", metavar="CMD", callback=not_blank, help="Prepare a checkout, before each task and check.")
-@click.option("--check", metavar="CMD", callback=not_blank, help="A command that must exit with 0 for a task to pass.")
+@click.option("--setup", metavar="CMD", callback=_command, help="Prepare a checkout, before each task and check.")
+@click.option("--check", metavar="CMD", callback=_command, help="A command that must exit with 0 for a task to pass.")
 @click.option(
-    "--teardown", metavar="CMD", callback=not_blank, help="Stop what set-up has started elsewhere, such as containers."
+    "--teardown", metavar="CMD", callback=_command, help="Stop what set-up has started elsewhere, such as containers."
 )
 @click.option(
     "--no-base-check", is_flag=True, help="Start even if set-up or the check fails on HEAD, or the check cannot fail."
@@ -152,10 +159,10 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     callback=not_blank,
     help="The run's name (default: the file's or, for a plan with a name such as tasks.md, its folder's).",
 )
-@click.option("--new", is_flag=True, help="Start a new run, even if one has this name.")
+@click.option("--new", is_flag=True, help="Start a new run with all unmerged tasks, even if one has this name.")
 @click.option("--rerun-failed", is_flag=True, help="Repeat failed and cancelled tasks, and continue blocked ones.")
 @click.option("--cwd", default="", metavar="DIR", help="A clone on the host that supplies the history.")
-@click.option("--dry-run", is_flag=True, help="Print the tasks and their order, and send nothing.")
+@click.option("--dry-run", is_flag=True, help="Print the tasks that would run and their order, and send nothing.")
 @click.option("--wait", is_flag=True, help="Wait until the run has finished, and review it.")
 @json_option
 def run(
@@ -188,9 +195,9 @@ def run(
     on, in a clean checkout and a new conversation. The command returns once the host can continue alone.
     `fleettrio review` fetches the results, and `fleettrio stop run:NAME` cancels the rest.
 
-    Run it again after editing FILE to add and drop tasks. Nothing is repeated, and omitted options keep their values,
-    but --as-list and --in-order must be given again. After you have merged a part of the results, it starts a new run
-    with the rest.
+    Run it again after editing FILE to add and drop tasks. Nothing is repeated, and omitted options keep their values.
+    After you have merged, it starts a new run with the rest. A new run takes --setup, --check, --teardown, --with,
+    --model and --cwd from the last one in this folder and on that host; an empty value turns one off.
 
     Set-up and checks run code that agents wrote, with the account's full rights unless the profile has a sandbox.
     """
@@ -201,11 +208,11 @@ def run(
     is_file = file != "-" and Path(file).is_file()
     data = load(file)
     place = place_of(Path(file), Path()) if is_file else Place()
+    if place.last and not new and ((place.last.in_order and not in_order) or not (place.last.format or as_list)):
+        in_order |= place.last.in_order
+        as_list |= not place.last.format
+        note(f"as in the run {place.last.summary.name}:" + " --as-list" * as_list + " --in-order" * in_order)
     tasks = read(file, data, place.path, as_list=as_list, in_order=in_order)
-    if dry_run:
-        print_tasks(tasks, as_json=as_json)
-        return 0
-    note(describe_reading(tasks))
     is_plan = tasks.format != "list"
     options = RunOptions(
         setup=setup,
@@ -216,13 +223,14 @@ def run(
         task_timeout_s=task_timeout_s,
         attempts=attempts,
     )
-    source_of = click.get_current_context().get_parameter_source
+    context = click.get_current_context()
+    omitted = [name for name in context.params if context.get_parameter_source(name) is ParameterSource.DEFAULT]
     plan = RunPlan(
         name=name or (place.plan_name if is_plan else place.list_name),
         tasks=tasks,
         options=options,
-        omitted=[field for field in options.__struct_fields__ if source_of(field) is ParameterSource.DEFAULT],
-        extra={field: value for field, value in extra.items() if source_of(field) is not ParameterSource.DEFAULT},
+        omitted=omitted,
+        extra={field: value for field, value in extra.items() if field not in omitted},
         directory=Path(working_directory()).resolve(),
         file=Path(file).resolve() if is_file else None,
         host=host,
@@ -236,9 +244,14 @@ def run(
         list_name="" if name else place.list_name,
         list_keys=list_keys(data) if is_plan and not name else [],
     )
+    if dry_run:
+        print_dry_run(plan, as_json=as_json)
+        return 0
+    note(describe_reading(tasks))
     with contextlib.ExitStack() as stack:
         repo = stack.enter_context(opened(plan.directory))
         session = stack.enter_context(contextlib.closing(Session()))
+        plan.locate(repo, session.host)
         with progress_bar("sending the project") as progress:
             prepared = send_run(session.call, repo, plan, note, progress)
         needs_tmux = any(each.is_builtin and (extra["terminal"] or not each.is_headless) for each in prepared.profiles)

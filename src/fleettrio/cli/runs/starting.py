@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import sys
 from collections import Counter
 from collections.abc import Iterator
@@ -16,11 +17,13 @@ from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.output import advise, warn
 from fleettrio.cli.runs.questions import Questions
 from fleettrio.cli.runs.session import Session
-from fleettrio.cli.runs.view import counted, status_of, task_list
+from fleettrio.cli.runs.view import counted, status_of
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.laptop.fetching import read_run
 from fleettrio.runs.laptop.finding import forget
-from fleettrio.runs.laptop.sending import RunPlan, start_run
+from fleettrio.runs.laptop.results import fetch_results
+from fleettrio.runs.laptop.run_plan import RunPlan
+from fleettrio.runs.laptop.sending import start_run
 from fleettrio.schema.runs import OneRun, PreparedRun, RunView, StartedRun
 
 __all__ = ("report", "start")
@@ -90,6 +93,7 @@ def start(
         raise FleetTrioError(f"the run did not start on {host}: {cause}", hint=hint)
     if view.summary.state == "stalled":
         warn(f"the run has stalled: {view.detail or view.summary.reason}")
+    fetch_results(functools.partial(persist, session.call), repo, host, started.id)
     return started, read_run(session.call, host, started.id)
 
 
@@ -117,11 +121,6 @@ def _warnings(started: StartedRun, view: RunView, prepared: PreparedRun) -> Iter
     for agent in view.agents:
         if agent.state == "left-out":
             yield f"{agent.name} ({agent.profile}) is left out: {agent.detail}"
-    if started.unmerged:
-        yield (
-            f"your HEAD lacks the finished work of {task_list(started.unmerged)} of the run {started.continues}; "
-            f"listed items are done again, but follow-ups are not; see `fleettrio review --name {started.continues}`"
-        )
     if started.cancelled:
         numbers = ", ".join(map(str, started.cancelled))
         remedy = "--rerun-failed repeats them or, if they were dropped, `fleettrio review N --again TEXT`"
@@ -148,12 +147,6 @@ def _describe(
     if started.is_new:
         team = ", ".join(name + f":{count}" * (count > 1) for name, count in agents.items())
         yield f"run {started.name} has started on {host}: {counted(len(view.tasks), 'task')} for {team}"
-        if started.continues:
-            omitted = len(plan.tasks.tasks) - len(view.tasks)
-            reason = f", and leaves out {counted(omitted, 'task')} already merged, dropped or without changes"
-            yield f"it continues the run {started.continues}" + reason * bool(omitted)
-        if started.unchanged:
-            yield f"{task_list(started.unchanged)} of that run changed nothing; to have such a task done, reword it"
     else:
         changes = {"added": started.added, "dropped": started.dropped, "repeated": started.repeated}
         parts = [f"{counted(len(numbers), 'task')} {verb}" for verb, numbers in changes.items() if numbers]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import follow_ups
-from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Run
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Earlier, Run
 
 __all__ = ("changing_tasks", "shed")
 
@@ -25,6 +25,9 @@ def changing_tasks(store: RunStore) -> Iterator[Run]:
         succeeded = (node for node in graph if node.state in SUCCEEDED and not node.dropped_by)
         spoiled = [node.n for node in succeeded if graph.has_unwanted_work(node.contains)]
         for n in spoiled:
+            if graph[n].continues and any(graph[each].dropped_by for each in graph[n].contains):
+                with store.editing(n) as task:  # a follow-up belongs to its step, so it starts again
+                    task.earlier = [Earlier(left=store.task(task.continues).left), *task.earlier]
             shed(store, run, n, graph.has_unwanted_work)
         for node, state, blocked_by in (store.graph() if spoiled else graph).unstarted():
             if (node.state, node.blocked_by) != (state, blocked_by):

@@ -101,6 +101,8 @@ def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: 
         task = _later_task(store, graph, task, successors, key)
     else:
         follow_ups.shed_unwanted_work(task, graph.has_unwanted_work)
+        if task.sent and not task.earlier:  # to which a drop of another task returns it
+            task.earlier.append(task.result())
         follow_ups.resume(task, graph)
         task.settled_for = []
     task.follow_ups[key] = text
@@ -142,7 +144,7 @@ def drop(store: RunStore, n: int) -> str:
     with store.transaction():
         if store.task(n).dropped_by != "review":
             with _changing(store) as run:
-                for task in map(store.task, (n, *(node.n for node in store.graph().descendants(n)))):
+                for task in map(store.task, _spare_follow_ups(store, n)):
                     task.dropped_by = "review"
                     leave_out(store, run, task)
         graph = store.graph()
@@ -150,6 +152,20 @@ def drop(store: RunStore, n: int) -> str:
     containing = (node.n for node in graph if n in node.contains and node.state in SUCCEEDED and not node.dropped_by)
     others = ", ".join(map(str, sorted({*successors, *containing})))
     return f"task {n} is dropped" + f", and so is what builds on it: {others}" * bool(others)
+
+
+def _spare_follow_ups(store: RunStore, n: int) -> list[int]:
+    """Return a task and all that builds on it, except the follow-ups of other steps, which now come before those."""
+    graph = store.graph()
+    gone = {n: None}
+    for node in graph.descendants(n):
+        if node.continues in (0, *gone):
+            gone[node.n] = None
+        else:
+            others = (each.n for each in graph if graph.builds_on(node.n, each.n) and not each.dropped_by)
+            with store.editing(node.n) as task:
+                task.after = graph.furthest([each for each in others if each not in gone])
+    return [*gone]
 
 
 def stop(store: RunStore) -> int:
@@ -168,6 +184,7 @@ def erase(store: RunStore, n: int) -> None:
     """Remove a task's texts, without which it cannot continue."""
     with changing_tasks(store) as run, store.editing(n) as task:
         run.combined_output = run.combined_output and ERASED_TEXT
+        run.left_before.pop(task.key, None)
         store.forget_verdicts()  # their output may quote it
         task.is_erased = True
         _cancel(task)

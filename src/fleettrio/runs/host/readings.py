@@ -5,7 +5,6 @@ A task's key depends on how its file was read, and so can the run's name.
 
 from __future__ import annotations
 
-from fleettrio.runs.host.continuing import merged_tasks
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.updates import NEW_RUN
 from fleettrio.runs.model.records import UNFINISHED, Run, RunError
@@ -40,13 +39,13 @@ def check_not_repeated(store: RunStore, request: RunRequest) -> None:
     if format_of(run) != "list":
         if format_of(request) == "list" and (run.base, run.source) == (request.base, request.source):
             raise _other_format(run, request, is_flat=False)
-    elif request.list_name in (run.stem, run.name) and not _open_keys(store, request).isdisjoint(request.list_keys):
+    elif request.list_name in (run.stem, run.name) and not _open_keys(store).isdisjoint(request.list_keys):
         text = f"the run {run.name} has read this plan as a list, and has unfinished or unmerged work for it"
         raise RunError(_REASON, text, f"add --as-list to continue that run, or {NEW_RUN} that reads it as a plan")
 
 
-def _open_keys(store: RunStore, request: RunRequest) -> set[str]:
-    merged = merged_tasks(store, set(request.merged))
+def _open_keys(store: RunStore) -> set[str]:
+    merged = store.run().closed_tasks
     tasks = (task for task in store.tasks() if not task.dropped_by and task.n not in merged)
     return {task.key for task in tasks if task.commit or task.state in UNFINISHED}
 

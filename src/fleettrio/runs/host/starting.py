@@ -13,8 +13,8 @@ from fleettrio._util.files import make_folder, remove_tree, sync_folder
 from fleettrio.attachments.omissions import name_list
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.continuing import CarryOver, carry_over, without
-from fleettrio.runs.host.edits import stop
+from fleettrio.runs.host.continuing import carry_over
+from fleettrio.runs.host.edits import NEW_RUN, stop
 from fleettrio.runs.host.linking import add_tasks
 from fleettrio.runs.host.ownership import Listing, other_origin, refusal
 from fleettrio.runs.host.readings import check_not_repeated, format_of, other_reading
@@ -49,11 +49,12 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         runs.remove(run)
     found = _namesakes(runs_dir, request, host)
     if earlier := _updated_run(found, request):
-        return update(RunStore(runs_dir / earlier.id), without(request, earlier))
+        return update(RunStore(runs_dir / earlier.id), request)
     if not request.tasks:
         raise RunError("no-tasks", "the file has no open task", "write each task as an item of a list", USAGE)
     check_committed(request.uncommitted)
-    earlier_work = carry_over(found[0].store, request, is_same_list=not found[0].origin) if found else CarryOver()
+    if found and found[0].run.id not in request.earlier.runs:
+        _check_other_list(found[0], request)
     was_accepted = any(format_of(each.run) == format_of(request) != "list" for each in found)
     if request.list_name and not (request.new or was_accepted):
         _check_other_readings(runs_dir, runs, request)
@@ -81,17 +82,11 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         plan=request.plan,
         format=request.format,
         in_order=request.in_order,
-        done_before=earlier_work.done,
-        left_before=earlier_work.left,
-        dropped_before=earlier_work.dropped,
+        cwd=request.cwd,
+        has_default_agents=not request.profiles,
     )
     check_rights(run, request.extra)
-    started = _create(runs_dir, source, without(request, run), run)
-    if earlier_work.done:
-        started.continues = found[0].run.name
-        started.unmerged = earlier_work.unmerged
-        started.unchanged = earlier_work.unchanged
-    return started
+    return _create(runs_dir, source, carry_over(run, request), run)
 
 
 def check_committed(uncommitted: Sequence[str]) -> None:
@@ -134,9 +129,20 @@ def _runs_of(runs_dir: Path, project: str) -> list[Run]:
 
 def _other_origin(store: RunStore, request: RunRequest, host: str) -> str:
     run = store.run()
-    stored = Listing(run.source, run.folder, {task.key for task in store.tasks() if not task.dropped_by})
+    nodes = (node for node in store.graph() if not (node.dropped_by or node.sent or node.continues))
+    stored = Listing(run.source, run.folder, {node.key for node in nodes})
     given = Listing(request.source, request.folder, {*request.ticked, *(task.key for task in request.tasks)})
     return other_origin(stored, given, is_known=host == run.operator_host and run.name in request.taken)
+
+
+def _check_other_list(namesake: _Namesake, request: RunRequest) -> None:
+    """Refuse to repeat the work of a run that the caller's clone has no record of."""
+    run, store, _ = namesake
+    keys = {*(node.key for node in store.graph()), *run.done_before}.difference(request.earlier.done)
+    if not run.is_over or any(task.key in keys for task in request.tasks):
+        problem = "has some of these tasks" if run.is_over else "has not finished"
+        text = f"the run {run.name}, which started from another commit and list or clone, {problem}"
+        raise RunError("head-moved", text, f"see `fleettrio review --name {run.name}`, or {NEW_RUN}")
 
 
 def _check_other_readings(runs_dir: Path, runs: list[Run], request: RunRequest) -> None:

@@ -6,6 +6,7 @@ import msgspec
 
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.continuing import carry_over
 from fleettrio.runs.host.edits import NEW_RUN, is_being_cancelled, leave_out, reopen
 from fleettrio.runs.host.linking import add_tasks, has_used_order
 from fleettrio.runs.host.store import RunStore
@@ -42,10 +43,12 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         "--terminal": (request.extra.get("terminal"), not run.headless),
         "--with": (sorted(request.profiles), sorted(agent.profile for agent in run.agents)),
     }
-    if differing := [option for option, (given, stored) in fixed.items() if given and given != stored]:
+    emptied = {f"--{name}" for name in ("setup", "check") if name not in request.omitted}
+    if differing := [name for name, (given, stored) in fixed.items() if (given or name in emptied) and given != stored]:
         raise RunError("other-options", f"the run {run.name} has another {differing[0]}", f"omit that, or {NEW_RUN}")
     result = StartedRun(id=run.id, name=run.name, is_new=False)
     with store.editing_run() as run:
+        request = carry_over(run, request, {node.key for node in store.graph()})
         settled = run.extra.settle
         unchanged = {"setup", "check", "base_check", *request.omitted}
         kept = {name: value for name, value in msgspec.structs.asdict(run.options).items() if name in unchanged}
@@ -84,7 +87,7 @@ def _update_tasks(store: RunStore, run: Run, request: RunRequest, result: Starte
             is_carried = task.is_left_failing and any(node.state != "no-change" for node in graph.builders(task.n))
             _update_task(task, texts[task.key], result, rerun_failed=request.rerun_failed and not is_carried)
             store.put(task)
-        elif task.key not in listed and not task.dropped_by:
+        elif task.key not in listed and not (task.dropped_by or task.sent):
             _check_removal(graph, task, listed)
             task.dropped_by = "file"
             leave_out(store, run, task)

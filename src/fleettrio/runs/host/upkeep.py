@@ -15,12 +15,11 @@ from fleettrio.runs.git.objects import write_durably
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import edits, views
 from fleettrio.runs.host.consequences import changing_tasks
-from fleettrio.runs.host.continuing import merged_tasks
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.runs.model import states
 from fleettrio.runs.model.decisions import has_rest
 from fleettrio.runs.model.records import Run, RunError, now_ms
-from fleettrio.schema.runs import Combined
+from fleettrio.schema.runs import Combined, MergedRun
 
 __all__ = (
     "damage_of",
@@ -69,9 +68,10 @@ def files_left(folder: Path) -> str:
     )
 
 
-def note_merged(store: RunStore, commits: list[str]) -> None:
+def note_merged(store: RunStore, report: MergedRun) -> None:
     with store.editing_run() as run:
-        run.merged = commits
+        run.closed = report.tasks
+        run.closed_revision = report.revision
 
 
 def may_remove(store: RunStore, *, is_named: bool) -> bool:
@@ -91,10 +91,9 @@ def describe_remains(store: RunStore) -> str:
 
 def _undecided(store: RunStore) -> list[int]:
     run = store.run()
-    merged = merged_tasks(store, run.merged)
-    tasks = [*store.tasks()] if run.state == "finished" else []
-    closed = {task.n for task in tasks if task.n in merged or task.dropped_by or task.state == "no-change"}
-    return [task.n for task in tasks if task.n not in closed or has_rest(task)]
+    closed = run.closed_tasks.union(run.updates)
+    tasks = (task for task in store.tasks() if run.state == "finished" and not (task.n in closed or task.dropped_by))
+    return [task.n for task in tasks if task.state != "no-change" or has_rest(task)]
 
 
 def damage_of(store: RunStore) -> RunError | None:

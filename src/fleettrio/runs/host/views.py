@@ -17,6 +17,7 @@ from fleettrio.runs.model import states
 from fleettrio.runs.model.answers import answers_of, last_answer
 from fleettrio.runs.model.decisions import decision_of, is_fruitless, open_matters, undecided
 from fleettrio.runs.model.excerpts import NOT_DONE, caveat_in, failure_in, marked
+from fleettrio.runs.model.follow_ups import LEFT_OUT
 from fleettrio.runs.model.records import SUCCEEDED, UNSTARTED, Run, Task
 from fleettrio.schema.runs import AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail
 
@@ -62,6 +63,12 @@ def _branch(run: Run, task: Task) -> str:
     return f"run/{run.name}/{task.n}-{words}".rstrip("-")
 
 
+def _is_listed(task: Task) -> bool:
+    """An update is not, while there is nothing to read or decide about it."""
+    has_news = task.history or task.state not in SUCCEEDED or task.combined in LEFT_OUT
+    return not task.sent or bool(has_news and task.dropped_by != "file")
+
+
 def _kept(run: Run, task: Task) -> dict[str, str]:
     prefix = f"refs/fleettrio/runs/{run.name}/{task.n}/"
     return {prefix + label: commit for label, commit in task.kept.items() if not label.startswith(_WITHHELD)}
@@ -82,7 +89,7 @@ def refs(store: RunStore) -> dict[str, str]:
             found |= _kept(run, task)
             if task.commit and task.origin == task.unresolved:  # no branch leads to it
                 found[f"refs/fleettrio/runs/{run.name}/{task.n}/origin-{task.origin[:8]}"] = task.origin
-            if task.commit:
+            if task.commit and _is_listed(task):
                 found[f"refs/heads/{_branch(run, task)}"] = task.commit
     return found
 
@@ -95,6 +102,7 @@ def summary(store: RunStore, host: str) -> RunSummary:
         is_decided = not _undecided(store, run)
         combined = _combined(store, run)
         counts = Counter(map(_shown, store.tasks("no-change")))
+        counts.subtract(_shown(store.task(n)) for n in run.updates)
     for state, _, count in tally:
         if state != "no-change":
             counts["queued" if state == "waiting" else state] += count
@@ -115,9 +123,10 @@ def summary(store: RunStore, host: str) -> RunSummary:
         created_at=run.created_at,
         since=run.since,
         fetched_at=run.fetched_at,
-        counts=dict(counts),
+        counts=dict(+counts),
         combined=combined,
         exit_code=0 if is_success else FAILED if run.is_over else WAITING,
+        is_stopped=run.is_stopped,
     )
 
 
@@ -171,12 +180,12 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
             quota=run.quota,
         )
         room -= len(msgspec.msgpack.encode(view)) + 16
-        for n in (n for n in store.numbers() if 0 < first <= n):
-            row = _row(store, run, store.task(n))
+        for task in filter(_is_listed, map(store.task, (n for n in store.numbers() if 0 < first <= n))):
+            row = _row(store, run, task)
             row.answer = row.answer and shorten(row.answer, _LISTED_ANSWER)
             room -= len(msgspec.msgpack.encode(row))
             if room < 0 and view.tasks:
-                view.next = n
+                view.next = task.n
                 break
             view.tasks.append(row)
     return view
@@ -227,7 +236,7 @@ def _reason(run: Run, task: Task) -> str:
         return "settling"
     if task.state == "queued":
         return "agent"
-    if task.combined == "dropped" and not task.dropped_by:
+    if task.combined == "dropped" and not (task.dropped_by or task.sent):
         return "contains-dropped"
     return "follow-up-unchanged" if task.state in SUCCEEDED and task.commit == task.start else task.reason
 
@@ -270,6 +279,7 @@ def _row(store: RunStore, run: Run, task: Task) -> RunTask:
         to_decide=[*matters],
         changed_lines=shorten(task.findings.lines, _HELD_LINES) if "tests" in matters else "",
         undone_by=task.undone_by if task.combined == "yes" and "undone" not in task.taken_over else 0,
+        is_update=bool(task.sent),
     )
 
 

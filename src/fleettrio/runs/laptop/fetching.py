@@ -8,7 +8,7 @@ Invariants:
 
 from __future__ import annotations
 
-import hashlib
+import functools
 import re
 import secrets
 from collections.abc import Collection
@@ -24,6 +24,7 @@ from fleettrio.attachments.projects.pieces import in_pieces, persist
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.runs.laptop.overwrites import hold_overwriting
+from fleettrio.runs.laptop.results import fetch_results, local_name
 from fleettrio.runs.laptop.saved_reviews import save_review
 from fleettrio.schema.base import Commit
 from fleettrio.schema.runs import (
@@ -88,7 +89,7 @@ def fetch_run(
     accepted: Collection[int] = (),
 ) -> Review:
     """Fetch the run's branches, and return the state that they belong to. `accepted` may overwrite ignored files."""
-    name = f"run-{hashlib.sha256(run.id.encode()).hexdigest()[:16]}"
+    name = local_name(run.id)
     with locked(repo.common_dir / _LOCKS / name):
         review = _fetch(call, repo, run, f"{FETCHED}{name}/", progress, accepted)
         save_review(call, repo, review.view)
@@ -131,6 +132,7 @@ def _fetch(
     warnings += (f"{one.notes[0]}; use {one.branch}" for one in placed.values() if one.notes)
     stuck = (name for name in names if name not in branches and not withdraw(repo, name, last + name))
     warnings += (f"{name} is out of date; do not merge it" for name in stuck)
+    fetch_results(functools.partial(persist, call), repo, run.host, run.id)
     try:
         warnings += filter(None, [persist(call, "run.fetched", transfer).detail])
     except FleetTrioError as error:

@@ -1,61 +1,34 @@
-"""Find the commits of earlier runs whose changes the caller's HEAD provably has."""
+"""Decide whether the caller's HEAD has a run's work. `run`, `review` and `prune` all ask here.
+
+A change is merged if HEAD has its lines in their places, or has what later commits have made of them. Fewer than half
+may have been removed again. A squash may lack a tenth, as after a correction. In doubt, it is not merged.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import functools
 import re
-from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Sequence
+from typing import Literal
 
-from fleettrio.attachments.base import Call, FileError
-from fleettrio.attachments.projects.branches import is_merged, unmerged
-from fleettrio.attachments.projects.packs import present
-from fleettrio.attachments.projects.pieces import persist
-from fleettrio.attachments.scratch_repository import Change, ScratchRepository
-from fleettrio.schema.runs import MergedRun, RunView
+from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.runs.audit.names import LOCK
+from fleettrio.runs.audit.trees import blobs_of
+from fleettrio.runs.git.command import Change, Git, GitError
+from fleettrio.runs.laptop.fates import Head
+from fleettrio.schema.runs import Part, RunResults
 
-__all__ = ("has_work_of", "is_on_own_branch", "merged_commits", "report_merged")
+__all__ = ("Standing", "git_of", "has_work_of", "is_on_own_branch", "standings")
 
-
-def report_merged(call: Call, repo: ScratchRepository, view: RunView) -> list[str]:
-    """Return `merged_commits`, and tell the host, which keeps a run until its work is in a branch of the caller's."""
-    commits = [*merged_commits(repo, view)]
-    if is_on_own_branch(repo):
-        persist(call, "run.merged", MergedRun(view.summary.host, view.summary.id, commits))
-    return commits
+Standing = Literal["merged", "reverted", "absent"]
+_Verdict = Literal[Standing, "replaced", "empty"]
+"""Later work has `replaced` all its lines, or it is `empty` apart from undoing the work that it builds on."""
+_KEPT_PER_MISSING = 9
 
 
-def merged_commits(repo: ScratchRepository, view: RunView) -> Iterator[str]:
-    """Yield such commits of a run, including its base. Those that they imply are skipped, since a squash hides them."""
-    base = view.summary.base
-    combined = view.summary.combined.commit or ""
-    fetched = present(repo, filter(None, (base, combined, *(task.commit for task in view.tasks))))
-    if base not in fetched:
-        return
-    history = _History(repo, base)
-
-    def has(commit: str) -> bool:
-        return commit in fetched and _has(repo, history, commit)
-
-    implied: set[int] = set()
-    if has(combined):
-        implied |= {task.n for task in view.tasks if task.combined == "yes"}
-        yield combined
-    for task in reversed(view.tasks):
-        if task.n in implied:
-            implied.update(task.after)
-        elif task.commit and has(task.commit):
-            implied.update(task.after)
-            yield task.commit
-    if has(base):
-        yield base
-
-
-def has_work_of(repo: ScratchRepository, tip: str) -> bool:
-    """Return whether HEAD has a commit or its changes."""
-    base = repo.git("merge-base", tip, repo.head, empty_on=(1,))
-    return bool(base) and _has(repo, _History(repo, base), tip)
+def git_of(repo: ScratchRepository) -> Git:
+    return Git(repo.folder, {}).using(GIT_DIR=repo.scratch)
 
 
 def is_on_own_branch(repo: ScratchRepository, name: str = "") -> bool:
@@ -65,53 +38,61 @@ def is_on_own_branch(repo: ScratchRepository, name: str = "") -> bool:
     return bool(repo.head and head) and not re.match(rf"refs/heads/run[/-]{run}[/-](?:all\b|proposed\b|\d)", head)
 
 
-def _has(repo: ScratchRepository, history: _History, tip: str) -> bool:
-    return (is_merged(repo, tip) or history.has(tip)) and not _is_behind(repo, tip)
+def standings(repo: ScratchRepository, results: RunResults) -> list[Standing]:
+    """Judge each part. One that leaves no trace is judged by those that come after it, or before it."""
+    parts = results.parts
+    tip = results.summary.combined.commit
+    has_all = functools.cache(lambda: _has(repo, results.head, tip))
+    verdicts = _verdicts(repo, results.summary.base, parts)
+    implied: set[int] = set()
+    for at, part in reversed([*enumerate(parts)]):
+        if verdicts[at] == "replaced":
+            is_implied = at in implied or (part.final == tip and has_all())
+            verdicts[at] = "merged" if is_implied or _has(repo, part.origin, part.commit) else "absent"
+        if verdicts[at] == "merged" or at in implied:
+            implied.update(part.after)
+    found: list[Standing] = []
+    for part, verdict in zip(parts, verdicts, strict=True):
+        has_result = part.commit or part.state == "no-change"
+        is_merged = verdict == "merged" or (
+            verdict == "empty" and has_result and all(found[at] == "merged" for at in part.after)
+        )
+        found.append("merged" if is_merged else "reverted" if verdict == "reverted" else "absent")
+    return found
 
 
-def _is_behind(repo: ScratchRepository, tip: str) -> bool:
-    """Return whether HEAD has a file as an earlier commit of `tip` left it.
-
-    A step that undoes an earlier one, such as the removal of a temporary file, leaves no trace in a squash.
-    """
-    with contextlib.suppress(FileError):  # a partial clone may lack a tree
-        versions = {(change.path, change.new) for change in repo.commit_changes(unmerged(repo, tip))}
-        return any((change.path, change.new) in versions for change in repo.diff("diff-tree", "-r", tip, repo.head))
-    return True
+def has_work_of(repo: ScratchRepository, tip: str) -> bool:
+    """Judge all of a branch as one change, for a run of which the clone has no record."""
+    base = repo.git("merge-base", tip, repo.head, empty_on=(1,))
+    return base == tip or _has(repo, base, tip)
 
 
-class _History:
-    """The commits since a run's base, in which a squash can be found even if its files have other edits."""
+def _has(repo: ScratchRepository, origin: str | None, commit: str | None) -> bool:
+    whole = Part(n=0, key="", state="succeeded", origin=origin, commit=commit)
+    return bool(origin) and _verdicts(repo, origin or "", [whole]) == ["merged"]
 
-    def __init__(self, repo: ScratchRepository, base: str) -> None:
-        self._repo = repo
-        self._base = base
-        self._lines: dict[Change, list[str]] = {}
 
-    def has(self, tip: str) -> bool:
-        """Return whether, for each file that `tip` changes, some commit has made that change."""
-        with contextlib.suppress(FileError):  # there is no common ancestor, or a partial clone lacks an object
-            start = self._repo.git("merge-base", tip, self._repo.head)
-            changes = self._repo.diff("diff-tree", "-r", start, tip)
-            return bool(changes) and all(map(self._was_made, changes))
-        return False
-
-    @functools.cached_property
-    def _changes(self) -> dict[str, list[Change]]:
-        changes = defaultdict(list)
-        for change in self._repo.commit_changes(self._repo.commits(self._base)):
-            changes[change.path].append(change)
-        return changes
-
-    def _was_made(self, change: Change) -> bool:
-        made = [each for each in self._changes[change.path] if each.mode == change.mode]
-        if (change.new or change.status == "D") and any(each.new == change.new for each in made):
-            return True
-        return any(self._lines_of(each) == self._lines_of(change) != [] for each in made)
-
-    def _lines_of(self, change: Change) -> list[str]:
-        """Return the added and removed lines of an edit to a text file."""
-        if change.old and change.new and change not in self._lines:
-            hunks = self._repo.git("diff", "--no-ext-diff", "-U0", change.old, change.new).partition("\n@@")[2]
-            self._lines[change] = [line for line in hunks.split("\n") if line.startswith(("+", "-"))]
-        return self._lines.get(change, [])
+def _verdicts(repo: ScratchRepository, base: str, parts: Sequence[Part]) -> list[_Verdict]:
+    verdicts: list[_Verdict] = ["absent" if part.commit else "empty" for part in parts]
+    if repo.head in ("", base):
+        return verdicts
+    git = git_of(repo)
+    fetched = git.commits({each for part in parts for each in (part.commit, part.final) if each})
+    changes: dict[int, list[Change]] = {}
+    for at, part in enumerate(parts):
+        with contextlib.suppress(GitError):  # a partial clone may lack an object
+            if part.origin and part.commit in fetched:
+                found = git.changes("diff-tree", part.origin, fetched[part.commit])
+                changes[at] = [one for one in found if not LOCK.search(one.path)] or found
+    with blobs_of(git) as blobs:
+        head = Head(blobs, repo.head, base, {one.path for found in changes.values() for one in found})
+        for at, found in changes.items():
+            commit = parts[at].commit or ""
+            with contextlib.suppress(GitError):
+                fates = head.fates(found, fetched.get(parts[at].final or "", commit))
+                kept, removed, missing = fates["kept"], fates["removed"], fates["missing"]
+                if not kept + removed + missing:
+                    verdicts[at] = "absent" if fates["not-undone"] else "replaced" if found and not fates else "empty"
+                elif missing * _KEPT_PER_MISSING <= kept or git.contains(repo.head, commit):
+                    verdicts[at] = "merged" if kept > removed + missing else "reverted"
+    return verdicts

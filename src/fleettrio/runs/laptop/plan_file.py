@@ -13,6 +13,9 @@ from fleettrio.attachments.base import FileError
 from fleettrio.attachments.projects.packs import opened
 from fleettrio.attachments.projects.sending import folder_in
 from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.runs.laptop.results import recorded_results
+from fleettrio.runs.laptop.source import file_id, file_of
+from fleettrio.schema.runs import RunResults
 
 __all__ = ("Place", "is_in_head", "place_of", "run_name")
 
@@ -30,6 +33,8 @@ class Place(NamedTuple):
     plan_name: str = "stdin"
     path: str = ""
     """Relative to the folder in which agents work. Empty if their checkouts lack the file."""
+    last: RunResults | None = None
+    """Its last run."""
 
 
 def run_name(text: str) -> str:
@@ -47,7 +52,8 @@ def place_of(file: Path, directory: Path) -> Place:
         folders = (folder.name for folder in file.parents if not repo.tree.is_relative_to(folder))
         telling = (each for each in map(run_name, (name, *folders)) if not _GENERIC.fullmatch(each))
         path = os.path.relpath(file, repo.tree / folder_in(repo, repo.head, here)) if is_in_head(repo, file) else ""
-        return Place(name, next(telling, name), path)
+        runs = [run for run in recorded_results(repo) if file_of(run.source) == file_id(repo, file)]
+        return Place(name, next(telling, name), path, runs[-1] if runs else None)
     return Place(name, name)
 
 

@@ -14,7 +14,8 @@ from typing import NamedTuple
 from fleettrio.attachments.projects.branches import in_use, list_refs, update_refs
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.fetching import FETCHED
-from fleettrio.runs.laptop.merged import has_work_of, is_on_own_branch
+from fleettrio.runs.laptop.merged import has_work_of, is_on_own_branch, standings
+from fleettrio.runs.laptop.results import load_results
 
 __all__ = ("Branches", "prune_branches")
 
@@ -37,11 +38,11 @@ def prune_branches(repo: ScratchRepository, *, remove: bool) -> Branches:
     in_head = _reached(repo, repo.head)
     found: set[str] = set()
     merged: set[str] = set()
-    for fetched in _fetched_runs(repo):
+    for run, fetched in _fetched_runs(repo).items():
         combined = next((fetched[name] for name in sorted(fetched) if name.endswith(("/all", "/proposed"))), "")
         names = {*fetched, *(name.replace("/", "-") for name in fetched)}
         own = {name for name in tips if re.sub(r"\.\d+$", "", name) in names}
-        if own and combined and has_work_of(repo, combined):
+        if own and combined and _is_merged(repo, run, combined):
             found |= own
             merged |= own & (in_head | _reached(repo, combined))
     merged -= in_use(repo)
@@ -50,14 +51,22 @@ def prune_branches(repo: ScratchRepository, *, remove: bool) -> Branches:
     return Branches(sorted(merged), sorted(found - merged))
 
 
-def _fetched_runs(repo: ScratchRepository) -> list[dict[str, str]]:
+def _is_merged(repo: ScratchRepository, name: str, combined: str) -> bool:
+    results = load_results(repo, name)
+    if not results or results.summary.combined.commit != combined:
+        return has_work_of(repo, combined)
+    judged = zip(results.parts, standings(repo, results), strict=True)
+    return all(standing == "merged" for part, standing in judged if part.commit and part.final == combined)
+
+
+def _fetched_runs(repo: ScratchRepository) -> dict[str, dict[str, str]]:
     """Return the commit of each branch at its last fetch, for each run."""
     runs = defaultdict[str, dict[str, str]](dict)
     for ref, tip in list_refs(repo, FETCHED).items():
         key, _, name = ref.removeprefix(FETCHED).partition("/")
         if key.startswith("run-") and name.startswith("run/"):
             runs[key][name] = tip
-    return [*runs.values()]
+    return runs
 
 
 def _reached(repo: ScratchRepository, commit: str) -> set[str]:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
-from pathlib import Path
 
 import msgspec
 
@@ -12,19 +12,19 @@ from fleettrio.attachments.base import Call, FileError, Progress, no_progress
 from fleettrio.attachments.projects.names import tags_of
 from fleettrio.attachments.projects.packs import write_pack
 from fleettrio.attachments.projects.pieces import persist
-from fleettrio.attachments.projects.sending import folder_in, limit_of, offer_project, upload
+from fleettrio.attachments.projects.sending import limit_of, offer_project, upload
 from fleettrio.attachments.scope import project_scope
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.runs.host.starting import check_committed
+from fleettrio.runs.laptop.continuing import continuation, refresh
 from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
 from fleettrio.runs.laptop.git_rules import branches_to_send
 from fleettrio.runs.laptop.plan_file import is_in_head
 from fleettrio.runs.laptop.project import check_size, notes, uncommitted, with_local_state
-from fleettrio.runs.laptop.source import source_of
-from fleettrio.runs.laptop.updating import earlier_profiles, merged_before, namesakes
-from fleettrio.runs.reading.task_file import TaskFile
+from fleettrio.runs.laptop.run_plan import RunPlan, inherit
 from fleettrio.schema.projects import ImportProject
 from fleettrio.schema.runs import (
+    ListRuns,
     PreparedRun,
     PrepareRun,
     RunOptions,
@@ -33,33 +33,7 @@ from fleettrio.schema.runs import (
     StartedRun,
 )
 
-__all__ = ("RunPlan", "send_run", "start_run")
-
-
-class RunPlan(msgspec.Struct, kw_only=True):
-    """What the operator has asked for."""
-
-    name: str
-    tasks: TaskFile
-    options: RunOptions
-    omitted: list[str] = []
-    extra: dict[str, object] = {}
-    """The fields of `ExtraOptions` that were given."""
-    directory: Path
-    """The caller's folder, without symlinks."""
-    file: Path | None = None
-    """The task file, which need not be committed. None for a stream."""
-    host: str = ""
-    profiles: list[str] = []
-    cwd: str = ""
-    new: bool = False
-    allow_dirty: bool = False
-    rerun_failed: bool = False
-    as_list: bool = False
-    in_order: bool = False
-    list_name: str = ""
-    list_keys: list[str] = []
-    """The last three are as in `RunRequest`."""
+__all__ = ("send_run", "start_run")
 
 
 def send_run(
@@ -67,31 +41,34 @@ def send_run(
 ) -> PreparedRun:
     """Upload all that `start_run` needs. `note` receives the inclusions and omissions before any file is sent."""
     scope = project_scope(repo, plan.directory, (), ())
-    source = source_of(repo, plan.file)
-    profiles = plan.profiles or ([] if plan.new else earlier_profiles(call, repo, plan.host, plan.name, source))
-    prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(plan.host, profiles))
-    host = prepared.host
-    _check_host(repo, plan, host)
+    host = plan.host
+    persist(call, "run.list", ListRuns(host, repo.head))  # waits for a host that is away
+    refresh(call, repo, plan)
+    _check_host(repo, plan)
+    continued = continuation(repo, plan)
+    for line in (*continued.notes, *(() if continued.updated else inherit(repo, plan))):
+        note(line)
+    profiles = plan.profiles or (continued.updated.profiles if continued.updated else [])
+    prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(host, profiles))
     dirty = [] if plan.allow_dirty else uncommitted(repo, plan.file)
-    if plan.new or not namesakes(repo, plan.name):  # otherwise the host knows whether this is an update
+    if plan.new or not (continued.updated or _namesakes(repo, plan.name)):  # otherwise the host decides
         check_committed(dirty)
     branch = branches_to_send(repo)
     tips = [*dict.fromkeys((repo.head, *branch.values()))]
     offer, offered = offer_project(call, repo, host, prepared.profiles[0].name if plan.cwd else "", plan.cwd, tips)
     tags, annotated = tags_of(repo)
-    names = () if plan.new else {plan.name, plan.list_name or plan.name}
     request = RunRequest(
         name=plan.name,
         project=offer.project,
         project_name=offer.name,
-        base=repo.head,
-        tasks=plan.tasks.tasks,
+        base=continued.updated.summary.base if continued.updated else repo.head,
+        tasks=continued.tasks.tasks,
         options=plan.options,
-        omitted=plan.omitted,
+        omitted=[name for name in plan.omitted if name in RunOptions.__struct_fields__],
         profiles=plan.profiles,
-        ticked=plan.tasks.ticked,
+        ticked=continued.tasks.ticked,
         cwd=plan.cwd,
-        folder=folder_in(repo, repo.head, plan.directory),
+        folder=plan.folder,
         refs=branch | tags,
         annotated=annotated,
         user=offer.user,
@@ -101,13 +78,13 @@ def send_run(
         uncommitted=dirty,
         rerun_failed=plan.rerun_failed,
         extra=plan.extra,
-        source=source,
+        source=plan.source,
         plan=str(plan.file.relative_to(repo.tree)) if plan.file and is_in_head(repo, plan.file) else "",
         format="" if plan.as_list else plan.tasks.format,
         in_order=plan.in_order,
         list_name=plan.list_name,
         list_keys=plan.list_keys,
-        merged=[commit for name in names for commit in merged_before(call, repo, host, name, source)],
+        earlier=continued.earlier,
     )
     request = with_local_state(repo, request)
     encoded = repo.folder / "request"
@@ -116,7 +93,7 @@ def send_run(
     missing = [tip for tip in tips if tip not in offered.shared]
     limit = limit_of(offered, host)
     size = write_pack(repo, missing, offered.shared, pack, limit, thin=not offered.is_partial) if missing else 0
-    note(f"base: {repo.head[:12]}" + f"; sending {format_size(size)}" * bool(size))
+    note(f"base: {request.base[:12]}" + f"; sending {format_size(size)}" * bool(size))
     for line in notes(repo, request, plan.file, has_untracked=scope.has_untracked):
         note(line)
     if missing:
@@ -130,13 +107,21 @@ def send_run(
 def start_run(call: Call, repo: ScratchRepository, plan: RunPlan, prepared: PreparedRun) -> StartedRun:
     """Start or update the run, and record it as this repository's newest."""
     started: StartedRun = persist(call, "run.start", RunTransfer(prepared.host, prepared.transfer))
-    remember(repo, KnownRun(started.id, started.name, prepared.host, repo.head, source_of(repo, plan.file)))
+    base = next((run.base for run in known_runs(repo) if run.id == started.id), repo.head)
+    remember(repo, KnownRun(started.id, started.name, prepared.host, base, plan.source))
     return started
 
 
-def _check_host(repo: ScratchRepository, plan: RunPlan, host: str) -> None:
-    """Refuse to repeat on `host` what another host has been given, as after a forgotten `--on`."""
-    same = namesakes(repo, plan.name)
+def _namesakes(repo: ScratchRepository, name: str) -> list[KnownRun]:
+    """Return the recorded runs that a list with this name could update."""
+    pattern = re.compile(rf"{re.escape(name)}(-\d+)?")
+    return [run for run in known_runs(repo) if run.base == repo.head and pattern.fullmatch(run.name)]
+
+
+def _check_host(repo: ScratchRepository, plan: RunPlan) -> None:
+    """Refuse to repeat on one host what another has been given, as after a forgotten `--on`."""
+    same = _namesakes(repo, plan.name)
+    host = plan.host
     if same and not plan.new and all(run.host != host for run in same):
         hint = f"update it with --on {same[0].host}, or start another on {host} with --new"
         raise FileError(f"the run {same[0].name} is on {same[0].host}", reason="other-host", hint=hint)

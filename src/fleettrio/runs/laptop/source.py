@@ -11,7 +11,7 @@ from pathlib import Path
 from fleettrio._util.files import locked, write_atomic
 from fleettrio.attachments.scratch_repository import ScratchRepository
 
-__all__ = ("source_of",)
+__all__ = ("file_id", "file_of", "source_of")
 
 _FILE = "fleettrio-clone"
 """Has the worktree's id, a space, and the path at which this file was last seen."""
@@ -19,11 +19,18 @@ _FILE = "fleettrio-clone"
 
 def source_of(repo: ScratchRepository, file: Path | None) -> str:
     """Return `RunRequest.source` for a task file, whose path has no symlinks."""
-    clone = _clone_id(repo.git_dir)
-    if file is None:
-        return f"{clone}/"
+    return f"{_clone_id(repo.git_dir)}/{file_id(repo, file) if file else ''}"
+
+
+def file_id(repo: ScratchRepository, file: Path) -> str:
+    """Return what identifies a task file in every worktree of the clone."""
     tree = repo.tree.resolve()
-    return f"{clone}/{_digest(file.relative_to(tree) if file.is_relative_to(tree) else file)}"
+    return _digest(file.relative_to(tree) if file.is_relative_to(tree) else file)
+
+
+def file_of(source: str) -> str:
+    """Return the `file_id` in a source, or "" for a stream."""
+    return source.partition("/")[2]
 
 
 def _clone_id(git_dir: Path) -> str:

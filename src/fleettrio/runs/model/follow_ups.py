@@ -25,6 +25,9 @@ def resume(task: Task, graph: Graph) -> None:
     task.start = task.commit
     if task.combined in LEFT_OUT:
         task.needs_merge = task.combined
+    if task.sent and (task.needs_merge or not task.is_settled):  # one merge with all tasks, which is judged as a whole
+        task.start, task.merge, task.contains, task.resolved = task.sent, "", {}, []
+        task.needs_merge = "conflict"
     forget_unwanted_start(task, graph)
     failure = task.reason if task.state == "failed" else ""
     states.requeue(task)
@@ -49,7 +52,7 @@ def end_settlement(task: Task) -> None:
     earlier = task.earlier[-1]
     task.is_settling = False
     task.needs_merge = ""
-    task.settlement = task.answer if task.history[-1].is_settlement and task.answer else ""
+    task.settlement = task.answer if task.answer and task.attempt.is_settlement else ""
     if task.state in SUCCEEDED and task.commit != earlier.commit:
         task.is_settled = True
         task.answer = earlier.answer

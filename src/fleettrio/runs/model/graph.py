@@ -24,6 +24,7 @@ class Node(msgspec.Struct, kw_only=True):
     after: list[int] = []
     blocked_by: list[int] = []
     continues: int = 0
+    sent: str = ""
     commit: str = ""
     contains: dict[int, str] = {}
     combined: str | None = None

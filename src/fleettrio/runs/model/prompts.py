@@ -14,6 +14,7 @@ from fleettrio.runs.model.rights import permit_of
 __all__ = (
     "CONTINUE",
     "NO_CHANGE",
+    "REST",
     "Briefing",
     "Predecessor",
     "finish_prompt",
@@ -21,6 +22,7 @@ __all__ = (
     "lost_prompt",
     "problem_of",
     "repair_prompt",
+    "rest_prompt",
     "stale_prompt",
 )
 
@@ -32,6 +34,7 @@ CONTINUE = (
     "Nobody can approve a request or answer a question. Continue the task without that: decide for yourself, and "
     "state your assumptions and anything that you could not do."
 )
+REST = "An earlier run has done the other parts of this task, which are in your files."
 _FAILURE = "report a failure with `failed=true` in `fleet_reply`, and say why"
 NO_CHANGE = (
     "You have changed no file. If you asked a question, nobody can answer it: decide for yourself, and do the task. "
@@ -173,6 +176,12 @@ def _listed(heading: str, names: Sequence[str]) -> str:
 
 def _end(text: str, limit: int) -> str:
     return text if len(text) <= limit else f"[the start was cut] …{text[-limit:]}"
+
+
+def rest_prompt(left: Sequence[str], follow_ups: Sequence[str], *, is_begun: bool) -> str:
+    """Return what a later run adds to an item's text."""
+    asked = (f"The operator has also asked for this:\n{text}" for text in follow_ups)
+    return "\n".join((*[REST] * is_begun, *(f"It has left this undone:\n{text}" for text in left), *asked))
 
 
 def finish_prompt(left: str) -> str:

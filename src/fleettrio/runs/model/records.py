@@ -170,6 +170,8 @@ class Task(Result, kw_only=True):
     """The step whose follow-up it is. The file does not have such a task."""
     restores: bool = False
     """Whether that step was known to be undone when this follow-up was asked for."""
+    sent: str = ""
+    """The operator's commit, if it is an *update*: a task that is finished from the start, and is combined last."""
     is_left_failing: bool = False
     """Whether it is `check-failed` by its agent's decision, so that a successor can start."""
     is_cancelled: bool = False
@@ -298,12 +300,17 @@ class Run(msgspec.Struct, kw_only=True):
     source: str = ""
     """As in `RunRequest`. Empty if the run came from 0.5.0."""
     plan: str = ""
-    """As in `RunRequest`."""
+    cwd: str = ""
+    """The last two are as in `RunRequest`."""
+    has_default_agents: bool = False
     created_at: int = msgspec.field(default_factory=now_ms)
     since: int = msgspec.field(default_factory=now_ms)
     fetched_at: int = 0
-    merged: list[str] = []
-    """Its commits whose changes the operator's own branch had at the last `run.merged`."""
+    closed: list[int] = []
+    closed_revision: int = -1
+    """The last two are from the last `run.merged`."""
+    updates: list[int] = []
+    """The numbers of the tasks that are updates."""
     state: str = "starting"
     reason: str = ""
     detail: str = ""
@@ -330,11 +337,9 @@ class Run(msgspec.Struct, kw_only=True):
     in_order: bool = False
     """The last two are as in `RunRequest`."""
     done_before: list[str] = []
-    """The keys of the items that it omits, because they were merged or dropped in the runs that it continues."""
     dropped_before: list[str] = []
-    """Those of them that were dropped."""
     left_before: dict[str, str] = {}
-    """What those runs have left undone of the items that it finishes, by key."""
+    """The last three are as in `EarlierWork`."""
     is_stopped: bool = False
     """Whether the operator's last command was a stop, after which no settlement starts."""
 
@@ -346,6 +351,11 @@ class Run(msgspec.Struct, kw_only=True):
     def is_disposable(self) -> bool:
         """Whether it has no work that exists only here."""
         return self.state == "refused" or (self.is_over and self.fetched_at > 0)
+
+    @property
+    def closed_tasks(self) -> set[int]:
+        """The tasks that the operator is known to have merged, or to have finished in a later run."""
+        return set(self.closed) if self.closed_revision == self.revision else set()
 
     @property
     def runner_name(self) -> str:

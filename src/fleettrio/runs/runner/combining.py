@@ -22,8 +22,9 @@ _TASKS_PER_CULPRIT = 8
 
 
 def parts_of(graph: Graph) -> list[Node]:
-    """Return the tasks that can be combined, each after its predecessors."""
-    return [*filter(graph.can_combine, graph)]
+    """Return the tasks that can be combined, each after its predecessors, and then any updates for them."""
+    parts = sorted(filter(graph.can_combine, graph), key=lambda node: bool(node.sent))
+    return parts if parts and not parts[0].sent else []
 
 
 def combine(store: RunStore, repository: Repository, workspace: Workspace, *, is_last: bool) -> None:

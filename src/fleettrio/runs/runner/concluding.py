@@ -25,9 +25,11 @@ def conclude(store: RunStore, repository: Repository, workspace: Workspace) -> N
         tasks = [store.task(node.n) for node in graph if node.combined == "yes"]
     if not (tip := run.combined.commit) or run.combined_revision != run.revision:
         return
+    updates = [task for task in tasks if task.sent]  # the operator may have merged a task, and reverted it
     removers = {}
     for task in tasks:
-        remover = remover_of(repository.objects.git, task, [each for each in tasks if task.n in each.contains], tip)
+        later = [each for each in tasks if task.n in each.contains and not each.sent] + updates
+        remover = 0 if task.sent else remover_of(repository.objects.git, task, later, tip)
         removers[task.n] = remover if remover and remover not in graph.family(task.n) else 0
     with contextlib.suppress(Outdated):
         checks = Checks(store, repository, workspace, run, is_last=True)

@@ -46,8 +46,8 @@ def lost_in_merge(store: RunStore, git: Git, task: Task, commit: str) -> str:
 
 
 def remover_of(git: Git, task: Task, later: Sequence[Task], tip: str) -> int:
-    """Return which of the `later` tasks, which all contain `task`, has left none of its changes in `tip`, or 0."""
-    is_unknown = any(is_cut(each.files) or each.earlier for each in later)  # a merge can move a task's origin
+    """Return which of the tasks that are merged `later` than `task` has left none of its changes in `tip`, or 0."""
+    is_unknown = any(is_cut(each.files) or each.earlier or each.sent for each in later)  # a merge moves an origin
     if not (is_unknown or _may_be_gone(task, {path for each in later for path in each.files})):
         return 0
     with blobs_of(git) as blobs:

@@ -24,7 +24,7 @@ def queue_settlement(store: RunStore) -> bool:
         if not due or store.numbers(*UNFINISHED):
             return False
         contained = {n for node in due for n in node.contains}  # settling a task also brings in those
-        with store.editing(min(due, key=lambda node: node.n in contained).n) as task:
+        with store.editing(min(due, key=lambda node: (bool(node.sent), node.n in contained)).n) as task:
             follow_ups.begin_settlement(task, graph)
     return True
 

@@ -49,7 +49,7 @@ class Start(NamedTuple):
         if self.merges or not task.start:
             task.merge = self.floor if self.floor != base else ""
             task.unresolved = unresolved
-            task.is_join = bool(self.merges and not task.start)
+            task.is_join = bool(self.merges and (task.sent or not task.start))
         task.resolved = bounded(sorted({*task.resolved, *conflicts}))
         task.contains = self.contains
         task.needs_merge = ""
@@ -110,9 +110,12 @@ def _others(repository: Repository, base: str, graph: Graph, task: Task, *, is_s
     """Return the combined work that a follow-up or a settlement needs."""
     if not task.start:
         parts = parts_of(graph) if task.follow_ups and not is_step else []
-        return [part for part in parts if part.combined in ("yes", None)]
+        return [part for part in parts if part.combined in ("yes", None) and not part.sent]
     combined = (node for node in graph if node.combined == "yes" and node.state in SUCCEEDED)  # some may contain it
     parts = [node for node in combined if task.needs_merge and not graph.has_unwanted_work(node.contains)]
+    if task.sent:
+        return sorted(parts, key=lambda part: bool(part.sent))
+    parts = [part for part in parts if not part.sent]
     if task.needs_merge != "conflict":
         return parts
     # Only those that change the same files, so that dropping another does not affect it.

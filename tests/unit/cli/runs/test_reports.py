@@ -6,6 +6,7 @@ import pytest
 
 from fleettrio.cli.runs.run_report import print_run
 from fleettrio.cli.runs.task_report import print_task
+from fleettrio.runs.laptop.branch_updates import Position
 from fleettrio.runs.wording.status import ranges
 from fleettrio.schema.runs import AttemptView, TaskDetail
 from tests.support.run_views import BASE, task, view
@@ -15,7 +16,7 @@ RED = {"notes": ["left-failing"]}
 
 
 def printed(capsys, run):
-    print_run(run, "", is_merged=False)
+    print_run(run, "", Position())
     return capsys.readouterr().out
 
 

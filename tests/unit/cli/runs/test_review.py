@@ -26,12 +26,6 @@ def run(daemon, monkeypatch, tmp_path):
     return run
 
 
-def test_only_a_dropped_task_with_changes_of_its_own_can_be_in_the_callers_branch(cli, run):
-    for each in run.tasks:
-        each.combined = "dropped"
-    assert re.findall(r"warning: .*task (\d)", cli("review").err) == ["1"]
-
-
 @pytest.mark.parametrize(
     ("option", "detail", "named"),
     [
@@ -56,6 +50,9 @@ def test_a_change_names_the_tasks_that_it_affects(cli, daemon, run, option, deta
         (["1", "--accept", "--drop"], USAGE, []),
         (["1-1000", "1001-2000", "--drop"], USAGE, []),
         *(([word, "--drop"], USAGE, []) for word in ("0", "2-1", "1-9999999", "1,", "x", "²")),
+        (["1", "--again", "2"], USAGE, []),
+        (["--again", "1-2", "3"], USAGE, []),
+        (["1", "--update"], USAGE, []),
         (["1", "2", "--json"], USAGE, []),
         (["--markdown", "--json"], USAGE, []),
     ],

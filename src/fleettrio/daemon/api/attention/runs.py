@@ -21,7 +21,7 @@ _MAX_REMEMBERED = 4_096
 
 
 def run_items(runs: Iterable[RunSummary]) -> list[AttentionItem]:
-    """Return an item for each run whose final results have not been fetched."""
+    """Return an item for each run whose final results have not been fetched, unless the operator has ended it."""
     return [
         AttentionItem(
             id=run.id,
@@ -35,7 +35,7 @@ def run_items(runs: Iterable[RunSummary]) -> list[AttentionItem]:
             preview=_preview(run),
         )
         for run in runs
-        if not run.fetched_at
+        if not (run.fetched_at or (run.is_stopped and run.state == "finished"))
     ]
 
 

@@ -32,7 +32,7 @@ from fleettrio.deploy.services.catalogue import platform_manager
 from fleettrio.deploy.services.logout import check_logout
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host import edits, packing, starting, upkeep, views
+from fleettrio.runs.host import branch_updates, edits, packing, results, starting, upkeep, views
 from fleettrio.runs.model.records import Run
 from fleettrio.schema import Done, Orphan, runs
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
@@ -86,9 +86,11 @@ class RunMethods:
             "run.start": self._start,
             "run.list": self._list,
             "run.show": self._show,
+            "run.results": self._results,
             "run.task": self._task,
             "run.diff": self._diff,
             "run.change": self._change,
+            "run.update": self._update,
             "run.stop": self._stop,
             "run.pack": self._pack,
             "run.download": self._download,
@@ -151,7 +153,9 @@ class RunMethods:
         piece = min(self._calls.room(self._me) - _FIELDS, PIECE_BYTES)
         survives_reboot = await self._on_disk(self._starts_at_boot)
         logout_fix = await self._on_disk(self._logout_fix)
-        return runs.PreparedRun(self._me, profiles, name, piece, survives_reboot, [*runs.FEATURES], logout_fix)
+        return runs.PreparedRun(
+            self._me, profiles, name, piece, survives_reboot, [*runs.FEATURES], logout_fix, self._limit
+        )
 
     def _logout_fix(self) -> str:
         return next((check.fix for check in check_logout(self._paths, self._launches.env, os.getpid())), "")
@@ -164,7 +168,7 @@ class RunMethods:
             return False
 
     async def _upload(self, params: UploadProject, origin: Origin) -> Done:
-        if params.offset + len(params.data) > runs.MAX_REQUEST_BYTES:
+        if params.offset + len(params.data) > max(runs.MAX_REQUEST_BYTES, self._limit):
             raise CallError(USAGE, "oversize", "the tasks and included files are too large", "split the run")
         await self._on_disk(self._transfers.get(origin, params.transfer).write, params.offset, params.data)
         return Done()
@@ -199,6 +203,9 @@ class RunMethods:
     async def _show(self, params: runs.ShowRun, origin: Origin) -> runs.RunView:
         return await self._on_disk(views.page, self._runners.store(params.run), self._me, params.first, origin.room)
 
+    async def _results(self, params: runs.ShowRun, origin: Origin) -> runs.RunResults:
+        return await self._on_disk(results.page, self._runners.store(params.run), self._me, params.first, origin.room)
+
     async def _task(self, params: runs.OneTask, origin: Origin) -> runs.TaskDetail:
         return await self._on_disk(views.detail, self._runners.store(params.run), params.n, origin.room)
 
@@ -216,6 +223,15 @@ class RunMethods:
             self._launches.profiles.for_run(_profiles_of(await self._on_disk(store.run)))
         return Done(shorten(await self._edit(edits.change, store, params), (origin.room - _FIELDS) // 4))
 
+    async def _update(self, params: runs.UpdateRun, origin: Origin) -> Done:
+        transfer = self._transfers.get(origin, params.transfer)
+        async with transfer.lock:
+            if not transfer.state.run:
+                await self._edit(branch_updates.update_branch, self._runners.store(params.run), params, transfer.file)
+                transfer.state.run = params.run
+                transfer.file.unlink()
+        return Done()
+
     async def _stop(self, params: runs.OneRun, _: Origin) -> Done:
         if await self._runners.halt_if_damaged(params.run):
             return Done("ended its agents")
@@ -229,15 +245,15 @@ class RunMethods:
         store = self._runners.store(params.run)
         with disk_errors(self._me):
             transfer = self._transfers.begin(origin, params.transfer, _Results(run=params.run))
-        results = transfer.state
+        state = transfer.state
         async with transfer.lock:
-            if results.packed is None:
+            if state.packed is None:
                 piece = min(origin.room - _FIELDS, PIECE_BYTES)
-                packed, results.revision = await self._on_disk(
+                packed, state.revision = await self._on_disk(
                     packing.pack, store, params, transfer.file, self._limit, piece
                 )
-                results.packed = packed
-        return results.packed
+                state.packed = packed
+        return state.packed
 
     async def _download(self, params: runs.DownloadRun, origin: Origin) -> Downloaded:
         transfer = self._transfers.get(origin, params.transfer)
@@ -256,7 +272,7 @@ class RunMethods:
 
     async def _merged(self, params: runs.MergedRun, _: Origin) -> Done:
         async with self._runners.lock:  # an expiry waits for the next scan, since the caller may still need the run
-            await self._on_disk(upkeep.note_merged, self._runners.store(params.run), params.commits)
+            await self._on_disk(upkeep.note_merged, self._runners.store(params.run), params)
         return Done()
 
     async def _prune(self, params: runs.PruneRun, _: Origin) -> Orphan:
@@ -269,7 +285,8 @@ def _profiles_of(run: Run) -> list[str]:
 
 def _read(path: Path) -> runs.RunRequest:
     try:
-        request = msgspec.msgpack.decode(path.read_bytes(), type=runs.RunRequest)
+        with path.open("rb") as file:
+            request = msgspec.msgpack.decode(file.read(runs.MAX_REQUEST_BYTES), type=runs.RunRequest)
     except (FileNotFoundError, msgspec.DecodeError) as error:
         raise CallError(USAGE, "malformed", f"the run's description is invalid: {error}", "upload it again") from None
     if {"/", "//", "..", ".git"}.intersection(PurePosixPath(request.folder).parts):

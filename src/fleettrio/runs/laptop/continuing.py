@@ -1,0 +1,161 @@
+"""Decide what `run` does about the earlier runs of its task file: update one, go on from them, or refuse."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from fleettrio.attachments.base import Call
+from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.client.errors import CallFailed
+from fleettrio.runs.host.continuing import remaining
+from fleettrio.runs.host.edits import NEW_RUN
+from fleettrio.runs.host.ownership import Listing, other_origin
+from fleettrio.runs.laptop.finding import forget, known_runs
+from fleettrio.runs.laptop.progress import Progress, progress_since, report_merged
+from fleettrio.runs.laptop.results import fetch_results, load_results, local_name, recorded_results
+from fleettrio.runs.laptop.run_plan import RunPlan
+from fleettrio.runs.laptop.source import file_of
+from fleettrio.runs.model.prompts import rest_prompt
+from fleettrio.runs.model.records import RunError
+from fleettrio.runs.reading.equal_items import with_stored_keys
+from fleettrio.runs.reading.task_file import TaskFile
+from fleettrio.runs.wording.status import counted, task_list
+from fleettrio.schema.runs import EarlierWork, RunResults
+
+__all__ = ("Continuation", "continuation", "refresh")
+
+_FOR_A_RUN = ("allow", "models", "reserve", "overage", "settle")
+"""With these, a command is meant for the run that has its tasks, even after HEAD has moved."""
+_NOTES = {
+    "unchanged": "changed nothing; to have such a task done, reword it",
+    "reverted": "had been merged, but HEAD no longer has that work, so it is done again",
+    "unmerged": "had finished, but HEAD lacks that work, so it is done again",
+    "carried": "had a follow-up, which the new run also does",
+    "ticked": "had a follow-up that HEAD lacks; it is not done again, because its item is ticked",
+}
+
+
+class Continuation(NamedTuple):
+    """A task file, with the keys under which its runs have its items."""
+
+    tasks: TaskFile
+    earlier: EarlierWork
+    updated: RunResults | None
+    """The run that the command updates."""
+    notes: list[str]
+
+
+def refresh(call: Call, repo: ScratchRepository, plan: RunPlan) -> None:
+    """Renew the records that the command depends on, and report to their hosts what is merged."""
+    known = known_runs(repo)
+    names = (re.compile(rf"{re.escape(name)}(-\d+)?") for name in {plan.name, plan.list_name or plan.name})
+    groups = [[run for run in known if name.fullmatch(run.name)] for name in names]
+    groups.append([run for run in known if run.source == plan.source])
+    newest = {run.id for group in groups for run in group[:1]}
+    away: set[str] = set()
+    for run in reversed(known):
+        if run.host in away or (run.id not in newest and load_results(repo, local_name(run.id))):
+            continue
+        try:
+            results = fetch_results(call, repo, run.host, run.id)
+            if run.id in newest and run.base != repo.head:
+                report_merged(call, repo, results, progress_since(repo, results))
+        except CallFailed as error:  # the record of its last review has all that can be merged
+            if error.reason in ("no-such-run", "no-such-host"):
+                forget(repo, run.id)
+            elif error.reason not in ("store", "damaged"):
+                away.add(run.host)
+
+
+def _runs_of(repo: ScratchRepository, plan: RunPlan) -> list[RunResults]:
+    """Return the records of the runs of the plan's file, even under an earlier name, oldest first."""
+    file = file_of(plan.source)
+    given = Listing(f"/{file}", plan.folder, {*plan.tasks.ticked, *(task.key for task in plan.tasks.tasks)})
+
+    def is_same(run: RunResults) -> bool:
+        keys = {part.key for part in run.parts if part.state not in ("dropped", "removed")}
+        stored = Listing(run.source and f"/{file_of(run.source)}", run.folder, keys)
+        is_same_file = bool(file) and file_of(run.source) == file
+        return is_same_file or (_is_named(run, plan) and not other_origin(stored, given, is_known=True))
+
+    return [*filter(is_same, recorded_results(repo))]
+
+
+def continuation(repo: ScratchRepository, plan: RunPlan) -> Continuation:
+    """Raises `RunError` if no run can start."""
+    runs = _runs_of(repo, plan)
+    named = [run for run in runs if _is_named(run, plan) and not plan.new]
+    here = [run for run in named if plan.host in ("", run.summary.host)]
+    last = here[-1] if here and here[-1].summary.id in (run.id for run in known_runs(repo)) else None
+    updated = last if last and last.summary.base == repo.head else None
+    contexts = {part.key: part.context for run in runs for part in run.parts}
+    tasks = with_stored_keys(plan.tasks, contexts, must_know=bool(updated))
+    keys = {task.key for task in tasks.tasks}
+    progress = Progress(repo, (run for run in runs if run is not updated), {*keys, *tasks.ticked})
+    earlier = EarlierWork(runs=[run.summary.id for run in runs])
+    if last and not updated and (error := _refusal(last, progress, keys)):
+        is_for_it = plan.rerun_failed or plan.options.skip_permissions or plan.extra.keys() & _FOR_A_RUN
+        own = {part.key for part in last.parts if part.state != "removed"}
+        if not (is_for_it and keys <= {*own, *last.omitted} and own <= {*keys, *tasks.ticked}):
+            raise error
+        return Continuation(tasks, earlier, last, [f"its tasks start from {last.summary.base[:12]}, and not from HEAD"])
+    for key in (task.key for task in tasks.tasks):
+        item = progress.items[key]
+        if item.state == "merged" or (item.is_done and named):
+            earlier.done.append(key)
+            earlier.dropped += [key] * (item.state == "dropped")
+        elif text := rest_prompt(item.left, item.follow_ups, is_begun=item.state == "begun"):
+            earlier.left[key] = text
+    if not (updated or remaining(tasks.tasks, earlier)):
+        has_others = any(progress.items[key].state != "merged" for key in keys)
+        hint = "add a task, or reword one to have it done again" + f"; or {NEW_RUN} with the others" * has_others
+        raise RunError("no-tasks", "no task remains: each one is merged, dropped or changed nothing", hint)
+    notes = [] if updated or not runs else [*_notes(runs, progress, earlier, keys, tasks.ticked)]
+    return Continuation(tasks, earlier, updated, notes)
+
+
+def _is_named(run: RunResults, plan: RunPlan) -> bool:
+    return plan.name in (run.stem, run.summary.name)
+
+
+def _refusal(last: RunResults, progress: Progress, keys: set[str]) -> RunError | None:
+    """Refuse to repeat the work of a run that has not finished, or of which nothing has been merged yet."""
+    run = last.summary
+    moved = f"HEAD has moved since the run {run.name} started from {run.base[:12]}"
+    if run.state != "finished":
+        hint = f"wait with `fleettrio review --wait`, cancel it with `fleettrio stop run:{run.name}`, or {NEW_RUN}"
+        return RunError("head-moved", f"{moved}, and that run has not finished", hint)
+    work = [each for each in progress.parts[run.id] if each.part.commit]
+    repeated = {part.n for part, _ in work if part.state == "succeeded" and part.key in keys}
+    if not repeated or any(standing != "absent" for _, standing in work):
+        return None
+    hint = f"merge it as `fleettrio review --name {run.name}` advises, tick those tasks, or {NEW_RUN} that repeats them"
+    return RunError("head-moved", f"{moved}, and lacks its finished work on {task_list(repeated)}", hint)
+
+
+def _notes(
+    runs: list[RunResults], progress: Progress, earlier: EarlierWork, keys: set[str], ticked: list[str]
+) -> Iterator[str]:
+    """Say what is omitted, and name what is repeated or lost, by its number in the last run that had it."""
+    if count := len(earlier.done):
+        reason = "already merged, dropped or without changes"
+        yield f"it continues the run {runs[-1].summary.name}, and leaves out {counted(count, 'task')} {reason}"
+    named: set[str] = set()
+    for run in reversed(runs):
+        found: dict[str, set[int]] = {}
+        for part, standing in (each for each in progress.parts[run.summary.id] if each.part.key not in named):
+            item = progress.items[part.key]
+            is_repeated = part.key in keys and not item.is_done and standing != "merged"
+            applies = {
+                "unchanged": part.key in earlier.done and item.state == "no-change",
+                "reverted": is_repeated and standing == "reverted",
+                "unmerged": is_repeated and standing == "absent" and part.state == "succeeded",
+                "carried": is_repeated and set(part.follow_ups) & set(item.follow_ups),
+                "ticked": run is runs[-1] and part.key in ticked and standing != "merged" and part.follow_ups,
+            }
+            for kind in (kind for kind, is_true in applies.items() if is_true):
+                found.setdefault(_NOTES[kind], set()).add(part.n)
+        named.update(part.key for part in run.parts)
+        yield from (f"{task_list(numbers)} of the run {run.summary.name} {text}" for text, numbers in found.items())

@@ -1,0 +1,129 @@
+"""Find out what has become of each line of a change in a later commit. Methods raise `GitError` or `OSError`."""
+
+from __future__ import annotations
+
+import functools
+import re
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from typing import Literal
+
+from fleettrio.runs.audit.trees import Blobs
+from fleettrio.runs.git.command import Change, lines
+from fleettrio.runs.laptop.places import Edit, Mark
+
+__all__ = ("Fate", "Head")
+
+Fate = Literal["kept", "removed", "missing", "undone", "not-undone"]
+"""`kept` includes edited. The last two are for a line that only undoes other work, so that the base agrees with it."""
+_Version = tuple[str, str]
+"""A file's mode and blob."""
+_ABSENT = "000000"
+_WHOLE_FILE = Mark(0, "", is_added=True)
+
+
+class Head:
+    """The commit `head`, as a place for changes to `paths` that were made after `base`."""
+
+    def __init__(self, blobs: Blobs, head: str, base: str, paths: Collection[str]) -> None:
+        self._blobs = blobs
+        self._git = blobs.git
+        self._head = head
+        self._base = base
+        self._paths = paths
+        self._differences = functools.cache(self._find_differences)
+
+    def fates(self, changes: Sequence[Change], final: str) -> Counter[Fate]:
+        """Count the fates of those lines that the commit `final`, which was built on the changes, still has."""
+        files = {one: [self._version(each, one.path) for each in (self._base, final, self._head)] for one in changes}
+        if all(last == now for _, last, now in files.values()) and any(base != now for base, _, now in files.values()):
+            return Counter[Fate](["kept"])
+        self._blobs.load(blob for one in files for blob in (one.old, one.new, *(blob for _, blob in files[one])))
+        counts = Counter[Fate]()
+        for change, (base, last, now) in files.items():
+            if now[0] == _ABSENT != last[0] and (moved := self._files.get(self._renames.get(change.path, ""))):
+                counts.update(self._fates_in(change._replace(path=""), base, last, moved))  # without its history
+            else:
+                counts.update(self._fates_in(change, base, last, now))
+        return counts
+
+    def _fates_in(self, change: Change, base: _Version, last: _Version, now: _Version) -> Iterator[Fate]:
+        old, new = map(self._blobs.text, (change.old, change.new))
+        edit = Edit(old, new) if old is not None and new is not None else None
+
+        @functools.cache
+        def lost_in(version: _Version) -> dict[Mark, frozenset[str]]:
+            if edit and edit.marks:
+                return {} if version[1] == change.new else edit.lost_in(self._blobs.text(version[1]) or "")
+            has_it = version[0] == change.mode and (version[1] == change.new or (old is not None and old == new))
+            return {} if has_it else {_WHOLE_FILE: frozenset()}
+
+        marks = ((edit and edit.marks) or {_WHOLE_FILE}) - lost_in(last).keys()
+        lost = {mark: instead for mark, instead in lost_in(now).items() if mark in marks}
+        followed = self._follow(change, lost, base) if lost else {}
+        for mark in marks:
+            if mark not in lost_in(base):
+                yield "not-undone" if mark in lost else "undone"
+            else:
+                yield followed.get(mark.line, "missing" if mark in lost else "kept")
+
+    def _follow(self, change: Change, lost: dict[Mark, frozenset[str]], base: _Version) -> dict[str, Fate]:
+        """Find the commits that have taken the lost lines away. An edit has put lines there that still exist."""
+        older = {line for blob in (change.old, base[1]) for line in (self._blobs.text(blob) or "").split("\n")}
+        living = {line for instead in set(lost.values()) for line in instead} - older
+        wanted = {mark.line for mark in lost}
+        found: dict[str, Fate] = {}
+        for removed, added in self._history[change.path]:
+            written = set(map(_words, added & living))
+            is_rewrite = bool(written - set(map(_words, removed)))
+            edited = {line for line in removed if is_rewrite or _words(line) in written}
+            living |= edited - older
+            for line in () if wanted.isdisjoint(removed) else removed:
+                found.setdefault(line, "kept" if line in edited else "removed")
+        return found
+
+    @functools.cached_property
+    def _history(self) -> dict[str, list[tuple[set[str], set[str]]]]:
+        """The removed and the added lines of each hunk since the base, by path, newest first."""
+        options = ("--stdin", "-p", "-c", "-U0", "--full-history", "--topo-order", "--no-renames", "--format=")
+        paths = (path for path in self._paths if "\n" not in path)
+        log = self._git("log", *options, data=lines((self._head, f"^{self._base}", "--", *paths)))
+        history = defaultdict[str, list[tuple[set[str], set[str]]]](list)
+        for patch in f"\n{log}".replace("\r\n", "\n").split("\ndiff --")[1:]:
+            header, *hunks = patch.split("\n@@")
+            for path in set(re.findall(r"(?m)^(?:--- a|\+\+\+ b)/(.*?)\t?$", header)):
+                history[path] += map(_sides, hunks)
+        return history
+
+    def _version(self, commit: str, path: str) -> _Version:
+        return self._differences(commit).get(path) or self._files.get(path, (_ABSENT, "0" * len(self._head)))
+
+    @functools.cached_property
+    def _files(self) -> dict[str, _Version]:
+        entries = (re.split("[ \t]", entry, maxsplit=3) for entry in self._git.fields("ls-tree", "-r", self._head))
+        return {path: (mode, blob) for mode, _, blob, path in entries}
+
+    def _find_differences(self, commit: str) -> dict[str, _Version]:
+        return {one.path: (one.old_mode, one.old) for one in self._git.changes("diff-tree", commit, self._head)}
+
+    @functools.cached_property
+    def _renames(self) -> dict[str, str]:
+        """The last name of each file that a commit since the base has renamed."""
+        options = ("-M", "--diff-filter=R", "--name-status", "--topo-order", "--format=")
+        fields = self._git.fields("log", *options, self._head, f"^{self._base}", "--")
+        names: dict[str, str] = {}
+        for old, new in zip(fields[1::3], fields[2::3], strict=True):
+            names.setdefault(old, names.get(new, new))
+        return names
+
+
+def _sides(hunk: str) -> tuple[set[str], set[str]]:
+    """Return the removed and the added lines. A merge has a column for each parent, and adds only what none had."""
+    header, *rows = hunk.split("\n")
+    width = header.index(" ") + 1
+    removed = {row[width:] for row in rows if "-" in row[:width]}
+    return removed, {row[width:] for row in rows if row[:width] == "+" * width}
+
+
+def _words(line: str) -> str:
+    return " ".join(re.findall(r"\w+", line))
