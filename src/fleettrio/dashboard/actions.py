@@ -13,7 +13,7 @@ from fleettrio.dashboard.downloads import unavailable_files
 from fleettrio.dashboard.managed import Call, locate
 from fleettrio.dashboard.messages import format_bodies, format_body, read_source
 from fleettrio.dashboard.resending import read_task, resend
-from fleettrio.dashboard.runs import change_task, read_diff
+from fleettrio.dashboard.runs import change_task, read_diff, stop_run
 from fleettrio.errors import FAILED
 from fleettrio.schema.asks import Answer
 from fleettrio.schema.attention import Dismiss, Dismissed
@@ -135,6 +135,7 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "dead-letter": _dead_letter,
         "task": lambda client, action: read_task(client, action.target),
         "run-diff": lambda client, action: read_diff(client, action.target),
+        "drop": lambda client, action: change_task(client, action.target, "drop", dry_run=True),
         "control": lambda client, action: agents.await_control(client, action.target),
         "regions": lambda client, _action: client.call("regions", ShowRegions()),
     },
@@ -157,6 +158,7 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "approve": _approve,
         "deny": lambda client, action: agents.decide(client, "deny", action.target, action.shown),
         "stop": lambda client, action: agents.stop(client, action.target),
+        "stop-run": lambda client, action: stop_run(client, action.target),
         "follow-up": lambda client, action: change_task(client, action.target, "again", action.text, action.key),
         "drop": lambda client, action: change_task(client, action.target, "drop"),
         "accept": lambda client, action: change_task(client, action.target, "accept"),

@@ -15,7 +15,6 @@ from starlette.types import ASGIApp
 from fleettrio.client.connection import REQUEST_LIMIT, CallFailed
 from fleettrio.client.link import CALL_TIMEOUT_S
 from fleettrio.dashboard.actions import REQUESTS, Action
-from fleettrio.dashboard.conversations import filters_of, search
 from fleettrio.dashboard.daemon import Daemon, Problem
 from fleettrio.dashboard.downloads import download
 from fleettrio.dashboard.events import EventStream
@@ -54,16 +53,11 @@ def make_app(daemon: Daemon, token: str) -> ASGIApp:
     async def upload(request: Request) -> Response:
         return json_response(await receive_file(daemon, request))
 
-    async def find(request: Request) -> Response:
-        words, filters = request.query_params.get("target", ""), filters_of(request.query_params)
-        return json_response(await daemon.run(lambda client: search(client, words, filters), CALL_TIMEOUT_S))
-
     routes = [
         Route("/states.js", _state_words),
         Route("/api/events", events),
         Route("/api/download", attachment),
         Route("/api/upload", upload, methods=["POST"]),
-        Route("/api/search", find),
         Route("/api/{name}", act, methods=[*REQUESTS]),
         Mount("/", StaticFiles(directory=Path(__file__).with_name("static"), html=True)),
     ]

@@ -46,10 +46,10 @@ def _values(client: Client, overview: Overview) -> dict[str, object]:
     return {**msgspec.structs.asdict(overview), "requests": requests, "filter_error": None}
 
 
-def search(client: Client, words: str, filters: Mapping[str, object]) -> schema.HistoryResult:
+def search(client: Client, words: str, filters: Mapping[str, object]) -> dict[str, object]:
     """Return the newest matches, each with an excerpt around the first word instead of its text."""
     found: schema.HistoryResult = client.call("history", {"search": words, **filters})
     for message in found.messages:
         start = max(0, locate(message.text, words) - _EXCERPT_LEAD)
         message.text = "…" * bool(start) + message.text[start : start + _EXCERPT_LENGTH]
-    return found
+    return {"search": found}

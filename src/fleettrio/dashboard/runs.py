@@ -5,15 +5,30 @@ from __future__ import annotations
 import re
 from typing import Literal
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import USAGE
+from fleettrio.runs.wording.decisions import Decision, lists_of
+from fleettrio.runs.wording.remarks import remarks_of
+from fleettrio.runs.wording.status import ranges, status_of, verdict_of
+from fleettrio.runs.wording.usage import describe_usage, describe_window, total_usage
 from fleettrio.schema.attention import Attention, ShowAttention
 from fleettrio.schema.base import Done
-from fleettrio.schema.runs import MAX_TASKS, ChangeTask, ListRuns, OneTask, Runs, RunView, ShowRun
+from fleettrio.schema.runs import (
+    MAX_TASKS,
+    MAX_TEXT,
+    ChangeTask,
+    ListRuns,
+    OneRun,
+    OneTask,
+    Runs,
+    RunTask,
+    RunView,
+    ShowRun,
+)
 
-__all__ = ("change_task", "read_diff", "read_run", "read_runs")
+__all__ = ("change_task", "read_diff", "read_run", "read_runs", "stop_run")
 
 
 def read_runs(client: Client) -> dict[str, object]:
@@ -44,8 +59,35 @@ def read_run(client: Client, reference: str) -> dict[str, object]:
         page: RunView = client.call("run.show", ShowRun(named.host, named.run, view.next))
         view.tasks += page.tasks
         view.next = page.next
-    view.tasks = [replace(task, answer=None) for task in view.tasks]
-    return {"run": view, "run_task": client.call("run.task", named) if named.n else None}
+    detail = client.call("run.task", named) if named.n else None
+    return {"run": _worded_run(view), "run_task": detail and asdict(detail) | {"task": _worded_task(detail.task)}}
+
+
+def _worded_run(view: RunView) -> dict[str, object]:
+    """Add the words of `fleettrio review`, and omit the answers."""
+    usage = total_usage(view)
+    return asdict(view) | {
+        "status": status_of(view),
+        "verdict": verdict_of(view),
+        "tokens": usage and describe_usage(usage),
+        "quota": [{"text": describe_window(window), "resets_at": window.resets_at} for window in view.quota],
+        "lists": {heading: [*map(_worded_decision, decisions)] for heading, decisions in lists_of(view).items()},
+        "tasks": [_worded_task(replace(task, answer=None)) for task in view.tasks],
+    }
+
+
+def _worded_decision(decision: Decision) -> dict[str, object]:
+    return {"tasks": [task.n for task in decision.tasks], "reason": decision.reason, "quote": decision.quote}
+
+
+def _worded_task(task: RunTask) -> dict[str, object]:
+    tokens = task.usage and describe_usage(task.usage)
+    return asdict(task) | {"remarks": ", ".join(remarks_of(task)), "order": ranges(task.after), "tokens": tokens}
+
+
+def stop_run(client: Client, reference: str) -> object:
+    named = _parse(reference)
+    return client.call("run.stop", OneRun(named.host, named.run))
 
 
 def read_diff(client: Client, reference: str) -> object:
@@ -53,13 +95,23 @@ def read_diff(client: Client, reference: str) -> object:
 
 
 def change_task(
-    client: Client, reference: str, action: Literal["again", "drop", "accept"], text: str = "", key: str = ""
+    client: Client,
+    reference: str,
+    action: Literal["again", "drop", "accept"],
+    text: str = "",
+    key: str = "",
+    *,
+    dry_run: bool = False,
 ) -> Done:
-    """Follow up on a task, drop it or accept it, and say what has happened."""
+    """Follow up on a task, drop it or accept it, and say what has changed or would change."""
     named = _parse(reference)
     if not named.n:  # which would accept all
         raise CallFailed("this link names no task", hint="choose one of the run's", reason="usage", exit_code=USAGE)
-    done: Done = client.call("run.change", ChangeTask(named.host, named.run, named.n, action, text, key))
+    if len(text) > MAX_TEXT:
+        problem = f"the follow-up has {len(text):,} characters, but the limit is {MAX_TEXT:,}"
+        raise CallFailed(problem, hint="say briefly what to change", reason="too-large", exit_code=USAGE)
+    change = ChangeTask(named.host, named.run, named.n, action, text, key, dry_run=dry_run)
+    done: Done = client.call("run.change", change)
     return done
 
 

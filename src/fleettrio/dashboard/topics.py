@@ -11,7 +11,7 @@ import msgspec
 
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.dashboard.agents import read_history, read_peek
-from fleettrio.dashboard.conversations import filters_of, read_overview
+from fleettrio.dashboard.conversations import filters_of, read_overview, search
 from fleettrio.dashboard.runs import read_run, read_runs
 from fleettrio.errors import FAILED
 from fleettrio.schema import Empty, Inbox, Status, Trace
@@ -44,7 +44,7 @@ class Topic:
 
 def topics_of(query: Mapping[str, str]) -> list[Topic]:
     """Return the topics that a page needs. Those that cost broker traffic are followed only while they are shown."""
-    view, trace_id, agent = (query.get(name, "") for name in ("view", "trace", "agent"))
+    view, trace_id, agent, words = (query.get(name, "") for name in ("view", "trace", "agent", "words"))
     attention = Topic("attention", _read_attention, 1.0)
     if view == "hidden":
         return [dataclasses.replace(attention, interval_s=5.0)]
@@ -58,6 +58,8 @@ def topics_of(query: Mapping[str, str]) -> list[Topic]:
     if view in ("fleet", "conversations"):
         topics.append(Topic("places", _read_places, 2.0))
         topics.append(Topic("activity", _read_activity, 2.0, 30.0, is_deferred=True))
+        if words and not trace_id:
+            topics.append(Topic("search", lambda client: search(client, words, filters_of(query)), 3.0, 60.0))
     if agent:
         topics.append(Topic("peek", lambda client: read_peek(client, agent), 1.0, 15.0))
         topics.append(Topic("agent_history", lambda client: read_history(client, agent), 2.0))
@@ -87,7 +89,8 @@ def _read_fleet(client: Client, filters: Mapping[str, object], *, is_first: bool
 
 
 def _read_attention(client: Client) -> Values:
-    return {"attention": client.call("attention", ShowAttention()).items}
+    attention = client.call("attention", ShowAttention())
+    return {"attention": attention.items, "unfinished_runs": attention.runs}
 
 
 def _read_places(client: Client) -> Values:

@@ -564,7 +564,7 @@ class TaskDetail(msgspec.Struct, kw_only=True):
     changed_lines: str = ""
     """Its changes to existing tests and to what defines the check, as a patch."""
     settlement: str = ""
-    """The answer of its last settlement, even one that failed."""
+    """The answer of its last settlement, if that is part of its result or has failed to bring it in."""
     merge_changes: str = ""
     """If it is `settled` or has `resolved` a conflict, what the agent changed in the merge, as a patch."""
     answers: list[str] = []
@@ -590,6 +590,8 @@ class ChangeTask(msgspec.Struct, forbid_unknown_fields=True):
     """An idempotency key for a follow-up."""
     others: Annotated[list[int], Meta(max_length=MAX_TASKS)] = []
     """Further tasks. If one of them cannot be changed, none is."""
+    dry_run: bool = False
+    """Only say what would change."""
 
 
 class UpdateRun(msgspec.Struct, forbid_unknown_fields=True):

@@ -70,10 +70,10 @@ def test_plan_shows_its_order_and_leads_to_the_cause_of_a_failure(fleet, open_pa
             store.put(Task(n=n, key=str(n), title=MARKUP, text="", **fields))
     page = open_page(url, viewport={"width": 360, "height": 740})
     page.click(f"#attention [data-key='{store.folder.name}@alpha'] a.button")
-    expect(page.locator(".tasks .after")).to_have_text(["", "", "2", "1\u20133, 5", "2"])
+    expect(page.locator(".tasks .after")).to_have_text(["", "", "2", "1-3,5", "2"])
     expect(page.locator(".tasks tr:has(.badge.bad)")).to_have_attribute("data-key", "5")
     expect(page.locator(".tasks .look-first")).to_have_attribute("data-key", "5")
-    expect(page.locator(".tasks [data-key='3'] .remarks")).to_contain_text(MARKUP)
+    expect(page.locator("[data-key='to decide'] li", has_text="conflicts with task 1")).to_contain_text(MARKUP)
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
     assert page.locator("#detail img").count() == 0
     page.click(".tasks [data-key='4'] a")
@@ -84,7 +84,7 @@ def test_plan_shows_its_order_and_leads_to_the_cause_of_a_failure(fleet, open_pa
         expect(page.locator(f"[data-key={part}] pre")).to_contain_text(MARKUP)
     exchange = page.locator(":is([data-key^=answer], [data-key^=follow-up]) pre")
     expect(exchange).to_have_text([MARKUP, "unanswered", "second", "last"])
-    expect(page.locator("dt:text('Tokens') + dd")).to_contain_text("1,200")
+    expect(page.locator("dt:text('Usage') + dd")).to_contain_text("1,200")
     assert page.locator("#detail img").count() == 0
 
 
@@ -136,7 +136,7 @@ def test_held_task_of_a_managed_host_is_accepted(fleet, page, tmp_path):
         task.findings = Findings(original_check="failed", lines=f"+{MARKUP}\n")
     page.evaluate("hash => location.hash = hash", f"#/run/{store.folder.name}@beta")
     expect(page.locator("dt:text('Combined') + dd code")).to_have_text("run/tasks/proposed")
-    page.click("dt:text('To decide') + dd a")
+    page.click("[data-key='to decide'] a")
     expect(page.locator("[data-key=tests] pre")).to_contain_text(MARKUP)
     page.click("[data-action=accept]")
     expect(page.locator("[data-action=accept]")).to_be_hidden()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import click
 
 from fleettrio._util.sizes import format_size
-from fleettrio._util.usertext import escaped
 from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.common.display import clean_unframed, one_line
 from fleettrio.cli.common.output import echo, format_time
@@ -17,6 +16,7 @@ from fleettrio.runs.wording.remarks import conflict_of, diff_size, doubts_of, ma
 from fleettrio.runs.wording.status import counted, task_list
 from fleettrio.runs.wording.usage import describe_usage
 from fleettrio.schema.runs import RunTask, RunView, TaskDetail
+from fleettrio.transports.text.sanitise import spelled_out
 
 __all__ = ("print_task",)
 
@@ -101,8 +101,7 @@ def _print_output(detail: TaskDetail) -> None:
 
 def _print_diff(diff: str, *, has_colour: bool) -> None:
     """Print a patch. Invisible characters are spelled out, because they would be merged too."""
-    visible = "\n".join("\t".join(map(escaped, line.split("\t"))) for line in diff.replace("\r\n", "\n").split("\n"))
-    for line in clean_unframed(visible).split("\n") if diff else ():
+    for line in clean_unframed(spelled_out(diff)).split("\n") if diff else ():
         colour = _COLOURS.get(line[:1])
         print(click.style(line, colour) if colour and has_colour else line)
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import format_time
 from fleettrio.integrations.harnesses.allowed import BY_CLIENT, missing_prefixes
-from fleettrio.runs.wording.usage import describe_usage, total_usage
+from fleettrio.runs.wording.usage import describe_usage, describe_window, total_usage
 from fleettrio.schema.runs import RunTask, RunView
 from fleettrio.schema.spawns import Permit
 
@@ -25,8 +25,7 @@ def describe_use(view: RunView) -> Iterator[str]:
     if usage := total_usage(view):
         yield describe_usage(usage)
     for window in view.quota:
-        reset = f", until {format_time(window.resets_at)}" if window.resets_at else ""
-        yield one_line(f"{window.profile} has used {window.used_percent:g}% of its {window.name} window{reset}", 200)
+        yield describe_window(window) + f", until {format_time(window.resets_at)}" * bool(window.resets_at)
 
 
 def remedy_for_denials(tasks: list[RunTask], view: RunView) -> str:

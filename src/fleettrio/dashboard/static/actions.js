@@ -13,11 +13,11 @@ let timer;
 /** The actions that do more than a POST of their target. A handler may reject with `{reason, message, hint}`. */
 export const handlers = new Map();
 
-/** Show a result. A failure stays until it is dismissed. */
+/** Show a result or, without one, remove the last. A failure stays until it is dismissed. */
 export function report(outcome, content) {
   clearTimeout(timer);
   if (outcome === "done") timer = setTimeout(() => patch(toast), SUCCESS_MS);
-  patch(toast, h("div", { class: "card", "data-outcome": outcome }, h("div", {}, content), button("Dismiss", "dismiss")));
+  patch(toast, outcome && h("div", { class: "card", "data-outcome": outcome }, h("div", {}, content), button("Dismiss", "dismiss")));
 }
 
 function reportResult({ detail, target, hosts }) {
@@ -51,9 +51,10 @@ export function onClick(event) {
   const [re, item] = target?.split(" ") ?? [];
   if (action === "compose") open({ to: target });
   else if (action === "compose-reply") open({ method: "reply", re, title: `Reply to ${about.split(" ").at(-1)}` });
+  else if (action === "read-notice") open({ method: "read", re, title: `Notice ${about}` });
   else if (action === "compose-answer") open({ method: "answer", re, title: `Answer ${about}` });
   else if (action === "compose-resend") open({ method: "resend", re, item, title: "Resend this task" });
-  else if (action === "dismiss") patch(toast);
+  else if (action === "dismiss") report();
   else if (action === "toggle") state.expanded.delete(target) || state.expanded.add(target);
   else request(action, target);
   changed();

@@ -5,9 +5,9 @@ import { h } from "./dom.js";
 import { outage } from "./header.js";
 import { historyItem } from "./history_item.js";
 import { output } from "./output.js";
-import { pauseOf, state } from "./state.js";
+import { pauseOf, runOf, state } from "./state.js";
 import { decisionButtons, interruptButton } from "./steering.js";
-import { age, agentLink, agentState, badge, button, conversationUrl, count, empty, name, outageText, pauseButton, place, problemText, time, withCode } from "./widgets.js";
+import { age, agentLink, agentState, badge, button, conversationUrl, count, empty, name, outageText, pauseButton, place, problemText, runUrl, time, withCode } from "./widgets.js";
 
 const STALE_MS = 8000;
 
@@ -20,11 +20,19 @@ const grantHint = (grant) => `On the fleet owner's host, run \`fleettrio host gr
 const missingGrant = (grant, purpose) =>
   explanation(`no-${grant}-grant`, withCode(`To ${purpose}, this host needs a grant. ${grantHint(grant)}`));
 
+function partInRun(run, isRunner) {
+  const link = h("a", { href: runUrl(run.id) }, name(run.target));
+  return isRunner ? explanation("runner", "It supervises the run ", link, ", and ends when you stop that.")
+    : explanation("run-agent", "It works for the run ", link, ". If you interrupt or stop it, its task loses an attempt, and the run starts it again.");
+}
+
 function summary(agent, peek, isLive) {
   const { status, since, paused, unavailable } = isLive ? peek : agent;
   const host = state.hosts.find((one) => one.host === agent.host);
+  const run = runOf(agent);
+  const isRunner = run && agent.takes === "pull";
   const mayStop = !peek || peek.may.includes("stop");
-  const stop = Object.assign(button("Stop…", "confirm-stop", agent.gid), { disabled: !mayStop });
+  const stop = !isRunner && Object.assign(button("Stop…", "confirm-stop", agent.gid), { disabled: !mayStop });
   const about = [agent.role, agent.harness, agent.takes === "pull" && "fetches its messages"].filter(Boolean).join(" · ");
   return card("summary",
     [
@@ -35,11 +43,12 @@ function summary(agent, peek, isLive) {
       h("div", { class: "actions" },
         button("Send message", "compose", agent.address), pauseButton(pauseOf("agent", agent.address) || unavailable || agent.resting, agent.address, agent.address), stop),
     ],
+    run && partInRun(run, isRunner),
     unavailable && h("div", { class: "explanation", "data-key": "unavailable" }, "It", outageText(unavailable)),
     agent.resting && explanation("resting", `It failed ${count(agent.resting.failures, "pool task")} in a row, and gets none from this host until `,
       time(agent.resting.until), "."),
     agent.problem && explanation("unrecognised", name(agent.problem)),
-    !mayStop && missingGrant("stop", "stop this agent"));
+    !mayStop && !isRunner && missingGrant("stop", "stop this agent"));
 }
 
 /** Say why the page has no current view of the agent. The banner already reports a lost daemon. */

@@ -4,7 +4,7 @@ import { handlers } from "./actions.js";
 import { post } from "./api.js";
 import { h } from "./dom.js";
 import { changed, state } from "./state.js";
-import { age, agentLink, agentUrl, badge, button, conversationUrl, count, empty, linkButton, name, problemText, runUrl, shorten, time } from "./widgets.js";
+import { age, agentLink, agentUrl, badge, button, conversationUrl, count, empty, isDaemon, linkButton, name, problemText, runUrl, shorten, time } from "./widgets.js";
 
 /** Few enough are shown to leave room for the agents on the first screen. */
 const phone = matchMedia("(max-width: 640px)");
@@ -16,7 +16,8 @@ const resume = ({ target }) => (target ? button("Resume", "resume", target, targ
 
 /** A reply decides a permission request, so that is opened in its conversation. */
 const messageButtons = (item) => [
-  isHere(item) && item.preview.startsWith("Permission needed")
+  isDaemon(item.agent) ? button("Read", "read-notice", reference(item), `from ${item.agent}`)
+    : isHere(item) && item.preview.startsWith("Permission needed")
     ? linkButton("Review", conversationUrl(item.trace_id), `the request of ${item.agent}`)
     : button(isHere(item) ? "Reply" : "Read", "compose-reply", reference(item), isHere(item) ? `to ${item.agent}` : `from ${item.agent}`),
   button("Mark read", "mark-read", reference(item)),

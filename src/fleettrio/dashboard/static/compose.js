@@ -23,7 +23,7 @@ const edit = (changes) => Object.assign(draft, changes, { key: crypto.randomUUID
 
 /**
  * Open the draft for the request `method`. `re` is the message that it responds to or repeats, as `ID` or `ID@HOST`,
- * and is shown in full. `item` is the attention item of a task that is resent.
+ * and is shown in full. `item` is the attention item of a task that is resent. The method `read` only shows `re`.
  *
  * For a follow-up, `re` is a run's task, `quoted` is shown in its place, and `onSent` gets the result.
  */
@@ -42,7 +42,8 @@ function show() {
   fields.to.value = draft.to;
   fields.text.value = draft.text;
   fields.to.disabled = part("to").hidden = !["send", "resend"].includes(method);
-  fields.text.disabled = part("text").hidden = method === "resend";
+  fields.text.disabled = part("text").hidden = ["resend", "read"].includes(method);
+  fields.send.hidden = method === "read";
   fields.attach.hidden = !["send", "reply"].includes(method) || !isHere(re);
   part("title").textContent = draft.title;
   patch(part("original"), original && [

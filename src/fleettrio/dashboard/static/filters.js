@@ -2,7 +2,7 @@
 
 import { handlers } from "./actions.js";
 import { h, patch } from "./dom.js";
-import { changed, forgetLoaded, state } from "./state.js";
+import { changed, state } from "./state.js";
 
 const DEFAULTS = { words: "", with: "", outcome: "", fold: true };
 const form = document.getElementById("search");
@@ -10,9 +10,6 @@ const fields = form.elements;
 
 export const filters = { ...DEFAULTS };
 export const isFiltered = () => Boolean(filters.with || filters.outcome);
-
-/** The filters that the server applies. */
-export const filterQuery = () => ({ with: filters.with, outcome: filters.outcome, fold: filters.fold });
 
 /** A link to the conversations of one agent. */
 export const conversationsUrl = ({ agent }) => `#/conversations?${new URLSearchParams({ with: agent })}`;
@@ -23,19 +20,20 @@ function choose(chosen) {
 }
 
 function readForm() {
-  const before = JSON.stringify(filterQuery());
+  const before = JSON.stringify(filters);
   Object.assign(filters, { words: fields.words.value.trim(), with: fields.with.value.trim(), outcome: fields.outcome.value, fold: fields.fold.checked });
   try {
     sessionStorage.setItem("filters", JSON.stringify(filters));
   } catch {
     // The filters then last until the page is reloaded.
   }
-  return JSON.stringify(filterQuery()) !== before;
+  const isChanged = JSON.stringify(filters) !== before;
+  if (isChanged) state.search = state.search_error = null;
+  return isChanged;
 }
 
 function apply() {
   if (readForm()) document.dispatchEvent(new Event("filterchange"));
-  forgetLoaded();
   changed();
 }
 

@@ -6,7 +6,7 @@ import { follow, takeToken } from "./api.js";
 import { attention, attentionCount } from "./attention.js";
 import { conversations } from "./conversations.js";
 import { patch } from "./dom.js";
-import { filterQuery, filters, takeFilters } from "./filters.js";
+import { filters, takeFilters } from "./filters.js";
 import { banner, findRegions, header, outage } from "./header.js";
 import { hosts } from "./hosts.js";
 import { notices } from "./notices.js";
@@ -17,6 +17,10 @@ import { conversationUrl } from "./widgets.js";
 const DETAIL_VIEWS = new Set(["agent", "dead-letters", "regions", "run", "runs"]);
 const PRELOAD_MS = 500;
 const element = (id) => document.getElementById(id);
+
+/** The scroll position of each page that was left. The browser would restore it before the content has arrived. */
+const positions = new Map();
+history.scrollRestoration = "manual";
 
 let details, loading, preload;
 
@@ -47,6 +51,10 @@ function render() {
   document.querySelector("main").hidden = !state.daemon;
   document.body.dataset.view = state.view;
   document.body.dataset.state = outage()?.reason ?? (state.daemon ? "live" : "connecting");
+  if (positions.has(location.href) && document.documentElement.scrollHeight > innerHeight) {
+    window.scrollTo(0, positions.get(location.href));
+    positions.delete(location.href);
+  }
 }
 
 let stopFollowing;
@@ -75,7 +83,7 @@ function followWhileHidden() {
 
 function subscribe() {
   stopFollowing?.();
-  stopFollowing = document.hidden ? followWhileHidden() : follow({ view: state.view, trace: state.trace, agent: state.agent, run: state.runQuery, ...filterQuery() }, onUpdate);
+  stopFollowing = document.hidden ? followWhileHidden() : follow({ view: state.view, trace: state.trace, agent: state.agent, run: state.runQuery, ...filters }, onUpdate);
 }
 
 function navigate() {
@@ -105,7 +113,8 @@ document.addEventListener("statechange", () => {
 document.addEventListener("click", onClick);
 document.addEventListener("visibilitychange", subscribe);
 document.addEventListener("filterchange", subscribe);
-window.addEventListener("hashchange", () => {
+window.addEventListener("hashchange", ({ oldURL }) => {
+  if (scrollY) positions.set(oldURL, scrollY);
   navigate();
   window.scrollTo(0, 0);
 });

@@ -1,24 +1,12 @@
 // The list of runs, one run with its tasks, and one task with its diff. Nothing is formatted as Markdown.
+// The server supplies the words of `fleettrio review`.
 
 import { h, lazy } from "./dom.js";
 import { load, state } from "./state.js";
-import { changeButtons, UNFINISHED } from "./task_changes.js";
-import { age, agentLink, badge, count, empty, name, problemText, ranges, runUrl, taskList, time } from "./widgets.js";
+import { changeButtons, stopButton } from "./task_changes.js";
+import { age, agentLink, agentUrl, badge, count, empty, name, problemText, runUrl, sentence, shorten, time } from "./widgets.js";
 
-const LEFT_OUT = new Map([
-  ["breaks-check", "left out: it breaks the combined check"],
-  ["dropped", "dropped"],
-]);
-const NOTES = new Map([
-  ["needs-own-tests", "passes only with its own changes to the tests"],
-  ["check-changed", "changed what the check runs"],
-  ["flaky", "passed only when the check was repeated"],
-  ["left-failing", "left the check failing"],
-]);
-const WAITS = new Map([
-  ["earlier-task", ""],
-  ["settling", "settling: an agent merges it with other tasks"],
-]);
+const DECISIONS_SHOWN = 10;
 const LINE_KINDS = [["diff --git ", "file"], ["@@", "hunk"], ["+", "added"], ["-", "removed"]];
 
 const heading = (...content) => h("div", { class: "heading" }, content);
@@ -31,7 +19,10 @@ const counts = (run) => Object.entries(run.counts).map(([word, number]) => `${nu
 const shellWord = (text) => (/^[\p{L}\p{N}_/-]+$/u.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 /** A finished run is green only if `fleettrio review` would succeed. */
-const runBadge = (run) => badge(run.state !== "finished" ? run.state : run.exit_code ? "ended" : "done", run.state);
+const runBadges = (run) => [
+  badge(run.state !== "finished" ? run.state : run.exit_code ? "ended" : "done", run.state),
+  !["finished", "refused"].includes(run.state) && state.hosts.find((one) => one.host === run.host)?.paused && badge("paused"),
+];
 
 const taskLink = (n, ...label) => h("a", { href: `${runUrl(state.runId)}/${n}` }, label);
 const taskLinks = (numbers) => numbers.length && numbers.map((n, index) => [index && ", ", taskLink(n, `task ${n}`)]);
@@ -43,8 +34,8 @@ const taskBadge = (task) => badge(task.to_decide.length ? "undecided" : task.sta
 const diffSize = ({ files, insertions, deletions }) =>
   files > 0 && [`${count(files, "file")} `, h("span", { class: "added" }, `+${insertions}`), " ", h("span", { class: "removed" }, `−${deletions}`)];
 
-const tokens = ({ input_tokens: input, output_tokens: output, models }) =>
-  [`${input.toLocaleString("en")} in, ${output.toLocaleString("en")} out `, models.length > 0 && h("span", { class: "hint" }, name(models.join(", ")))];
+const worker = ({ state: value, agent }) =>
+  ["working", "checking"].includes(value) && agent && h("a", { class: "agent", href: agentUrl(`${agent}@${state.run.summary.host}`) }, name(agent));
 
 /** Only `review` can advise a merge, because it sees the clone. Every change to a run resets `fetched_at`. */
 function nextSteps({ name: runName, state: runState, fetched_at: fetchedAt }) {
@@ -55,36 +46,17 @@ function nextSteps({ name: runName, state: runState, fetched_at: fetchedAt }) {
   return [command(review), hint(`Run this before you merge: ${fetchedAt ? "it says whether that is safe in your clone" : "the latest results have not been fetched"}.`)];
 }
 
-function conflict({ conflicts: files, conflicts_with: others }) {
-  const place = files.length ? ` in ${files.slice(0, 3).join(", ")}${files.length > 3 ? " and more" : ""}` : "";
-  return `left out: it conflicts with ${others.length ? taskList(others) : "another task"}${place}`;
-}
+const cause = ({ reason, quote }) => [h("div", { class: "reason" }, name(reason)), quote && h("blockquote", { dir: "auto" }, quote)];
 
-const remarks = (task) => [...new Set([
-  task.decision,
-  task.undone_by && `task ${task.undone_by} has removed all its changes`,
-  task.reason && (WAITS.get(task.reason) ?? (UNFINISHED.includes(task.state) ? `waits for: ${task.reason}` : task.reason)),
-  task.blocked_by.length && `blocked by ${taskList(task.blocked_by)}`,
-  task.combined === "conflict" && conflict(task),
-  LEFT_OUT.get(task.combined),
-  task.settled ? "settled by an agent" : task.resolved.length > 0 && "resolved conflicts",
-  task.tests_changed.length && `changed ${count(task.tests_changed.length, "test file")}`,
-  ...task.notes.map((note) => NOTES.get(note)),
-  task.caveat && "the answer says that a part is not done",
-  task.needs_person && "a part needs a person",
-  isFixedLater(task) && "fixed by a later step",
-  task.stale_files.length && `leaves ${count(task.stale_files.length, "file")} out of date`,
-  Object.keys(task.large_files).length && `adds ${count(Object.keys(task.large_files).length, "large file")}`,
-  task.denied.length && `${count(task.denied.length, "request")} denied`,
-  task.questions.length && `asked ${count(task.questions.length, "question")}`,
-  task.attempts > 1 && count(task.attempts, "attempt"),
-  task.kept.some((ref) => !/\/build-output[^/]*$/.test(ref)) && "has other work kept",
-  task.withheld.length && "has work with a secret, which stays on the host",
-])].filter(Boolean).join(" · ");
+function decisionList([title, decisions]) {
+  const [shown, more] = shorten(decisions, DECISIONS_SHOWN, title);
+  const subject = ([n, ...others]) => (others.length ? taskLinks([n, ...others]) : taskLink(n, `${n}. `, name(state.run.tasks[n - 1].title)));
+  return card(title, sentence(title), shown.length > 0 && [h("ul", { class: "decisions" }, shown.map((one) => h("li", {}, subject(one.tasks), cause(one)))), more]);
+}
 
 const runItem = (run) =>
   h("li", { "data-key": `${run.id}@${run.host}` }, h("a", { class: "plain", href: runUrl(`${run.id}@${run.host}`) },
-    h("div", { class: "title" }, h("strong", {}, name(run.name)), h("span", { class: "hint" }, name(run.project_name), " on ", name(run.host)), runBadge(run)),
+    h("div", { class: "title" }, h("strong", {}, name(run.name)), h("span", { class: "hint" }, name(run.project_name), " on ", name(run.host)), runBadges(run)),
     h("div", { class: "hint" }, counts(run), ` · started ${age(run.created_at)} ago`, run.state === "finished" && !run.fetched_at && " · not fetched yet")));
 
 export function runList() {
@@ -95,7 +67,7 @@ export function runList() {
       problem && problemText(problem),
       Object.entries(missing).map(([host, why]) => h("p", { class: "note", "data-host": host }, `The runs of ${host} are not listed: `, name(why))),
       found?.runs.length ? h("ul", { class: "conversations" }, found.runs.map(runItem))
-        : !problem && empty(found ? ["No runs were found. Start one with ", code("fleettrio run tasks.md"), "."] : "Asking the hosts…"),
+        : !problem && !Object.keys(missing).length && empty(found ? ["No runs were found. Start one with ", code("fleettrio run tasks.md"), "."] : "Asking the hosts…"),
       found?.omitted > 0 && h("p", { class: "note" }, `Not shown: ${count(found.omitted, "older run")}.`)),
   ];
 }
@@ -104,34 +76,29 @@ const taskRow = (task, isPlan, lookFirst) =>
   h("tr", { "data-key": task.n, class: task.n === lookFirst && "look-first" },
     h("td", { class: "number" }, String(task.n)),
     h("td", {}, taskBadge(task)),
-    isPlan && h("td", { class: "after" }, ranges(task.after)),
-    h("td", { class: "task" }, taskLink(task.n, name(task.title || "Untitled")), h("div", { class: "remarks" }, name(remarks(task)))),
+    isPlan && h("td", { class: "after" }, task.order),
+    h("td", { class: "task" }, taskLink(task.n, name(task.title || "Untitled")), h("div", { class: "remarks" }, name(task.remarks)), h("div", { class: "hint" }, worker(task))),
     h("td", { class: "number" }, diffSize(task.changes)));
 
-function overview({ summary: run, options, agents, detail, tasks, warnings, look_first: lookFirst }) {
-  const { branch, proposed, check } = run.combined;
-  const undecided = tasks.filter((task) => task.to_decide.length).map((task) => task.n);
+function overview({ summary: run, status, verdict, tokens, quota, lists, options, agents, detail, tasks, warnings, look_first: lookFirst }) {
+  const { branch, proposed, commit, check } = run.combined;
   const isPlan = tasks.some((task) => task.after.length);
-  const cause = tasks.find((task) => task.n === lookFirst);
-  const blocked = tasks.filter((task) => task.blocked_by.includes(lookFirst)).map((task) => task.n);
-  const settled = tasks.filter((task) => (task.settled || task.resolved.length) && task.combined === "yes").map((task) => task.n);
   return [
     h("article", { class: "card", "data-key": "summary" },
       facts({
-        State: [runBadge(run), " ", name(run.reason), " since ", time(run.since)],
+        State: [h("span", { class: "run-status" }, name(status)), " ", h("span", { class: "hint" }, "since ", time(run.since))],
+        Combined: run.state === "finished" && (commit ? h("span", { class: check === "failed" ? "verdict removed" : "verdict" }, code(branch || proposed), ` ${verdict}`) : "none"),
         Project: [name(run.project_name), " on ", name(run.host), ", from ", code(run.base.slice(0, 8))],
-        Tasks: counts(run),
-        "Look first": cause && [taskLink(cause.n, `${cause.n}. `, name(cause.title)), h("div", { class: "hint" }, `It blocks ${taskList(blocked)}.`)],
         Agents: agents.length && agents.map((one) => h("div", {}, agentLink(`${one.name}@${run.host}`, one.name), " ", one.state !== "ready" && [badge(one.state), " ", name(one.detail)])),
         "Set-up": options.setup && code(options.setup),
         Check: options.check ? code(options.check) : "none",
-        Combined: (branch || proposed) && [code(branch || proposed), " ", run.state !== "finished" ? badge("neutral", "not final") : proposed ? badge("undecided", "held") : badge(check ?? "unchecked")],
-        "To decide": taskLinks(undecided),
-        Settled: settled.length && `${taskList(settled)}: worth a look, because an agent has resolved the conflicts`,
+        Usage: (tokens || quota.length) && [name(tokens), quota.map((one) => h("div", {}, name(one.text), one.resets_at > 0 && [", until ", time(one.resets_at)]))],
         Next: nextSteps(run),
       }),
       warnings.map((warning) => problemText({ message: `Warning: ${warning}` })),
-      verbatim(detail)),
+      run.reason !== "other-check" && verbatim(detail),
+      stopButton(run)),
+    Object.entries(lists).map(decisionList),
     h("div", { class: "card", "data-key": "tasks" }, h("table", { class: "tasks" },
       h("thead", {}, h("tr", {}, h("th", { class: "number" }, "#"), h("th", {}, "State"), isPlan && h("th", {}, "After"), h("th", {}, "Task"), h("th", { class: "number" }, "Changes"))),
       lazy(h("tbody", {}), tasks, () => tasks.map((task) => taskRow(task, isPlan, lookFirst))))),
@@ -164,13 +131,15 @@ function exchange({ follow_ups: followUps, answers }) {
 
 const taskDetails = ({ task, text, follow_ups, answers, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges }) => [
   h("article", { class: "card", "data-key": "summary" }, facts({
-    State: [taskBadge(task), " ", h("span", { class: "remarks" }, name(remarks(task)))],
+    State: [taskBadge(task), " ", h("span", { class: "remarks" }, name(task.remarks)),
+      Object.values(state.run.lists).flat().filter((one) => one.tasks.includes(task.n)).map(cause)],
+    Agent: worker(task),
     "Builds on": taskLinks(task.after),
     "Blocked by": taskLinks(task.blocked_by),
     "Conflicts with": taskLinks(task.conflicts_with),
     Branch: task.branch && [code(task.branch), task.commit && [" at ", code(task.commit.slice(0, 8))]],
     Changes: diffSize(task.changes),
-    Tokens: task.usage && tokens(task.usage),
+    Usage: task.tokens && name(task.tokens),
     Attempts: history.length && history.map(attempt),
     Kept: task.kept.length && task.kept.map((ref) => h("div", {}, code(ref))),
     "Kept on the host": task.withheld.length && task.withheld.map(command),
@@ -178,7 +147,7 @@ const taskDetails = ({ task, text, follow_ups, answers, history, output, files, 
   }), changeButtons(task)),
   card("caveat", "Not done, according to the answer", verbatim(task.caveat)),
   card("person", "Needs a person", verbatim(task.needs_person)),
-  card("tests", "Changed tests", changedLines ? coloured(changedLines) : verbatim(task.tests_changed.join("\n"))),
+  card("tests", "Changes to the tests and the check", changedLines ? coloured(changedLines) : verbatim(task.tests_changed.join("\n"))),
   card("text", "Task", verbatim(text)),
   exchange({ follow_ups, answers }),
   card("conflicts", "Files that conflict", verbatim(task.conflicts.join("\n"))),
@@ -198,7 +167,7 @@ export function runPage() {
   const { run, run_task: detail, run_error: problem } = state;
   return [
     detail ? heading(h("a", { href: runUrl(state.runId) }, "← ", name(run.summary.name)), h("h2", {}, `${detail.task.n}. `, name(detail.task.title)))
-      : heading(h("a", { href: "#/runs" }, "← Runs"), run && h("h2", {}, name(run.summary.name))),
+      : heading(h("a", { href: "#/runs" }, "← Runs"), run && [h("h2", {}, name(run.summary.name)), runBadges(run.summary)]),
     problem && h("div", { class: "card", "data-key": "problem" }, problemText(problem), run && h("p", { class: "note" }, "The data below is out of date.")),
     detail ? taskDetails(detail) : run ? overview(run) : !problem && empty("Loading…"),
   ];

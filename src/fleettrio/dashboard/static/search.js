@@ -2,13 +2,13 @@
 
 import { conversationRow, nothingFound } from "./conversations.js";
 import { h } from "./dom.js";
-import { filterQuery, filters, isFiltered } from "./filters.js";
-import { load } from "./state.js";
+import { isFiltered } from "./filters.js";
+import { state } from "./state.js";
 import { button, count, empty, problemText } from "./widgets.js";
 
 export function searchResults() {
-  const found = load("search", filters.words, filterQuery());
-  if (!found || found.problem) return h("div", { class: "card" }, found ? problemText(found.problem) : empty("Searching…"));
+  const { search: found, search_error: problem } = state;
+  if (problem || !found) return h("div", { class: "card" }, problem ? problemText(problem) : empty("Searching…"));
   if (!found.messages.length) return nothingFound(`No message ${isFiltered() ? "that matches the filters " : ""}contains these words.`);
   return [
     h("ul", { class: "card conversations results" },

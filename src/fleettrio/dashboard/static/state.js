@@ -28,6 +28,10 @@ export function load(name, target, more = {}) {
 
 export const forgetLoaded = () => loaded.clear();
 
+/** The unfinished run that an agent works for or is the runner of. Their names have the start of its id. */
+export const runOf = ({ name, host }) =>
+  state.unfinished_runs?.find((run) => run.host === host && name.split("-").some((part) => part.length >= 6 && run.id.startsWith(part)));
+
 /** The pauses on this host and those that other hosts have announced. */
 export const allPauses = () => [...(state.pauses ?? []), ...(state.remote_pauses ?? [])];
 

@@ -7,7 +7,7 @@ import { h, lazy } from "./dom.js";
 import { bodyVersion, messageBody, sourceButtons } from "./message_body.js";
 import { pauseOf, state } from "./state.js";
 import { UNANSWERED } from "./states.js";
-import { agentLink, badge, button, count, empty, messageBadge, name, pauseButton, problemText, stateWord, time } from "./widgets.js";
+import { agentLink, badge, button, count, empty, isDaemon, messageBadge, name, pauseButton, problemText, stateWord, time } from "./widgets.js";
 
 const KINDS_WITH_TEXT = ["SEND", "REPLY", "ASK", "ANSWER", "BROADCAST", "COORD"];
 const LONG_CONVERSATION = 5;
@@ -80,10 +80,10 @@ function entryContent({ id, records, steps }) {
   const { sentence } = records.find((one) => one.direction === "out" && one.gid === main.gid && word(one) === word(main)) ?? main;
   const progress = !main.answered_by && records.find((one) => one.progress && one.gid === main.gid)?.progress;
   const mine = records.find((one) => one.direction === "in" && one.recipient === state.unread.owner);
-  const isRepliable = mine && KINDS_WITH_TEXT.includes(mine.kind) && !["ASK", "ANSWER"].includes(mine.kind);
+  const isReadable = mine && KINDS_WITH_TEXT.includes(mine.kind) && !["ASK", "ANSWER"].includes(mine.kind);
   const isOpenQuestion = mine?.kind === "ASK" && ["waiting", "offered"].includes(mine.state);
   const isResendable = records.some((one) => one.direction === "out" && one.host === state.daemon.host && one.kind === "SEND" && UNANSWERED.includes(one.state));
-  const isUnread = isRepliable && mine.state === "waiting" && !mine.reason;
+  const isUnread = isReadable && mine.state === "waiting" && !mine.reason;
   return [
     h("div", { class: "title" },
       h("span", { class: "route" }, agentLink(main.sender), " → ", agentLink(main.recipient)),
@@ -93,7 +93,7 @@ function entryContent({ id, records, steps }) {
     h("div", { class: "title status" },
       isUnread ? badge("working", "unread") : [messageBadge(main), h("span", { class: "hint" }, name(sentence))],
       h("div", { class: "actions" },
-        isRepliable && button("Reply", "compose-reply", id, `to ${mine.sender}`),
+        isReadable && !isDaemon(mine.sender) && button("Reply", "compose-reply", id, `to ${mine.sender}`),
         isOpenQuestion && button("Answer", "compose-answer", id, mine.sender),
         isResendable && button("Resend", "compose-resend", `${id} ${itemOf(id)}`),
         isUnread ? button("Mark read", "mark-read", id) : cancelButton(records))),

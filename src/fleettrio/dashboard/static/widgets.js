@@ -37,15 +37,6 @@ export function messageBadge({ state: value, reason, msg_id: id, gid }) {
 
 export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 
-/** Consecutive numbers are joined, as in "1–3, 7". */
-export function ranges(numbers) {
-  const all = new Set(numbers);
-  const isInner = (n) => all.has(n - 1) && all.has(n + 1);
-  return [...all].sort((a, b) => a - b).filter((n) => !isInner(n)).map((n, index) => (!index ? n : all.has(n - 1) && all.has(n - 2) ? `–${n}` : `, ${n}`)).join("");
-}
-
-export const taskList = (numbers) => `task${numbers.length === 1 ? "" : "s"} ${ranges(numbers)}`;
-
 export function size(bytes) {
   const power = Math.min(3, Math.floor(Math.log2(bytes || 1) / 10));
   return `${(bytes / 1024 ** power).toLocaleString("en", { maximumFractionDigits: 1 })}\u00a0${["B", "KiB", "MiB", "GiB"][power]}`;
@@ -75,6 +66,9 @@ export const agentLink = (address, label = address) =>
   state.agents.some((agent) => agent.address === address && agent.name !== "human")
     ? h("a", { class: "agent", href: agentUrl(address) }, name(label))
     : name(label);
+
+/** Whether an address is that of a daemon, which sends notices and takes no replies. */
+export const isDaemon = (address) => address.startsWith("gateway@");
 
 export const route = (message) => h("span", { class: "route" }, name(message.sender), " → ", name(message.recipient));
 

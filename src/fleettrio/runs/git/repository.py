@@ -26,6 +26,7 @@ from fleettrio.runs.git.objects import ORIGIN_HEAD, Objects
 from fleettrio.runs.git.rules import apply_rules, refuse_drivers
 from fleettrio.runs.git.worktree_files import delete, files_below
 from fleettrio.schema.runs import GitRules, RunRequest
+from fleettrio.transports.text.sanitise import spelled_out
 from fleettrio.wire.causal import is_tree_path
 
 __all__ = ("CUT", "Repository")
@@ -90,11 +91,11 @@ class Repository:
         return Checkout(self._folder, name, self.objects, plan)
 
     def diff(self, origin: str, commit: str, limit: int) -> str:
-        """Return a patch of at most `limit` bytes."""
+        """Return a patch of at most `limit` bytes, with invisible characters spelled out."""
         patch = io.BytesIO()
-        self._git.copy("diff-tree", "-p", "-M", origin, commit, into=patch, limit=limit)
-        data = patch.getvalue().decode(errors="replace").encode()
-        if len(data) > limit:
+        is_whole = self._git.copy("diff-tree", "-p", "-M", origin, commit, into=patch, limit=limit)
+        data = spelled_out(patch.getvalue().decode(errors="replace")).encode()
+        if len(data) > limit or not is_whole:
             data = data[: max(0, limit - len(CUT))] + CUT.encode()[:limit]
         return data.decode(errors="ignore")
 

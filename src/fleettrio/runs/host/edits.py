@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from fleettrio._util.answers import shorten
 from fleettrio.errors import USAGE
 from fleettrio.runs.host.consequences import changing_tasks
+from fleettrio.runs.host.losses import describe_losses, standing_of
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import follow_ups
 from fleettrio.runs.model.decisions import has_rest, open_matters, undecided
@@ -39,13 +40,16 @@ _FOLLOW_UP = "follow-up:"
 
 
 def change(store: RunStore, request: ChangeTask) -> str:
-    """Change all of the tasks, or none. Return a line for each."""
+    """Change all of the tasks, or none. Say what has changed."""
     numbers = [request.n, *request.others]
-    with store.transaction():
+    with store.transaction(commits=not request.dry_run):
         if request.action == "accept":
             return accept(store, numbers if request.n else [])
         if request.action == "drop":
-            return "\n".join([drop(store, n) for n in numbers])
+            before = standing_of(store)
+            for n in numbers:
+                drop(store, n)
+            return describe_losses(numbers, before, standing_of(store))
         for task in map(store.task, numbers):  # continuing its blocker would hide that
             _require_unblocked(task.n, task)
         keys = (request.key and request.key + f"-{n}" * (n != request.n) for n in numbers)

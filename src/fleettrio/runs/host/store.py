@@ -78,8 +78,8 @@ class RunStore:
             self.put_run(run)
 
     @contextlib.contextmanager
-    def transaction(self, *, writes: bool = True) -> Iterator[sqlite3.Connection]:
-        """Make the block atomic and durable. Inside another, it becomes a part of that."""
+    def transaction(self, *, writes: bool = True, commits: bool = True) -> Iterator[sqlite3.Connection]:
+        """Make the block atomic and durable. Inside another, it becomes a part of that, and shares its end."""
         thread = threading.get_ident()
         if thread in self._open:
             yield self._open[thread]
@@ -97,7 +97,7 @@ class RunStore:
                     raise RunError("store", f"{path} is from a later release", "update fleettrio on that host")
                 self._open[thread] = database
                 yield database
-                database.execute("COMMIT")
+                database.execute("COMMIT" if commits else "ROLLBACK")
         except (sqlite3.Error, msgspec.DecodeError) as error:
             raise RunError("store", f"cannot use {path}: {error}", "check that host's disk and free space") from None
         finally:

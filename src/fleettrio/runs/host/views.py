@@ -208,7 +208,7 @@ def detail(store: RunStore, n: int, room: int = MAX_BODY_BYTES) -> TaskDetail:
         output=task.output,
         files=task.files,
         changed_lines=task.findings.lines,
-        settlement=shorten(task.settlement, _LISTED_ANSWER),
+        settlement=shorten(task.settlement, _LISTED_ANSWER) if task.is_settled or task.combined in LEFT_OUT else "",
         merge_changes=Repository(store.folder).diff(task.unresolved, task.commit, _MERGE_BYTES) if has_merge else "",
     )
     answers = [answer.encode() for answer in answers_of(task)]

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from fleettrio.schema.runs import RunView, Usage
+from fleettrio.schema.runs import RunView, Usage, Window
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("describe_usage", "total_usage")
+__all__ = ("describe_usage", "describe_window", "total_usage")
 
 
 def total_usage(view: RunView) -> Usage | None:
@@ -18,3 +18,7 @@ def total_usage(view: RunView) -> Usage | None:
 def describe_usage(usage: Usage) -> str:
     models = f" ({one_line(', '.join(usage.models), 200)})" * bool(usage.models)
     return f"tokens: {usage.input_tokens:,} in, {usage.output_tokens:,} out{models}"
+
+
+def describe_window(window: Window) -> str:
+    return one_line(f"{window.profile} has used {window.used_percent:g}% of its {window.name} window", 200)

@@ -34,6 +34,7 @@ __all__ = (
     "error_line",
     "escape",
     "one_line",
+    "spelled_out",
 )
 
 MARK = "·"
@@ -148,6 +149,15 @@ def escape(data: bytes) -> str:
     """Encode `data` losslessly as text that `clean` leaves unchanged, using `\\xNN` escapes (also for backslashes)."""
     text = _unprintable.sub(lambda found: b"\\x%02x" % found[0][0], data).decode("ascii")
     return re.sub(f"(.){MARK}", lambda found: f"\\x{ord(found[1]):02x}", clean(text.replace("&", "\\x26")))
+
+
+def spelled_out(code: str) -> str:
+    """Replace the characters that a reviewer of `code` would not see, or that `clean` removes, with their escapes."""
+
+    def spell(found: re.Match[str]) -> str:
+        return found[0] if found[0].isprintable() and not _invisible.match(found[0]) else ascii(found[0])[1:-1]
+
+    return re.sub(r"[^\t\n -~]", spell, code.replace("\r\n", "\n"))
 
 
 def _sanitise(data: bytes | str) -> tuple[str, list[str]]:

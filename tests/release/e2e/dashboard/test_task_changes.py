@@ -90,12 +90,12 @@ def test_results_count_as_fetched_only_after_the_follow_up_has_finished(fleet, r
         expect_buttons(page, "confirm-drop")
         expect(exchange(page)).to_have_text([f"1 {MARKUP}", MARKUP])
         leave_task(page)
-        expect(page.locator("[data-key=summary] [data-value=running]")).to_be_visible()
-        expect(page.locator("[data-key=summary] [data-value=passed]")).to_be_hidden()
+        expect(page.locator(".heading [data-value=running]")).to_be_visible()
+        expect(page.locator(".verdict")).to_be_hidden()
         expect(fetched_hint(page)).to_be_hidden()
     finally:
         hold.unlink()
-    expect(page.locator("[data-key=summary] [data-value=done]")).to_be_visible()
+    expect(page.locator(".heading [data-value=done]")).to_be_visible()
     expect(fetched_hint(page)).to_be_hidden()
     review(fleet, repo)
     expect(fetched_hint(page)).to_be_visible()
@@ -124,8 +124,8 @@ def test_draft_survives_an_outage_and_a_lost_response_and_is_sent_once(fleet, re
         expect(problem.locator(".hint")).not_to_be_empty()
         page.click("#compose [name=close]")
         page.click("[data-action=confirm-drop]")
-        page.click("#confirm [data-action=drop]")
         expect(page.locator("#toast [data-outcome=failed] .hint")).not_to_be_empty()
+        expect(page.locator("#confirm")).to_be_hidden()
         page.click("[data-action=open-follow-up]")
     finally:
         fleet["beta"].up()
@@ -136,7 +136,7 @@ def test_draft_survives_an_outage_and_a_lost_response_and_is_sent_once(fleet, re
     expect(problem).to_have_attribute("data-reason", "dashboard-unreachable")
     expect(text).to_be_focused()
     page.click("#compose [name=send]")
-    expect(page.locator("#toast strong")).to_contain_text("5")  # a new task, because others build on this one
+    expect(page.locator("#toast .change")).to_contain_text("5")  # a new task, because others build on this one
     leave_task(page)
     review(fleet, repo)
     expect(page.locator(".tasks .badge")).to_have_text(["passed"] * 5)
@@ -147,13 +147,13 @@ def test_draft_survives_an_outage_and_a_lost_response_and_is_sent_once(fleet, re
 def test_drop_is_confirmed_and_names_what_builds_on_the_task(fleet, repo, page):
     open_task(page, 1)
     page.dblclick("[data-action=confirm-drop]")
-    expect(page.locator("#confirm ul")).to_have_attribute("data-successors", "2 3")
+    expect(page.locator("#confirm li")).to_have_text(["Tasks 1-3 are dropped"])
     page.locator("#confirm [data-action=drop]").dispatch_event("click", {"detail": 2})
     page.tap("#confirm [name=keep]")
     assert [task["combined"] for task in review(fleet, repo)["tasks"]] == ["yes"] * 4
     page.click("[data-action=confirm-drop]")
     page.click("#confirm [data-action=drop]")
-    expect(page.locator("#toast strong")).to_contain_text("2, 3")
+    expect(page.locator("#toast .change")).to_have_text(["Tasks 1-3 are dropped"])
     expect_buttons(page, "open-follow-up")
     page.click("#toast button")
     leave_task(page)
