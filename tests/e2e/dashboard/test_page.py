@@ -291,14 +291,18 @@ def test_hostile_bodies_and_names_are_rendered_as_text(fleet, page):
 
 
 @pytest.mark.release
-def test_search_finds_outgoing_text_and_opens_it_in_full(fleet, page):
+def test_search_finds_outgoing_text_follows_its_state_and_opens_it_in_full(fleet, page):
     word = f"w{secrets.token_hex(4)}"
     text = f"{'filler ' * 40}{word} {MARKUP[0]} the end"
-    message = Agent(fleet, "alpha").send(Agent(fleet, "beta").address, text.encode())
+    recipient = Agent(fleet, "beta")
+    message = Agent(fleet, "alpha").send(recipient.address, text.encode())
     page.fill("#search [name=words]", f"{word.upper()} <img")
     page.keyboard.press("Enter")
     expect(page.locator("[data-result]")).to_have_attribute("data-result", message.msg_id)
     expect(page.locator("[data-result] .preview")).to_contain_text(f"{word} {MARKUP[0]}")
+    recipient.take()
+    recipient.call("reply", schema.Reply(re=message.msg_id, body=b"done"))
+    expect(badge(page.locator("[data-result]"), "answered")).to_be_visible()
     page.click("[data-result] a")
     expect(page.locator(f"[data-message='{message.msg_id}'] .markdown")).to_have_text(text)
     page.go_back()

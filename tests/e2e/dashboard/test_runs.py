@@ -1,16 +1,19 @@
 """Runs on the page, in Chromium. The host alpha manages beta."""
 
+import re
+
 import pytest
 from playwright.sync_api import expect
 
 from fleettrio.runs.model.records import Attempt, Findings, Task, now_ms
-from fleettrio.schema.runs import Usage
+from fleettrio.schema.runs import Usage, Window
 from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.attention import manage
 from tests.support.e2e.teams import new_project
 from tests.support.stored_runs import stored_run
 
 MARKUP = "<img src=x onerror=window.owned=1> **bold** " + "w" * 120
+WINDOW = Window(profile="claude", name="5h", used_percent=42, resets_at=1)
 PROFILE = """
 [[profile]]
 name = "scripted"
@@ -50,8 +53,21 @@ def test_run_of_a_managed_host_is_reviewed_as_text_on_a_phone(fleet, open_page, 
     assert page.locator("#detail img").count() == 0
 
 
+def test_back_returns_to_the_same_row(fleet, page, tmp_path):
+    store = stored_run(fleet["alpha"].paths, new_project(tmp_path))
+    with store.transaction():
+        for n in range(2, 101):
+            store.put(Task(n=n, key="", title="more", text="", state="no-change"))
+    page.evaluate("hash => location.hash = hash", f"#/run/{store.folder.name}@alpha")
+    row = page.locator(".tasks [data-key='80'] a")
+    row.click()
+    expect(page.locator(".changes")).to_be_in_viewport()
+    page.go_back()
+    expect(row).to_be_in_viewport()
+
+
 def test_plan_shows_its_order_and_leads_to_the_cause_of_a_failure(fleet, open_page, url, tmp_path):
-    store = stored_run(fleet["alpha"].paths, new_project(tmp_path), text=MARKUP)
+    store = stored_run(fleet["alpha"].paths, new_project(tmp_path), text=MARKUP, quota=[WINDOW])
     with store.editing(1) as task:
         task.is_settled = True
         task.settlement = MARKUP
@@ -72,6 +88,7 @@ def test_plan_shows_its_order_and_leads_to_the_cause_of_a_failure(fleet, open_pa
     page.click(f"#attention [data-key='{store.folder.name}@alpha'] a.button")
     expect(page.locator(".tasks .after")).to_have_text(["", "", "2", "1-3,5", "2"])
     expect(page.locator(".tasks tr:has(.badge.bad)")).to_have_attribute("data-key", "5")
+    expect(page.locator("dt:text('Usage') + dd")).to_contain_text(re.compile(r"1,200 in.*42% of its 5h window, until"))
     expect(page.locator(".tasks .look-first")).to_have_attribute("data-key", "5")
     expect(page.locator("[data-key='to decide'] li", has_text="conflicts with task 1")).to_contain_text(MARKUP)
     assert page.evaluate("document.documentElement.scrollWidth") <= 360

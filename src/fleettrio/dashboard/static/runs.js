@@ -4,13 +4,12 @@
 import { h, lazy } from "./dom.js";
 import { load, state } from "./state.js";
 import { changeButtons, stopButton } from "./task_changes.js";
-import { age, agentLink, agentUrl, badge, count, empty, name, problemText, runUrl, sentence, shorten, time } from "./widgets.js";
+import { age, agentLink, agentUrl, badge, code, count, empty, name, problemText, runUrl, sentence, shorten, time } from "./widgets.js";
 
 const DECISIONS_SHOWN = 10;
 const LINE_KINDS = [["diff --git ", "file"], ["@@", "hunk"], ["+", "added"], ["-", "removed"]];
 
 const heading = (...content) => h("div", { class: "heading" }, content);
-const code = (text) => h("code", {}, name(text));
 const command = (text) => h("code", { class: "command" }, text.split(" ").map((word, index) => [index && " ", name(word)]));
 const verbatim = (text) => text && h("pre", { dir: "ltr", tabindex: 0 }, text);
 const card = (key, title, content) => content && h("article", { class: "card", "data-key": key }, h("div", { class: "title" }, h("h3", {}, title)), content);
@@ -86,7 +85,7 @@ function overview({ summary: run, status, verdict, tokens, quota, lists, options
   return [
     h("article", { class: "card", "data-key": "summary" },
       facts({
-        State: [h("span", { class: "run-status" }, name(status)), " ", h("span", { class: "hint" }, "since ", time(run.since))],
+        State: h("span", { class: "run-status" }, name(status)),
         Combined: run.state === "finished" && (commit ? h("span", { class: check === "failed" ? "verdict removed" : "verdict" }, code(branch || proposed), ` ${verdict}`) : "none"),
         Project: [name(run.project_name), " on ", name(run.host), ", from ", code(run.base.slice(0, 8))],
         Agents: agents.length && agents.map((one) => h("div", {}, agentLink(`${one.name}@${run.host}`, one.name), " ", one.state !== "ready" && [badge(one.state), " ", name(one.detail)])),
@@ -167,7 +166,7 @@ export function runPage() {
   const { run, run_task: detail, run_error: problem } = state;
   return [
     detail ? heading(h("a", { href: runUrl(state.runId) }, "← ", name(run.summary.name)), h("h2", {}, `${detail.task.n}. `, name(detail.task.title)))
-      : heading(h("a", { href: "#/runs" }, "← Runs"), run && [h("h2", {}, name(run.summary.name)), runBadges(run.summary)]),
+      : heading(h("a", { href: "#/runs" }, "← Runs"), run && [h("h2", {}, name(run.summary.name)), runBadges(run.summary), h("span", { class: "hint" }, "since ", time(run.summary.since))]),
     problem && h("div", { class: "card", "data-key": "problem" }, problemText(problem), run && h("p", { class: "note" }, "The data below is out of date.")),
     detail ? taskDetails(detail) : run ? overview(run) : !problem && empty("Loading…"),
   ];

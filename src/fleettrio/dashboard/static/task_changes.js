@@ -6,7 +6,7 @@ import { compose } from "./compose.js";
 import { confirm } from "./confirmation.js";
 import { h } from "./dom.js";
 import { state } from "./state.js";
-import { button, name, sentence, withCode } from "./widgets.js";
+import { button, code, name, sentence, withCode } from "./widgets.js";
 
 const UNFINISHED = ["queued", "working", "checking"];
 /** The failures after which a request may still take effect. */
@@ -55,7 +55,7 @@ const runName = () => state.run.summary.name;
 /** The report names its run, because it stays until it is dismissed: it has a step that is still to do. */
 const reportChange = (run, detail) =>
   report("changed", [
-    h("strong", {}, "Run ", name(run)),
+    h("strong", {}, "Run ", code(run)),
     lines(detail).map((line) => h("div", { class: "change" }, name(line))),
     h("div", { class: "hint" }, withCode("Before you merge, let the run finish, and fetch the new branch with `fleettrio review`.")),
   ]);
@@ -74,7 +74,7 @@ async function change(action, target, outcome, hasHappened) {
     if (!UNANSWERED.includes(problem.reason)) throw problem;
     unconfirmed = { id, outcome, hasHappened };
     report("unknown", [
-      h("strong", {}, "Run ", name(run), `: it is not known yet whether ${outcome}`),
+      h("strong", {}, "Run ", code(run), `: it is not known yet whether ${outcome}`),
       h("div", { class: "hint" }, name(withCode(sentence(problem.message))), ". If the run's page shows no change once it is up to date, try again."),
     ]);
   }
@@ -129,7 +129,7 @@ handlers.set("confirm-stop-run", (target) => {
   const verb = run.state === "refused" ? "Remove" : "Stop";
   const consequence = hasStarted(run) ? "Its agents end, and its unfinished tasks are cancelled. The tasks that have succeeded are combined."
     : "It has not started, so it is removed.";
-  confirm([`${verb} the run `, name(run.name), "?"], h("p", {}, consequence), `${verb} run`, hasStarted(run) ? "stop-run" : "remove-run", target);
+  confirm([`${verb} the run `, code(run.name), "?"], h("p", {}, consequence), `${verb} run`, hasStarted(run) ? "stop-run" : "remove-run", target);
 });
 
 handlers.set("stop-run", (target) => change("stop-run", target, "it has ended", ({ summary }) => summary.state === "finished"));
@@ -137,6 +137,6 @@ handlers.set("stop-run", (target) => change("stop-run", target, "it has ended", 
 handlers.set("remove-run", async (target) => {
   const run = runName();
   await post("stop-run", { target });
-  report("done", ["Stopped the run ", name(run)]);
+  report("done", ["Stopped the run ", code(run)]);
   location.hash = "#/runs";
 });

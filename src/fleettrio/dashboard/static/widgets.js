@@ -59,6 +59,8 @@ export function time(at) {
 /** Untrusted text, isolated so that its writing direction cannot reorder its neighbours. */
 export const name = (text) => h("bdi", {}, text);
 
+export const code = (text) => h("code", {}, name(text));
+
 export const agentUrl = (address) => `#/agent/${encodeURIComponent(address).replace("%40", "@")}`;
 
 /** An address, as a link to the agent's page. Operators, groups and agents that no longer exist have no page. */

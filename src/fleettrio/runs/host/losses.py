@@ -58,7 +58,7 @@ def describe_losses(numbers: Collection[int], before: Standing, after: Standing)
         "cancelled": after.cancelled - before.cancelled,
         "left out of the combined branch too": before.wanted - after.wanted - after.dropped - redone - blocked,
         "blocked": blocked,
-        "no longer settled": before.settled - after.settled - after.dropped,
+        "no longer settled": before.settled - after.settled - after.dropped - redone,
         "done again by an agent, without the dropped work": redone,
     }
     return "\n".join(f"{task_list(ns)} {'are' if len(ns) > 1 else 'is'} {kind}" for kind, ns in kinds.items() if ns)

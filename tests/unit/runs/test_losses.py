@@ -1,0 +1,50 @@
+"""What a drop says that it costs, beforehand and afterwards."""
+
+import pytest
+from msgspec.structs import replace
+
+from fleettrio.runs.host import edits
+from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.model.records import Earlier, Run, Task
+from fleettrio.schema.runs import ChangeTask, RunOptions
+
+PASSED = {"state": "passed", "combined": "yes"}
+MERGED = PASSED | {"contains": {1: "c1"}, "earlier": [Earlier(state="passed", commit="own")]}
+FOLLOWED_UP = {"follow_ups": {"key": "More."}}
+DROPPED = "task 1 is dropped"
+REDONE = "task 2 is done again by an agent, without the dropped work"
+
+
+@pytest.mark.parametrize(
+    ("tasks", "n", "expected"),
+    [
+        ([PASSED, PASSED], 1, [DROPPED]),
+        ([PASSED | {"combined": "dropped", "dropped_by": "review"}], 1, [DROPPED]),
+        ([PASSED, {"after": [1]}], 1, ["tasks 1,2 are dropped", "task 2 is cancelled"]),
+        ([PASSED, MERGED | {"is_settled": True}], 1, [DROPPED, "task 2 is no longer settled"]),
+        ([PASSED, MERGED | FOLLOWED_UP | {"is_settled": True}], 1, [DROPPED, REDONE]),
+        ([PASSED, MERGED | FOLLOWED_UP | {"state": "working"}], 1, [DROPPED, REDONE]),
+        (
+            [PASSED, MERGED, PASSED | {"after": [2], "contains": {1: "c1", 2: "c2"}}, {"after": [3]}],
+            1,
+            [DROPPED, "task 3 is left out of the combined branch too", "task 4 is blocked"],
+        ),
+        (
+            [{"state": "check-failed", "is_left_failing": True}, PASSED | {"after": [1], "contains": {1: "c1"}}],
+            2,
+            ["task 2 is dropped", "task 1 is left out of the combined branch too"],
+        ),
+    ],
+)
+def test_a_dry_run_changes_nothing_and_says_what_the_drop_then_says(tmp_path, tasks, n, expected):
+    store = RunStore(tmp_path)
+    names = ("id", "name", "stem", "project", "project_name", "base", "operator_host", "check_profile")
+    store.create(Run(**dict.fromkeys(names, "x"), options=RunOptions(), agents=[], state="running"))
+    for number, fields in enumerate(tasks, 1):
+        store.put(Task(n=number, key=str(number), title="", text="", commit=f"c{number}", **fields))
+    before = [store.run(), *store.tasks()]
+    drop = ChangeTask("", "", n, "drop")
+    assert edits.change(store, replace(drop, dry_run=True)).split("\n") == expected
+    assert [store.run(), *store.tasks()] == before
+    assert edits.change(store, drop).split("\n") == expected
+    assert store.task(n).dropped_by == "review"
