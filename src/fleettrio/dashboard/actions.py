@@ -135,7 +135,7 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "dead-letter": _dead_letter,
         "task": lambda client, action: read_task(client, action.target),
         "run-diff": lambda client, action: read_diff(client, action.target),
-        "drop": lambda client, action: change_task(client, action.target, "drop", dry_run=True),
+        "drop-preview": lambda client, action: change_task(client, action.target, "drop", dry_run=True),
         "control": lambda client, action: agents.await_control(client, action.target),
         "regions": lambda client, _action: client.call("regions", ShowRegions()),
     },

@@ -23,7 +23,7 @@ const missingGrant = (grant, purpose) =>
 function partInRun(run, isRunner) {
   const link = h("a", { href: runUrl(run.id) }, name(run.target));
   return isRunner ? explanation("runner", "It supervises the run ", link, ". To end it, stop the run.")
-    : explanation("run-agent", "It works for the run ", link, ". If you interrupt or stop it, its task loses an attempt, and the run starts it again.");
+    : explanation("run-agent", "It works for the run ", link, ". If you interrupt or stop it, its task loses an attempt, and the run starts it again while work remains.");
 }
 
 function summary(agent, peek, isLive) {

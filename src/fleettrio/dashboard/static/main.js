@@ -51,7 +51,7 @@ function render() {
   document.querySelector("main").hidden = !state.daemon;
   document.body.dataset.view = state.view;
   document.body.dataset.state = outage()?.reason ?? (state.daemon ? "live" : "connecting");
-  if (positions.has(location.href) && document.documentElement.scrollHeight > innerHeight) {
+  if (positions.get(location.href) && document.documentElement.scrollHeight > innerHeight) {
     window.scrollTo(0, positions.get(location.href));
     positions.delete(location.href);
   }
@@ -114,7 +114,7 @@ document.addEventListener("click", onClick);
 document.addEventListener("visibilitychange", subscribe);
 document.addEventListener("filterchange", subscribe);
 window.addEventListener("hashchange", ({ oldURL }) => {
-  if (scrollY) positions.set(oldURL, scrollY);
+  positions.set(oldURL, scrollY);
   navigate();
   window.scrollTo(0, 0);
 });

@@ -3,7 +3,7 @@
 
 import { h, lazy } from "./dom.js";
 import { load, state } from "./state.js";
-import { changeButtons, stopButton } from "./task_changes.js";
+import { changeButtons, stopButton } from "./run_changes.js";
 import { age, agentLink, agentUrl, badge, code, count, empty, name, problemText, runUrl, sentence, shorten, time } from "./widgets.js";
 
 const DECISIONS_SHOWN = 10;

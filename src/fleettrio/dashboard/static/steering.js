@@ -88,7 +88,7 @@ handlers.set("confirm-stop", (gid) => {
   if (!agent) return;
   const known = state.peek?.queued ?? (agent.host === state.daemon.host ? agent.waiting : null);
   const run = runOf(agent);
-  const consequences = run ? h("p", {}, "Its task loses this attempt, and the run ", code(run.target), " starts the agent again. To end the work, stop the run.") : [
+  const consequences = run ? h("p", {}, "Its task loses this attempt, and the run ", code(run.target), " starts the agent again while work remains. To end the work, stop the run.") : [
     h("p", {}, "This cannot be undone."),
     h("ul", { "data-queued": known },
       h("li", {}, "The agent leaves the fleet. If fleettrio started it, its process ends and its current turn is lost."),

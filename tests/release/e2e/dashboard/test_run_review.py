@@ -1,11 +1,12 @@
 """The page of a real run on the managed host beta agrees with `fleettrio review`, in Chromium."""
 
-import functools
 import re
 
 import pytest
 from playwright.sync_api import expect
 
+from fleettrio.runs.model.records import Task
+from fleettrio.schema.runs import Combined
 from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.attention import manage
 from tests.support.e2e.teams import new_project
@@ -60,7 +61,7 @@ def expect_agreement(page, review, status, verdict=None):
     expect(page.locator(".verdict")).to_have_text([verdict] if verdict else [])
     printed = review()
     words = page.locator(".run-status, .verdict, .reason, blockquote").all_text_contents()
-    assert [each for each in words if each not in printed] == []
+    assert [each for each in words if each not in printed] == [], printed
     remarks = page.locator(".remarks").all_text_contents()
     assert [*filter(None, remarks)] == re.findall("Notes: `(.*?)`", review("--markdown"))  # the table cuts them
     for heading in ("to decide", "to read"):
@@ -146,17 +147,20 @@ def test_agents_of_a_run_lead_to_it_and_a_pause_stalls_it(start, review):
 
 
 def test_refused_run_says_why_and_is_removed(fleet, repo, page, review):
-    store = stored_run(fleet["beta"].paths, repo, "refused", reason="base-check", detail="no compiler")
+    store = stored_run(
+        fleet["beta"].paths, repo, "refused", reason="base-check", detail="no compiler", combined=Combined()
+    )
+    store.put(Task(n=1, key="1", title="Add a file", text="Add a file"))
     link = page.locator(f"#detail [data-key='{store.folder.name}@beta'] a")
     page.click(".tab-runs")
     link.click()
     expect(page.locator("[data-key=summary] pre")).to_contain_text("no compiler")
-    expect_agreement(page, functools.partial(review, "--name", "tasks@beta"), "refused (base-check): 1 passed")
+    expect_agreement(page, review, "refused (base-check): 1 queued")
     page.click("[data-action=confirm-stop-run]")
     page.click("#confirm [data-action=remove-run]")
     expect(page.locator("#detail h2")).to_have_text("Runs")
     expect(link).to_have_count(0)
-    assert "refused" not in review("--name", "tasks@beta")
+    assert "refused" not in review()
 
 
 def test_neither_invisible_characters_nor_the_end_of_a_long_answer_are_hidden(start, review):

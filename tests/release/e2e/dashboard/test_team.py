@@ -161,16 +161,18 @@ def test_messages_on_a_managed_host_are_read_replied_to_and_dismissed(fleet, pag
     assert [one.msg_id for one in inbox(beta) if one.sender_gid == read.sender_gid] == [dismissed.msg_id]
 
 
-def test_notice_of_a_daemon_is_read_but_takes_no_reply(fleet, page):
+def test_notice_of_a_daemon_is_read_but_takes_no_reply(fleet, open_page):
     fleet["alpha"].ok("host", "grant", "gamma", "peek")
-    notice = item(page, "message").filter(has_text="gateway@alpha")
-    press(notice, "read-notice")
-    expect(page.locator("#compose-original pre")).to_contain_text("new rights")
-    expect(page.locator("#compose :is(textarea, [name=send]):visible")).to_have_count(0)
-    page.click("#compose [name=close]")
-    notice.locator("a.excerpt").click()
-    expect(page.locator("[data-message] .actions [data-action=mark-read]").last).to_be_visible()
-    expect(page.locator("[data-message] [data-action=compose-reply]")).to_have_count(0)
+    with running_dashboard(fleet["beta"]) as url:
+        page = open_page(url)
+        notice = item(page, "message").filter(has_text="gamma")
+        press(notice, "read-notice")
+        expect(page.locator("#compose-original pre")).to_contain_text("new rights")
+        expect(page.locator("#compose :is(textarea, [name=send]):visible")).to_have_count(0)
+        page.click("#compose [name=close]")
+        notice.locator("a.excerpt").click()
+        expect(page.locator("[data-message] [data-action=mark-read]").last).to_be_visible()
+        expect(page.locator("[data-message] [data-action=compose-reply]")).to_have_count(0)
 
 
 def test_long_list_is_dismissed_only_once_it_is_shown(fleet, page):

@@ -101,7 +101,7 @@ handlers.set("open-follow-up", (target) => {
 handlers.set("confirm-drop", async (target) => {
   const { task } = state.run_task;
   report("pending", "Asking the run's host what a drop would change…");
-  const { detail } = await get("drop", target).catch((problem) => {
+  const { detail } = await get("drop-preview", target).catch((problem) => {
     throw problem.reason === "host-silent" ? { ...problem, message: `the run's host does not respond, so task ${task.n} was not dropped` } : problem;
   });
   report();
