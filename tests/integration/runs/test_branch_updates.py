@@ -99,4 +99,4 @@ def test_a_task_that_the_caller_has_reverted_is_undone(morning):
     commit = morning.view.tasks[0].commit
     morning.repo.git("pull", "-q", str(morning.store.folder / "repo.git"), commit)
     assert morning.update("git revert -n HEAD") == (FAILED, "first", True)
-    assert [task.decision for task in morning.view.tasks] == ["undone", None]
+    assert [task.decision for task in morning.view.tasks] == ["undone", None, None]

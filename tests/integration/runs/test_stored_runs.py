@@ -102,6 +102,8 @@ def test_unfinished_run_is_an_item_only_while_it_has_stalled(fleet, repo):
         store.put(Task(n=2, key="", title="", text="", state="failed"))
         run.enter("finished")
     assert wait_item(laptop, "run").reason == "incomplete"
+    laptop.ok("stop", "run:tasks", cwd=repo.folder)
+    wait_until("a run that the operator has stopped needs nobody", lambda: not items(laptop, "run"))
 
 
 def test_damaged_run_needs_the_operator(alone, repo):

@@ -27,13 +27,14 @@ from fleettrio.cli.runs.markdown import MAX_LENGTH, as_markdown
 from fleettrio.cli.runs.run_report import print_run
 from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.task_report import print_task
-from fleettrio.cli.runs.view import as_document, status_of
+from fleettrio.cli.runs.view import as_document
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.runs.laptop.branch_updates import Position, position_of, send_head
 from fleettrio.runs.laptop.diffs import diff_of
 from fleettrio.runs.laptop.fetching import Review, fetch_run, read_run, read_without_fetching
 from fleettrio.runs.laptop.results import fetch_results, load_results, local_name
+from fleettrio.runs.wording.status import status_of
 from fleettrio.schema.runs import MAX_TASKS, OneTask, RunSummary, RunView, TaskDetail
 
 __all__ = ("review", "show_review")

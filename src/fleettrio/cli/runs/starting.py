@@ -17,13 +17,13 @@ from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.output import advise, warn
 from fleettrio.cli.runs.questions import Questions
 from fleettrio.cli.runs.session import Session
-from fleettrio.cli.runs.view import counted, status_of
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.laptop.fetching import read_run
 from fleettrio.runs.laptop.finding import forget
 from fleettrio.runs.laptop.results import fetch_results
 from fleettrio.runs.laptop.run_plan import RunPlan
 from fleettrio.runs.laptop.sending import start_run
+from fleettrio.runs.wording.status import counted, status_of
 from fleettrio.schema.runs import OneRun, PreparedRun, RunView, StartedRun
 
 __all__ = ("report", "start")

@@ -10,11 +10,10 @@ from typing import Any
 import msgspec
 
 from fleettrio.cli.agents.peek_view import quote
-from fleettrio.runs.wording.status import counted, status_of, task_list
 from fleettrio.runs.wording.usage import total_usage
 from fleettrio.schema.runs import RunView, TaskDetail
 
-__all__ = ("as_document", "changed_lines", "conversation_of", "counted", "print_quoted", "status_of", "task_list")
+__all__ = ("as_document", "changed_lines", "conversation_of", "print_quoted")
 
 
 def changed_lines(patch: str) -> list[str]:

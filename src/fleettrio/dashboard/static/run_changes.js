@@ -12,13 +12,15 @@ const UNFINISHED = ["queued", "working", "checking"];
 /** The failures after which a request may still take effect. */
 const UNANSWERED = ["host-silent", "daemon-unresponsive", "dashboard-unreachable"];
 
+/** An update that needs no agent is not listed, so a number is no position. */
+export const taskOf = (n) => state.run.tasks.find((task) => task.n === n);
 const isDropped = (task) => task.combined === "dropped";
 const isUnusable = (task) => isDropped(task) || (["failed", "check-failed", "cancelled"].includes(task.state) && task.reason !== "unfinished" && !task.notes.includes("left-failing"));
 
 /** Return the tasks that `task` builds on, in any number of steps. */
 function ancestors(task) {
   const found = new Set(task.after);
-  for (const n of found) for (const earlier of state.run.tasks[n - 1]?.after ?? []) found.add(earlier);
+  for (const n of found) for (const earlier of taskOf(n)?.after ?? []) found.add(earlier);
   return state.run.tasks.filter((each) => found.has(each.n));
 }
 
@@ -116,12 +118,12 @@ handlers.set("confirm-drop", async (target) => {
 
 handlers.set("accept", (target) => {
   const { n } = state.run_task.task;
-  return change("accept", target, `task ${n} is accepted`, ({ tasks }) => tasks[n - 1].decision === "accepted");
+  return change("accept", target, `task ${n} is accepted`, () => taskOf(n)?.decision === "accepted");
 });
 
 handlers.set("drop", (target) => {
   const { n } = state.run_task.task;
-  return change("drop", target, `task ${n} is dropped`, ({ tasks }) => isDropped(tasks[n - 1]));
+  return change("drop", target, `task ${n} is dropped`, () => isDropped(taskOf(n) ?? { combined: "dropped" }));
 });
 
 handlers.set("confirm-stop-run", (target) => {

@@ -3,7 +3,7 @@
 
 import { h, lazy } from "./dom.js";
 import { load, state } from "./state.js";
-import { changeButtons, stopButton } from "./run_changes.js";
+import { changeButtons, stopButton, taskOf } from "./run_changes.js";
 import { age, agentLink, agentUrl, badge, code, count, empty, name, problemText, runUrl, sentence, shorten, time } from "./widgets.js";
 
 const DECISIONS_SHOWN = 10;
@@ -49,7 +49,7 @@ const cause = ({ reason, quote }) => [h("div", { class: "reason" }, name(reason)
 
 function decisionList([title, decisions]) {
   const [shown, more] = shorten(decisions, DECISIONS_SHOWN, title);
-  const subject = ([n, ...others]) => (others.length ? taskLinks([n, ...others]) : taskLink(n, `${n}. `, name(state.run.tasks[n - 1].title)));
+  const subject = ([n, ...others]) => (others.length ? taskLinks([n, ...others]) : taskLink(n, `${n}. `, name(taskOf(n).title)));
   return card(title, sentence(title), shown.length > 0 && [h("ul", { class: "decisions" }, shown.map((one) => h("li", {}, subject(one.tasks), cause(one)))), more]);
 }
 

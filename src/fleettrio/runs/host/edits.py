@@ -17,7 +17,7 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import follow_ups
 from fleettrio.runs.model.decisions import has_rest, open_matters, undecided
 from fleettrio.runs.model.graph import Graph, Node
-from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, RunError, Task
+from fleettrio.runs.model.records import UNFINISHED, UNSTARTED, Run, RunError, Task
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, ChangeTask, Combined
 from fleettrio.states import ERASED_TEXT
 
@@ -143,19 +143,14 @@ def next_number(store: RunStore, count: int) -> int:
     return used + 1
 
 
-def drop(store: RunStore, n: int) -> str:
-    """Drop a task and all that builds on it. Say which tasks are now left out."""
+def drop(store: RunStore, n: int) -> None:
+    """Drop a task and all that builds on it."""
     with store.transaction():
         if store.task(n).dropped_by != "review":
             with _changing(store) as run:
                 for task in map(store.task, _spare_follow_ups(store, n)):
                     task.dropped_by = "review"
                     leave_out(store, run, task)
-        graph = store.graph()
-    successors = (node.n for node in graph if graph.builds_on(node.n, n))
-    containing = (node.n for node in graph if n in node.contains and node.state in SUCCEEDED and not node.dropped_by)
-    others = ", ".join(map(str, sorted({*successors, *containing})))
-    return f"task {n} is dropped" + f", and so is what builds on it: {others}" * bool(others)
 
 
 def _spare_follow_ups(store: RunStore, n: int) -> list[int]:

@@ -63,10 +63,11 @@ def _branch(run: Run, task: Task) -> str:
     return f"run/{run.name}/{task.n}-{words}".rstrip("-")
 
 
-def _is_listed(task: Task) -> bool:
+def _is_listed(run: Run, task: Task) -> bool:
     """An update is not, while there is nothing to read or decide about it."""
     has_news = task.history or task.state not in SUCCEEDED or task.combined in LEFT_OUT
-    return not task.sent or bool(has_news and task.dropped_by != "file")
+    may_have_undone = "undone" in (run.undecided or {}).values()
+    return not task.sent or bool((has_news or may_have_undone) and task.dropped_by != "file")
 
 
 def _kept(run: Run, task: Task) -> dict[str, str]:
@@ -89,7 +90,7 @@ def refs(store: RunStore) -> dict[str, str]:
             found |= _kept(run, task)
             if task.commit and task.origin == task.unresolved:  # no branch leads to it
                 found[f"refs/fleettrio/runs/{run.name}/{task.n}/origin-{task.origin[:8]}"] = task.origin
-            if task.commit and _is_listed(task):
+            if task.commit and _is_listed(run, task):
                 found[f"refs/heads/{_branch(run, task)}"] = task.commit
     return found
 
@@ -180,7 +181,8 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
             quota=run.quota,
         )
         room -= len(msgspec.msgpack.encode(view)) + 16
-        for task in filter(_is_listed, map(store.task, (n for n in store.numbers() if 0 < first <= n))):
+        tasks = (store.task(n) for n in store.numbers() if 0 < first <= n)
+        for task in (task for task in tasks if _is_listed(run, task)):
             row = _row(store, run, task)
             row.answer = row.answer and shorten(row.answer, _LISTED_ANSWER)
             room -= len(msgspec.msgpack.encode(row))
