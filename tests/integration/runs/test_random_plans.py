@@ -16,7 +16,7 @@ from tests.support.careless_nights import CarelessNight, contents
 from tests.support.random_nights import RandomNight, Turn, passes
 from tests.support.repositories import Repo
 
-CI_SEEDS = (1, 3, 10, 11, 21)
+CI_SEEDS = (1, 3, 10, 11, 21, 170)
 CARELESS_SEEDS = (2, 11, 15, 79)
 """Together, they need each kind of decision, and the search for lost work."""
 GOOD = ("passed", "unchecked", "no-change")

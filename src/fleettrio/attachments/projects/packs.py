@@ -18,8 +18,8 @@ from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.errors import FAILED
 
 __all__ = (
+    "CHECK_OBJECTS",
     "SAMPLES",
-    "STRICT",
     "first_commit",
     "git_errors",
     "import_pack",
@@ -36,7 +36,7 @@ _HARMLESS = (
     *("missingSpaceBeforeDate", "missingSpaceBeforeEmail", "zeroPaddedDate", "zeroPaddedFilemode"),
 )
 """Defects that old tools have left in many repositories."""
-STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in _HARMLESS)
+CHECK_OBJECTS = "--strict=" + ",".join(f"{name}=ignore" for name in _HARMLESS)
 """The option with which `index-pack` checks each object."""
 
 
@@ -103,7 +103,7 @@ def write_pack(
 def import_pack(repo: ScratchRepository, path: Path, *commits: str) -> None:
     """Add a pack to the real repository, and check that it then has the whole history of `commits`."""
     # `--strict` also requires every file that a new tree lists.
-    check, missing = ("--fsck-objects", "allow-promisor") if repo.is_partial else (STRICT, "error")
+    check, missing = ("--fsck-objects", "allow-promisor") if repo.is_partial else (CHECK_OBJECTS, "error")
     with path.open("rb") as file:
         repo.write("index-pack", "--stdin", "--fix-thin", check, given=file)
     tips = (f"{commit}^{{commit}}" for commit in commits)

@@ -36,7 +36,7 @@ def _what_would_run(repo: ScratchRepository, plan: RunPlan) -> list[NewTask]:
     plan.locate(repo, client.welcome.host if client else "")
     if client:
         with contextlib.closing(client):
-            refresh(lambda method, params: client.call(method, params, _LIMIT_S), repo, plan)
+            refresh(lambda method, params: client.call(method, params, _LIMIT_S), repo, plan, reports=False)
     try:
         continued = continuation(repo, plan)
     except RunError as error:

@@ -18,7 +18,7 @@ from fleettrio._util.git import CACHES, version_problem
 from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.packing import Limit
-from fleettrio.attachments.projects.packs import STRICT
+from fleettrio.attachments.projects.packs import CHECK_OBJECTS
 from fleettrio.attachments.scratch_repository import UNFILTER, ScratchRepository
 from fleettrio.runs.git.checkout import Checkout, begin_merge
 from fleettrio.runs.git.command import Git, GitError, lines, terminated
@@ -83,7 +83,7 @@ class Repository:
     def receive(self, pack: Path, commit: str) -> None:
         """Add a git pack, which must complete the history of `commit`."""
         with pack.open("rb") as file:
-            self._git("index-pack", "--stdin", STRICT, data=file)
+            self._git("index-pack", "--stdin", CHECK_OBJECTS, data=file)
         self._git("rev-list", "--objects", "--quiet", f"{commit}^{{commit}}", "--not", "--all")
         self.objects.keep(commit)
 

@@ -21,7 +21,8 @@ def add_tasks(store: RunStore, request: RunRequest) -> list[int]:
         _restart_orphans(store, {item.key for item in request.tasks})
         graph = store.graph()
         numbers = {node.key: node.n for node in graph}
-        awaited = _bypass(store, graph, set(request.ticked))
+        ticked = set(request.ticked)
+        awaited = _bypass(store, graph, ticked)
         first = next_number(store, sum(item.key not in numbers for item in request.tasks))
         added: list[int] = []
         for item in request.tasks:
@@ -33,8 +34,11 @@ def add_tasks(store: RunStore, request: RunRequest) -> list[int]:
                 store.put(Task(n=n, key=item.key, title=item.title, text=item.text, after=after))
             elif has_used_order(graph, graph[n]):  # so its successors take on its new predecessors
                 awaited[item.key].update(each for each in after if not graph.builds_on(n, each))
-            else:
-                _relink(store, n, after + [each for each in graph[n].after if graph[each].continues in after])
+            else:  # the file does not say which ticked items come before a ticked one
+                is_after_ticked = not ticked.isdisjoint(item.after)
+                kept = {each for each in graph[n].after if is_after_ticked and graph[each].key in ticked}
+                kept.update(each for each in graph[n].after if graph[each].continues in after)
+                _relink(store, n, sorted(kept.union(after)))
     return added
 
 

@@ -62,6 +62,7 @@ def _parts(store: RunStore, run: Run, graph: Graph) -> Iterator[Part]:
             part.is_rest = added.startswith(REST)
             part.after = [last[n] for n in ([task.n] if task.n in last else task.after)]
             part.final = (task.combined == "yes" and run.combined.commit) or task.commit or part.commit
+            part.follow_ups *= not task.is_erased
             last[task.n] = next(positions)
             yield part
 

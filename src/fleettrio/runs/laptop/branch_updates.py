@@ -57,6 +57,8 @@ def position_of(repo: ScratchRepository, run: RunResults) -> Position:
     if tip and ((combined and set(combined) == {"merged"}) or (is_fetched and git.contains(repo.head, tip))):
         return position._replace(is_merged=True)
     known = tip if tip and is_fetched else run.head
+    if not tip and run.summary.state == "finished":
+        return position
     if not (present(repo, [known]) and git("merge-base", repo.head, known, codes=(0, 1))):
         return position
     behind = int(git("rev-list", "--count", repo.head, f"^{known}", "--"))

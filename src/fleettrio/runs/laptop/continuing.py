@@ -47,8 +47,8 @@ class Continuation(NamedTuple):
     notes: list[str]
 
 
-def refresh(call: Call, repo: ScratchRepository, plan: RunPlan) -> None:
-    """Renew the records that the command depends on, and report to their hosts what is merged."""
+def refresh(call: Call, repo: ScratchRepository, plan: RunPlan, *, reports: bool = True) -> None:
+    """Renew the records that the command depends on. If it `reports`, tell their hosts what is merged."""
     known = known_runs(repo)
     names = (re.compile(rf"{re.escape(name)}(-\d+)?") for name in {plan.name, plan.list_name or plan.name})
     groups = [[run for run in known if name.fullmatch(run.name)] for name in names]
@@ -60,7 +60,7 @@ def refresh(call: Call, repo: ScratchRepository, plan: RunPlan) -> None:
             continue
         try:
             results = fetch_results(call, repo, run.host, run.id)
-            if run.id in newest and run.base != repo.head:
+            if reports and run.id in newest and run.base != repo.head:
                 report_merged(call, repo, results, progress_since(repo, results))
         except CallFailed as error:  # the record of its last review has all that can be merged
             if error.reason in ("no-such-run", "no-such-host"):
@@ -124,14 +124,15 @@ def _refusal(last: RunResults, progress: Progress, keys: set[str]) -> RunError |
     """Refuse to repeat the work of a run that has not finished, or of which nothing has been merged yet."""
     run = last.summary
     moved = f"HEAD has moved since the run {run.name} started from {run.base[:12]}"
+    review = f"fleettrio review --name {run.name}"
     if run.state != "finished":
-        hint = f"wait with `fleettrio review --wait`, cancel it with `fleettrio stop run:{run.name}`, or {NEW_RUN}"
+        hint = f"wait with `{review} --wait`, cancel it with `fleettrio stop run:{run.name}`, or {NEW_RUN}"
         return RunError("head-moved", f"{moved}, and that run has not finished", hint)
     work = [each for each in progress.parts[run.id] if each.part.commit]
     repeated = {part.n for part, _ in work if part.state == "succeeded" and part.key in keys}
     if not repeated or any(standing != "absent" for _, standing in work):
         return None
-    hint = f"merge it as `fleettrio review --name {run.name}` advises, tick those tasks, or {NEW_RUN} that repeats them"
+    hint = f"merge it as `{review}` advises, tick those tasks, or {NEW_RUN} that repeats them"
     return RunError("head-moved", f"{moved}, and lacks its finished work on {task_list(repeated)}", hint)
 
 
