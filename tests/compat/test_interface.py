@@ -28,16 +28,22 @@ KINDS = {
     "tool",
 }
 REMOVED = {
-    "fleettrio.schema": ("Ordered", "SentWord"),
-    "fleettrio.schema.fleet": ("CANNOT_DECRYPT",),
-    "fleettrio.schema.operator": ("Beside", "Way"),
-    "fleettrio.schema.runs": ("ChangeTask.summary",),
-    "fleettrio.schema.sends": ("SentWord",),
-    "fleettrio.schema.spawns": ("Ordered",),
-    "fleettrio.wire.bodies": ("Fate", "MAX_FATES", "TEAMS"),
-    "fleettrio.wire.causal": ("MOST_PATHS",),
-    "fleettrio.wire.envelope": ("NOTICE_KINDS",),
-    "fleettrio.wire.kinds": ("NOTICE_KINDS", "span_text"),
+    "python fleettrio.schema": ("Ordered", "SentWord"),
+    "python fleettrio.schema.fleet": ("CANNOT_DECRYPT",),
+    "python fleettrio.schema.operator": ("Beside", "Way"),
+    "python fleettrio.schema.runs": (
+        *("ChangeTask.summary", "RunRequest.merged"),
+        *("StartedRun.continues", "StartedRun.unchanged", "StartedRun.unmerged"),
+    ),
+    "http dashboard GET": ("/api/search",),
+    "http dashboard HEAD": ("/api/search",),
+    "result run.start": ("continues", "unchanged", "unmerged"),
+    "python fleettrio.schema.sends": ("SentWord",),
+    "python fleettrio.schema.spawns": ("Ordered",),
+    "python fleettrio.wire.bodies": ("Fate", "MAX_FATES", "TEAMS"),
+    "python fleettrio.wire.causal": ("MOST_PATHS",),
+    "python fleettrio.wire.envelope": ("NOTICE_KINDS",),
+    "python fleettrio.wire.kinds": ("NOTICE_KINDS", "span_text"),
 }
 """The names that the changelog's next release removes."""
 
@@ -65,7 +71,7 @@ def tree(released, tmp_path):
 def test_the_released_interface_still_exists_unless_the_changelog_has_its_upgrade_step(before):
     assert {item.split()[0] for item in before} - {"schema"} == KINDS
     assert sum(item.startswith("schema ") for item in before) == SCHEMAS[LATEST]
-    removed = "|".join(re.escape(f"python {module}:{name}") for module, names in REMOVED.items() for name in names)
+    removed = "|".join(f"{re.escape(place)}[:. ]{re.escape(name)}" for place in REMOVED for name in REMOVED[place])
     missing = sorted(item for item in before - interface(ROOT / "src") if not re.match(rf"({removed})\b", item))
     assert not missing, "\n".join(["removed or changed since the release:", *missing])
     changes = (ROOT / "CHANGES.md").read_text().split("\n## ")[1]

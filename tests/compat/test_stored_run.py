@@ -1,12 +1,14 @@
 """The working tree finishes the runs that a release has begun, and reads those in its backups."""
 
 import os
+import shutil
 import signal
 
 import pytest
 
 from fleettrio import __version__
 from fleettrio.errors import FAILED
+from fleettrio.runs.host.store import stored_runs
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import restart_with, since, version_of
@@ -87,6 +89,22 @@ def test_unfinished_plan_keeps_its_order_and_options(released, current, tmp_path
         assert changed(repo, "main", report["combined"]["branch"]) == ["a", "b", "c"]
         view = shown(host, repo)
         assert (view.summary.id, view.options, view.extra) == (stored.summary.id, stored.options, stored.extra)
+
+
+@since("0.6")
+def test_the_next_night_goes_on_from_released_runs_even_if_one_was_pruned(released, current, tmp_path):
+    repo = new_project(tmp_path)
+    tasks = ["DO: touch a", "DO: touch b", "DO: touch c"]
+    with Fleet(None, "desk", more=PROFILE, env={"PYTHONPATH": str(released)}) as fleet:
+        host = fleet["desk"]
+        for count, name in ((1, "tasks"), (2, "tasks-2")):
+            assert run(host, repo, tasks[:count], "--check", CHECK, "--wait").code == 0
+            repo.git("merge", f"run/{name}/all")
+        first = min(stored_runs(host.paths.runs_dir), key=lambda each: each.created_at)
+        shutil.rmtree(host.paths.runs_dir / first.id)
+        restart_with(host, current)
+        report = run(host, repo, tasks, "--wait", "--json").json()
+        assert ([task["title"] for task in report["tasks"]], report["combined"]["check"]) == (tasks[2:], "passed")
 
 
 @since("0.5")
