@@ -478,7 +478,7 @@ class Part(msgspec.Struct, kw_only=True, omit_defaults=True):
     n: int
     """The number of its task."""
     key: str
-    """That of its item."""
+    """That of its item. Empty for the follow-up of an update."""
     context: str = ""
     """A digest of the item's context."""
     state: Literal["succeeded", "no-change", "open", "dropped", "removed"]
@@ -506,11 +506,13 @@ class RunResults(msgspec.Struct, kw_only=True):
     """The name that was asked for."""
     source: str
     folder: str
+    plan: str
+    list_keys: list[str]
     cwd: str
     format: str
     in_order: bool
     profiles: list[str]
-    """The last six are as in `RunRequest`."""
+    """The last eight are as in `RunRequest`."""
     options: RunOptions
     extra: ExtraOptions
     head: Commit

@@ -222,3 +222,7 @@ def test_a_clone_on_the_host_supplies_the_history_and_work_starts_in_the_callers
     done = fleet["laptop"].cli("run", "-", *options, given=b"- DO: cp new a", cwd=repo.folder / "src", limit_s=300)
     assert done.code == 0, done.err + done.text
     assert changed(repo, "HEAD", "run/stdin/all") == ["src/a"]
+    for more, is_inherited in (((), True), (("--cwd", ""), False)):
+        command = ("run", "-", "--on", "box", "--new", "--dry-run", *more)
+        notes = fleet["laptop"].cli(*command, given=b"- Another.", cwd=repo.folder / "src").err
+        assert ("--with scripted" in notes, "--cwd" in notes) == (True, is_inherited)

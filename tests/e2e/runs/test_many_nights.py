@@ -13,7 +13,8 @@ from fleettrio.testing.fleet import Fleet
 from tests.support.many_nights import PROFILE, Person
 
 NIGHTS = 4
-CI_SEEDS = (1, 2)
+CI_SEEDS = (1, 10)
+"""Between them, they need a line's place, its later edits, reverts and the follow-ups of earlier nights."""
 
 
 def seeds():

@@ -70,18 +70,23 @@ def test_the_hints_work_after_head_has_moved(host, repo, run, tmp_path):
     (tmp_path / "go").touch()
     done = run(text, "--rerun-failed")
     assert (done.code, "git merge" in done.text, review(host, repo)[1]["behind"]) == (0, False, 2)
-    assert "main has 2 commits that it lacks, and has no conflict" in done.text
+    assert "it lacks 2 commits of main; they merge without a conflict" in done.text
     repo.commit(2, "lead", README_md="mine\n")
     advice = host.ok("review", cwd=repo.folder).text
-    assert "conflicts with it in README.md" in advice
+    assert "they conflict in README.md" in advice
     failed = host.cli(*re.search(r": fleettrio (review.*--update)", advice)[1].split(), cwd=repo.folder, limit_s=300)
     assert (failed.code, "git merge" in failed.text, "--update" in failed.text) == (FAILED, False, True)
     done = host.cli("review", "3", "--again", "DO: echo both > README.md", "--wait", cwd=repo.folder, limit_s=300)
     assert (done.code, "has 2 of 2 tasks" in done.text, review(host, repo)[1]["behind"]) == (0, True, 0)
     repo.git("merge", "--ff-only", re.search(r"git merge (\S+)", done.text)[1])
+    done = host.cli("review", "3", "--again", "DO: touch extra", "--wait", cwd=repo.folder, limit_s=300)
+    assert (done.code, "prune" in done.text, host.cli("prune", "--yes", cwd=repo.folder).code) == (0, False, FAILED)
+    host.cli("review", "--update", cwd=repo.folder, limit_s=300)
+    repo.git("merge", "--ff-only", "run/tasks/all")
+    assert (repo.folder / "extra").exists()
     repo.commit(3, "lead", later="x")
     done = host.ok("review", "--update", cwd=repo.folder)
-    assert ("needs no update" in done.err, "fleettrio prune --yes" in done.text) == (True, True)
+    assert ("nothing to update" in done.err, "fleettrio prune --yes" in done.text) == (True, True)
     host.ok("prune", "--yes", cwd=repo.folder)
     assert repo.git("branch", "--format=%(refname:short)") == "main"
 
@@ -91,13 +96,25 @@ def test_a_follow_up_that_has_failed_is_done_in_the_next_night(host, repo, run):
     assert run(text, "--with", "scripted", "--in-order", "--attempts", "1").code == 0
     assert review(host, repo, "1", "--again", f"Correct it. DO: {FAILS}", "--wait")[0] == FAILED
     repo.git("merge", "run/tasks/all")
-    assert "task 3 of the run tasks had a follow-up" in said(run(text))
+    assert "task 3 of the run tasks: the follow-up goes to the new run" in said(run(text))
     report = review(host, repo, "1")[1]
     assert (len(report["tasks"]), "Correct it." in report["text"], "An earlier run" in report["text"]) == (
         1,
         True,
         True,
     )
+
+
+def test_neither_a_moved_file_nor_a_task_that_removes_another_brings_merged_work_back(host, repo, run):
+    text = ""
+    for name, line in (("tasks", "echo shim > shim"), ("todo", "rm shim"), ("todo", "touch a"), ("todo", "touch b")):
+        text += f"- DO: {line}\n"
+        report = run(text, "--with", "scripted", "--json", name=name).json()
+        assert [task["title"] for task in report["tasks"]] == [f"DO: {line}"]
+        repo.git("merge", "--squash", report["combined"]["branch"])
+        repo.commit(0, "lead")
+    review(host, repo, "1", "--again", "DO: touch c", "--wait")
+    assert "HEAD lacks the follow-up" in said(run(text.replace("touch b", "touch d"), name="todo"))
 
 
 def test_removing_one_of_two_equal_items_drops_its_own_task(host, repo, run):

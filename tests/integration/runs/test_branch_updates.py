@@ -95,6 +95,24 @@ def test_a_settlement_that_weakens_a_test_is_held_until_it_is_corrected(morning)
     assert morning.finish("touch again") == (0, "first task", True)
 
 
+def test_another_settlement_does_not_release_a_held_update(morning):
+    morning.update("echo 1 > clash; echo own >> log", f"{KEEP_BOTH}; echo true > tests/test_log.sh")
+    edits.follow_up(morning.store, 1, "More.", "")
+    assert morning.finish("sed -i 1amore log", KEEP_BOTH) == (FAILED, "first more own task", True)
+    assert morning.view.tasks[-1].decision == "held"
+
+
+def test_the_follow_up_of_an_update_outlasts_another_settlement_and_an_amended_commit(morning):
+    morning.update("echo own >> log", KEEP_BOTH)
+    edits.follow_up(morning.store, 3, "Add extra.", "")
+    morning.finish("echo extra >> log")
+    edits.follow_up(morning.store, 1, "More.", "")
+    assert morning.finish("sed -i 1amore log", KEEP_BOTH) == (0, "extra first more own task", True)
+    amend = "git reset -q --hard HEAD~; echo amended >> log"
+    assert morning.update(amend, f"echo extra >> log; {KEEP_BOTH}") == (0, "amended extra first more task", True)
+    assert "Now do this:\nAdd extra." in morning.night.prompts[-1]
+
+
 def test_a_task_that_the_caller_has_reverted_is_undone(morning):
     commit = morning.view.tasks[0].commit
     morning.repo.git("pull", "-q", str(morning.store.folder / "repo.git"), commit)

@@ -34,7 +34,12 @@ class Project:
         tasks = [NewTask(key, key, key, [*filter(None, after.split(","))]) for key, _, after in items]
         fields = {"name": "tasks", "source": "clone/file", "format": "sections", "list_name": "tasks"} | fields
         asked = {name: value for name, value in fields.items() if name in RunPlan.__struct_fields__}
-        plan = RunPlan(tasks=TaskFile(tasks, [*ticked], []), options=RunOptions(), directory=self.repo.folder, **asked)
+        plan = RunPlan(
+            tasks=TaskFile(tasks, [*ticked], [], fields["format"] or "list"),
+            options=RunOptions(),
+            directory=self.repo.folder,
+            **asked,
+        )
         with opened(self.repo.folder) as repo:
             refresh(self.call, repo, plan)
             try:
@@ -128,7 +133,7 @@ def test_a_step_that_only_undoes_another_is_not_taken_for_merged(project):
     project.finish("ab", a="touch kept shim", b="rm shim")
     project.sh("git merge -q --squash a; save")
     project.run("a b:a")
-    assert (project.plan(), project.notes[-1].partition(",")[0]) == ("b", "task 2 of the run tasks had finished")
+    assert (project.plan(), project.notes[-1][:35]) == ("b", "task 2 of the run tasks: HEAD lacks")
 
 
 def test_later_rounds_repeat_nothing(project):
@@ -142,7 +147,7 @@ def test_later_rounds_repeat_nothing(project):
     assert project.run(f"{plan} new:dropped") == "dropped-step"
     second = project.run(plan)
     assert project.plan() == "b late:b c:late d:c"
-    assert project.notes[-1].startswith("task 2 of the run tasks changed nothing")
+    assert project.notes[-1].startswith("task 2 of the run tasks: changed nothing")
     again = project.run(plan)
     assert (again.id, again.added, again.dropped) == (second.id, [], [])
     project.run(plan.replace("a idle:a", "new a:new idle:a"))
@@ -201,6 +206,11 @@ def test_a_plan_does_not_repeat_the_work_of_its_list_or_the_converse(project):
     assert project.run("z", format="") == "other-reading"
     assert project.run("z", format="", new=True).is_new
     assert project.run("a b:a", **as_plan).id == plan.id
+    project.run("a b:a", new=True, **as_plan)
+    project.finish("a", a="touch a", b="failed")
+    project.sh("git merge -q all")
+    assert project.run("y", name="rest", format="list") == "other-reading"
+    assert project.run("y", name="rest", format="list", new=True).is_new
 
 
 def test_a_plans_place_gives_its_name_and_path(project, tmp_path):

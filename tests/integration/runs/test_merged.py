@@ -52,11 +52,17 @@ LISTS = {
     },
     ("printf '\\0a' > image; touch empty", "chmod +x old"): {
         "touch other; printf '\\0b' > image; save": [ABSENT, ABSENT],
+        "squash all; printf b >> image; save": [MERGED, MERGED],
+        "squash all; revert": [REVERTED, ABSENT],
         "squash all; echo more | tee empty >> old; save": [MERGED, MERGED],
         "merge all; revert -m 1": [REVERTED, REVERTED],
     },
 }
 PLANS = {
+    ("printf 'def a():\\n    return 1\\n' >> views", "printf 'def b():\\n    return 2\\n' >> views"): {
+        "merge all; { sed '/def a/,+1d' views; grep -A1 'def a' views; } > new; mv new views; save": [MERGED, MERGED],
+        "squash all; { tail -n 4 views; head -n -4 views; } > new; mv new views; save": [MERGED, MERGED],
+    },
     ("sed -i s/10/30/ settings", "sed -i s/30/auto/ settings"): {
         "squash all": [MERGED, MERGED],
         "squash t1": [MERGED, ABSENT],

@@ -56,7 +56,7 @@ def _models(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...
     return {profile: name for profile, _, name in (value.partition("=") for value in values)}
 
 
-def _command(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
+def _may_be_empty(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
     return not_blank(context, parameter, value or None)
 
 
@@ -113,10 +113,15 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     help="Start no task for a client that has only this share of a subscription's window left.",
 )
 @click.option("--overage/--no-overage", help="Go on with paid extra usage once a subscription's limit is reached.")
-@click.option("--setup", metavar="CMD", callback=_command, help="Prepare a checkout, before each task and check.")
-@click.option("--check", metavar="CMD", callback=_command, help="A command that must exit with 0 for a task to pass.")
+@click.option("--setup", metavar="CMD", callback=_may_be_empty, help="Prepare a checkout, before each task and check.")
 @click.option(
-    "--teardown", metavar="CMD", callback=_command, help="Stop what set-up has started elsewhere, such as containers."
+    "--check", metavar="CMD", callback=_may_be_empty, help="A command that must exit with 0 for a task to pass."
+)
+@click.option(
+    "--teardown",
+    metavar="CMD",
+    callback=_may_be_empty,
+    help="Stop what set-up has started elsewhere, such as containers.",
 )
 @click.option(
     "--no-base-check", is_flag=True, help="Start even if set-up or the check fails on HEAD, or the check cannot fail."
@@ -161,7 +166,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
 )
 @click.option("--new", is_flag=True, help="Start a new run with all unmerged tasks, even if one has this name.")
 @click.option("--rerun-failed", is_flag=True, help="Repeat failed and cancelled tasks, and continue blocked ones.")
-@click.option("--cwd", default="", metavar="DIR", help="A clone on the host that supplies the history.")
+@click.option("--cwd", metavar="DIR", callback=_may_be_empty, help="A clone on the host that supplies the history.")
 @click.option("--dry-run", is_flag=True, help="Print the tasks that would run and their order, and send nothing.")
 @click.option("--wait", is_flag=True, help="Wait until the run has finished, and review it.")
 @json_option

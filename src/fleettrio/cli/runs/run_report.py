@@ -124,7 +124,7 @@ def _print_combined(view: RunView, to_read: list[Decision], option: tuple[str, .
         echo(_describe_position(position), indent="  ")
     if position.is_merged and position.rest:
         echo(f"you have merged it, but {position.branch} still needs {task_list(position.rest, 30)}", indent="  ")
-        print("to have the rest done: repeat `fleettrio run`")
+        print("to have the rest done, unless you have ticked or removed it: repeat `fleettrio run`")
     elif position.is_merged:
         print("you have merged it; to remove its branches: fleettrio prune --yes")
     elif held := [task.n for task in view.tasks if task.decision == "held" and task.combined == "yes"]:
@@ -132,7 +132,7 @@ def _print_combined(view: RunView, to_read: list[Decision], option: tuple[str, .
     elif not run.combined.branch:
         print("it is not fetched yet; the operator's `fleettrio review` fetches it")
     elif position.needs_update:
-        print(f"to merge that in and check the result: {command_line('review', *option, '--update')}")
+        print(f"to bring it up to date and check it: {command_line('review', *option, '--update')}")
     elif run.combined.check != "failed":
         if to_read:
             print(f"to read before you merge: {_look(to_read, option)}")
@@ -142,6 +142,6 @@ def _print_combined(view: RunView, to_read: list[Decision], option: tuple[str, .
 def _describe_position(position: Position) -> str:
     if not position.behind:
         return f"it has commits of yours that {position.branch} no longer has"
-    effect = "" if position.conflicts is None else ", and has no conflict with it"
-    effect = f", and conflicts with it in {name_list(position.conflicts)}" if position.conflicts else effect
-    return f"{position.branch} has {counted(position.behind, 'commit')} that it lacks{effect}"
+    effect = "" if position.conflicts is None else "; they merge without a conflict"
+    effect = f"; they conflict in {name_list(position.conflicts)}" if position.conflicts else effect
+    return f"it lacks {counted(position.behind, 'commit')} of {position.branch}{effect}"

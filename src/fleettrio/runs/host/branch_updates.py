@@ -11,6 +11,7 @@ from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.edits import leave_out, next_number, reopen
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded
+from fleettrio.runs.model import follow_ups
 from fleettrio.runs.model.follow_ups import LEFT_OUT
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Task
 from fleettrio.schema.runs import UpdateRun
@@ -21,7 +22,10 @@ _MAX_LOG = 4_000
 
 
 def update_branch(store: RunStore, params: UpdateRun, pack: Path) -> None:
-    """Add an update, in place of any that has failed, or whose commit the operator's branch no longer has."""
+    """Add an update, in place of any that has failed, or whose commit the operator's branch no longer has.
+
+    The follow-ups of those are done again.
+    """
     repository = Repository(store.folder)
     repository.receive(pack, params.commit)
     git = repository.objects.git
@@ -35,7 +39,8 @@ def update_branch(store: RunStore, params: UpdateRun, pack: Path) -> None:
         kept = [task for task in usable if git.contains(params.commit, task.sent)]
         if kept == earlier and any(task.sent == params.commit for task in kept):
             return
-        for task in (task for task in earlier if task not in kept):
+        replaced = [task for task in earlier if task not in kept]
+        for task in replaced:
             task.dropped_by = "file"
             leave_out(store, run, task)
         n = next_number(store, 1)
@@ -51,6 +56,10 @@ def update_branch(store: RunStore, params: UpdateRun, pack: Path) -> None:
             changes=comparison.changes,
             files=bounded(comparison.files),
         )
+        if asked := {key: text for task in replaced for key, text in task.follow_ups.items()}:
+            update.earlier.append(update.result())
+            follow_ups.resume(update, store.graph())
+            update.follow_ups = asked
         store.put(update)
         run.updates.append(n)
         reopen(store, run)

@@ -6,6 +6,7 @@ from collections.abc import Collection, Sequence
 
 import msgspec
 
+from fleettrio.attachments.omissions import name_list
 from fleettrio.runs.model.records import Run, RunError
 from fleettrio.schema.runs import EarlierWork, NewTask, RunRequest
 
@@ -36,7 +37,9 @@ def remaining(items: Sequence[NewTask], earlier: EarlierWork) -> list[NewTask]:
             inherited[task.key] = after
         elif missing := next((dropped[key] for key in task.after if key in dropped), None):
             text = f"{task.title!r} builds on {missing!r}, which was dropped from an earlier run"
-            raise RunError("dropped-step", text, "remove or tick the dropped step, or reword it to have it done again")
+            others = [repr(title) for title in dropped.values() if title != missing]
+            text += f"; so was {name_list(others)}" * bool(others)
+            raise RunError("dropped-step", text, "remove or tick each dropped step, or reword it to have it done again")
         else:
             text = "\n\n".join(filter(None, (task.text, earlier.left.get(task.key))))
             tasks.append(msgspec.structs.replace(task, text=text, after=after))

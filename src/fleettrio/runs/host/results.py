@@ -31,6 +31,8 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunResults:
             stem=run.stem,
             source=run.source,
             folder=run.folder,
+            plan=run.plan,
+            list_keys=run.list_keys if first <= 1 else [],
             cwd=run.cwd,
             format=run.format,
             in_order=run.in_order,
@@ -54,8 +56,10 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunResults:
 def _parts(store: RunStore, run: Run, graph: Graph) -> Iterator[Part]:
     last: dict[int, int] = {}
     positions = itertools.count()
-    for task in (store.task(node.n) for node in graph if not node.sent):
-        key = graph[graph.family(task.n)[0]].key
+    for task in (store.task(node.n) for node in graph):
+        if task.sent and (task.dropped_by or not task.follow_ups):
+            continue
+        key = "" if task.sent else graph[graph.family(task.n)[0]].key
         added = run.left_before.get(key, "")
         for part in _parts_of(task, key):
             part.context = context_of(task.text.removesuffix(added))
@@ -76,10 +80,16 @@ def _parts_of(task: Task, key: str) -> list[Part]:
         return [msgspec.structs.replace(part, origin=task.origin, commit=task.commit) if has_changes else part]
     texts = [*task.follow_ups.values()]
     attempts = (each for each in task.history if states.has_result(each) and each.commit and not each.is_settlement)
-    commits = {each.follow_up_count: each.commit for each in attempts} or {len(texts): task.commit}
+    commits = {each.follow_up_count: each.commit for each in attempts}
     has_work = task.commit and (task.files or task.state in SUCCEEDED) and "undone" not in matters
     parts: list[Part] = []
     origin = next((each.origin for each in (*task.earlier, task) if each.origin), None)
+    if task.sent:  # only its follow-ups are work that an item could lose
+        origin = next(
+            (each.commit for each in task.history if states.has_result(each) and not each.follow_up_count), task.sent
+        )
+    elif not commits:  # 0.5.0 stored none
+        commits = {len(texts): task.commit}
     answered = 0
     for count, commit in sorted(commits.items()) if has_work else ():
         part = Part(n=task.n, key=key, state="open", origin=origin, commit=commit, follow_ups=texts[answered:count])

@@ -80,7 +80,7 @@ def send_head(call: Call, repo: ScratchRepository, run: RunResults, progress: Pr
     if not position.branch:
         raise RunError("usage", "HEAD is not a branch of your own", "switch to the branch that is to get the work")
     if not position.needs_update:
-        return f"{position.branch} needs no update"
+        return "there is nothing to update"
     prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(summary.host, run.profiles))
     shared = present(repo, filter(None, (summary.base, run.head, summary.combined.commit)))
     limit = Limit(prepared.limit, f"raise `[files] message_bytes` on {summary.host}, or merge by hand")

@@ -9,31 +9,31 @@ from typing import NamedTuple
 from fleettrio.attachments.base import Call
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.client.errors import CallFailed
+from fleettrio.errors import USAGE
 from fleettrio.runs.host.continuing import remaining
 from fleettrio.runs.host.edits import NEW_RUN
-from fleettrio.runs.host.ownership import Listing, other_origin
-from fleettrio.runs.laptop.finding import forget, known_runs
+from fleettrio.runs.laptop.finding import KnownRun, forget, known_runs
 from fleettrio.runs.laptop.progress import Progress, progress_since, report_merged
 from fleettrio.runs.laptop.results import fetch_results, load_results, local_name, recorded_results
 from fleettrio.runs.laptop.run_plan import RunPlan
 from fleettrio.runs.laptop.source import file_of
 from fleettrio.runs.model.prompts import rest_prompt
 from fleettrio.runs.model.records import RunError
-from fleettrio.runs.reading.equal_items import with_stored_keys
+from fleettrio.runs.reading.equal_items import context_of, with_stored_keys
 from fleettrio.runs.reading.task_file import TaskFile
 from fleettrio.runs.wording.status import counted, task_list
 from fleettrio.schema.runs import EarlierWork, RunResults
 
-__all__ = ("Continuation", "continuation", "refresh")
+__all__ = ("Continuation", "continuation", "namesakes", "refresh")
 
 _FOR_A_RUN = ("allow", "models", "reserve", "overage", "settle")
 """With these, a command is meant for the run that has its tasks, even after HEAD has moved."""
 _NOTES = {
     "unchanged": "changed nothing; to have such a task done, reword it",
-    "reverted": "had been merged, but HEAD no longer has that work, so it is done again",
-    "unmerged": "had finished, but HEAD lacks that work, so it is done again",
-    "carried": "had a follow-up, which the new run also does",
-    "ticked": "had a follow-up that HEAD lacks; it is not done again, because its item is ticked",
+    "reverted": "HEAD no longer has that work, so it is done again",
+    "unmerged": "HEAD lacks that finished work, so it is done again",
+    "carried": "the follow-up goes to the new run",
+    "lost": "HEAD lacks the follow-up, which is not done again, because the file has no open item for it",
 }
 
 
@@ -50,8 +50,7 @@ class Continuation(NamedTuple):
 def refresh(call: Call, repo: ScratchRepository, plan: RunPlan, *, reports: bool = True) -> None:
     """Renew the records that the command depends on. If it `reports`, tell their hosts what is merged."""
     known = known_runs(repo)
-    names = (re.compile(rf"{re.escape(name)}(-\d+)?") for name in {plan.name, plan.list_name or plan.name})
-    groups = [[run for run in known if name.fullmatch(run.name)] for name in names]
+    groups = [[run for run in known if _has_stem(run, name)] for name in {plan.name, plan.list_name or plan.name}]
     groups.append([run for run in known if run.source == plan.source])
     newest = {run.id for group in groups for run in group[:1]}
     away: set[str] = set()
@@ -70,21 +69,24 @@ def refresh(call: Call, repo: ScratchRepository, plan: RunPlan, *, reports: bool
 
 
 def _runs_of(repo: ScratchRepository, plan: RunPlan) -> list[RunResults]:
-    """Return the records of the runs of the plan's file, even under an earlier name, oldest first."""
+    """Return the records of the runs of the plan's file, even from before it was moved, oldest first."""
     file = file_of(plan.source)
-    given = Listing(f"/{file}", plan.folder, {*plan.tasks.ticked, *(task.key for task in plan.tasks.tasks)})
+    given = dict.fromkeys(plan.tasks.ticked, "") | {task.key: context_of(task.text) for task in plan.tasks.tasks}
 
     def is_same(run: RunResults) -> bool:
-        keys = {part.key for part in run.parts if part.state not in ("dropped", "removed")}
-        stored = Listing(run.source and f"/{file_of(run.source)}", run.folder, keys)
-        is_same_file = bool(file) and file_of(run.source) == file
-        return is_same_file or (_is_named(run, plan) and not other_origin(stored, given, is_known=True))
+        stored = {part.key: part.context for part in run.parts if part.key and part.state != "removed"}
+        if not (file and file_of(run.source)):  # a stream, or a run of 0.5.0
+            return _is_named(run, plan) and run.folder == plan.folder and not stored.keys().isdisjoint(given)
+        has_moved = run.plan and not (repo.tree / run.plan).exists()
+        has_all = all(key in given and (has_moved or given[key] in ("", stored[key])) for key in stored)
+        return file_of(run.source) == file or (bool(stored) and has_all)
 
     return [*filter(is_same, recorded_results(repo))]
 
 
 def continuation(repo: ScratchRepository, plan: RunPlan) -> Continuation:
     """Raises `RunError` if no run can start."""
+    _check_host(repo, plan)
     runs = _runs_of(repo, plan)
     named = [run for run in runs if _is_named(run, plan) and not plan.new]
     here = [run for run in named if plan.host in ("", run.summary.host)]
@@ -93,11 +95,14 @@ def continuation(repo: ScratchRepository, plan: RunPlan) -> Continuation:
     contexts = {part.key: part.context for run in runs for part in run.parts}
     tasks = with_stored_keys(plan.tasks, contexts, must_know=bool(updated))
     keys = {task.key for task in tasks.tasks}
-    progress = Progress(repo, (run for run in runs if run is not updated), {*keys, *tasks.ticked})
+    newest = {part.key for run in runs[-1:] for part in run.parts}
+    progress = Progress(repo, (run for run in runs if run is not updated), keys | newest)
+    if runs and not plan.new:
+        _check_reading(runs[-1], progress, plan)
     earlier = EarlierWork(runs=[run.summary.id for run in runs])
     if last and not updated and (error := _refusal(last, progress, keys)):
         is_for_it = plan.rerun_failed or plan.options.skip_permissions or plan.extra.keys() & _FOR_A_RUN
-        own = {part.key for part in last.parts if part.state != "removed"}
+        own = {part.key for part in last.parts if part.key and part.state != "removed"}
         if not (is_for_it and keys <= {*own, *last.omitted} and own <= {*keys, *tasks.ticked}):
             raise error
         return Continuation(tasks, earlier, last, [f"its tasks start from {last.summary.base[:12]}, and not from HEAD"])
@@ -112,12 +117,40 @@ def continuation(repo: ScratchRepository, plan: RunPlan) -> Continuation:
         has_others = any(progress.items[key].state != "merged" for key in keys)
         hint = "add a task, or reword one to have it done again" + f"; or {NEW_RUN} with the others" * has_others
         raise RunError("no-tasks", "no task remains: each one is merged, dropped or changed nothing", hint)
-    notes = [] if updated or not runs else [*_notes(runs, progress, earlier, keys, tasks.ticked)]
+    notes = [] if updated or not runs else [*_notes(runs, progress, earlier, keys)]
     return Continuation(tasks, earlier, updated, notes)
 
 
 def _is_named(run: RunResults, plan: RunPlan) -> bool:
     return plan.name in (run.stem, run.summary.name)
+
+
+def namesakes(repo: ScratchRepository, name: str) -> list[KnownRun]:
+    """Return the known runs that a list with this name could update."""
+    return [run for run in known_runs(repo) if run.base == repo.head and _has_stem(run, name)]
+
+
+def _has_stem(run: KnownRun, name: str) -> bool:
+    return bool(re.fullmatch(rf"{re.escape(name)}(-\d+)?", run.name))
+
+
+def _check_host(repo: ScratchRepository, plan: RunPlan) -> None:
+    """Refuse to repeat on one host what another has been given, as after a forgotten `--on`."""
+    same = namesakes(repo, plan.name)
+    if same and plan.host and not plan.new and all(run.host != plan.host for run in same):
+        hint = f"update it with --on {same[0].host}, or start another on {plan.host} with --new"
+        raise RunError("other-host", f"the run {same[0].name} is on {same[0].host}", hint, USAGE)
+
+
+def _check_reading(last: RunResults, progress: Progress, plan: RunPlan) -> None:
+    """Refuse to repeat merged work whose items have other keys, because the file is now read in another format."""
+    formats = (last.format or "list", plan.tasks.format)
+    is_merged = any(part.commit and standing == "merged" for part, standing in progress.parts[last.summary.id])
+    given = {*plan.list_keys, *(task.key for task in plan.tasks.tasks)}
+    if formats[0] != formats[1] and is_merged and given & {*last.list_keys, *(part.key for part in last.parts)}:
+        text = f"the run {last.summary.name} read this file as `{formats[0]}`, but it now reads as `{formats[1]}`"
+        hint = f"tick or remove the tasks that you have merged, and {NEW_RUN}"
+        raise RunError("other-reading", f"{text}, so the merged tasks cannot be told from the others", hint)
 
 
 def _refusal(last: RunResults, progress: Progress, keys: set[str]) -> RunError | None:
@@ -136,9 +169,7 @@ def _refusal(last: RunResults, progress: Progress, keys: set[str]) -> RunError |
     return RunError("head-moved", f"{moved}, and lacks its finished work on {task_list(repeated)}", hint)
 
 
-def _notes(
-    runs: list[RunResults], progress: Progress, earlier: EarlierWork, keys: set[str], ticked: list[str]
-) -> Iterator[str]:
+def _notes(runs: list[RunResults], progress: Progress, earlier: EarlierWork, keys: set[str]) -> Iterator[str]:
     """Say what is omitted, and name what is repeated or lost, by its number in the last run that had it."""
     if count := len(earlier.done):
         reason = "already merged, dropped or without changes"
@@ -154,9 +185,9 @@ def _notes(
                 "reverted": is_repeated and standing == "reverted",
                 "unmerged": is_repeated and standing == "absent" and part.state == "succeeded",
                 "carried": is_repeated and set(part.follow_ups) & set(item.follow_ups),
-                "ticked": run is runs[-1] and part.key in ticked and standing != "merged" and part.follow_ups,
+                "lost": run is runs[-1] and part.key not in keys and standing != "merged" and part.follow_ups,
             }
             for kind in (kind for kind, is_true in applies.items() if is_true):
                 found.setdefault(_NOTES[kind], set()).add(part.n)
         named.update(part.key for part in run.parts)
-        yield from (f"{task_list(numbers)} of the run {run.summary.name} {text}" for text, numbers in found.items())
+        yield from (f"{task_list(numbers)} of the run {run.summary.name}: {text}" for text, numbers in found.items())

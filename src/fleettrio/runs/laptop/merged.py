@@ -6,6 +6,7 @@ may have been removed again. A squash may lack a tenth, as after a correction. I
 
 from __future__ import annotations
 
+import bisect
 import contextlib
 import functools
 import re
@@ -17,6 +18,7 @@ from fleettrio.runs.audit.names import LOCK
 from fleettrio.runs.audit.trees import blobs_of
 from fleettrio.runs.git.command import Change, Git, GitError
 from fleettrio.runs.laptop.fates import Head
+from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.schema.runs import Part, RunResults
 
 __all__ = ("Standing", "git_of", "has_work_of", "is_on_own_branch", "standings")
@@ -39,16 +41,36 @@ def is_on_own_branch(repo: ScratchRepository, name: str = "") -> bool:
 
 
 def standings(repo: ScratchRepository, results: RunResults) -> list[Standing]:
-    """Judge each part. One that leaves no trace is judged by those that come after it, or before it."""
+    """Judge each part. One that a later run has removed stays merged, as long as that run is."""
+    git = git_of(repo)
+    found = _standings(git, repo.head, results)
+    if "reverted" in found:
+        later = [run for run in recorded_results(repo) if run.summary.created_at > results.summary.created_at]
+        spans = [(run.head, tip) for run in later if (tip := run.summary.combined.commit)]
+        fetched = git.commits(tip for _, tip in spans)
+        spans = [span for span in spans if span[1] in fetched]
+        at_commit = functools.cache(lambda commit: _standings(git, commit, results))
+        is_merged = functools.cache(lambda span: _has(git, repo.head, *span))
+
+        def is_replaced(at: int) -> bool:
+            first = bisect.bisect_left(spans, True, key=lambda span: at_commit(span[1])[at] == "reverted")
+            return any(at_commit(span[0])[at] == "merged" and is_merged(span) for span in spans[first : first + 1])
+
+        found = ["merged" if each == "reverted" and is_replaced(at) else each for at, each in enumerate(found)]
+    return found
+
+
+def _standings(git: Git, head: str, results: RunResults) -> list[Standing]:
+    """A part that leaves no trace is judged by those that come after it, or before it."""
     parts = results.parts
     tip = results.summary.combined.commit
-    has_all = functools.cache(lambda: _has(repo, results.head, tip))
-    verdicts = _verdicts(repo, results.summary.base, parts)
+    has_all = functools.cache(lambda: _has(git, head, results.head, tip))
+    verdicts = _verdicts(git, head, results.summary.base, parts)
     implied: set[int] = set()
     for at, part in reversed([*enumerate(parts)]):
         if verdicts[at] == "replaced":
             is_implied = at in implied or (part.final == tip and has_all())
-            verdicts[at] = "merged" if is_implied or _has(repo, part.origin, part.commit) else "absent"
+            verdicts[at] = "merged" if is_implied or _has(git, head, part.origin, part.commit) else "absent"
         if verdicts[at] == "merged" or at in implied:
             implied.update(part.after)
     found: list[Standing] = []
@@ -64,19 +86,18 @@ def standings(repo: ScratchRepository, results: RunResults) -> list[Standing]:
 def has_work_of(repo: ScratchRepository, tip: str) -> bool:
     """Judge all of a branch as one change, for a run of which the clone has no record."""
     base = repo.git("merge-base", tip, repo.head, empty_on=(1,))
-    return base == tip or _has(repo, base, tip)
+    return base == tip or _has(git_of(repo), repo.head, base, tip)
 
 
-def _has(repo: ScratchRepository, origin: str | None, commit: str | None) -> bool:
+def _has(git: Git, head: str, origin: str | None, commit: str | None) -> bool:
     whole = Part(n=0, key="", state="succeeded", origin=origin, commit=commit)
-    return bool(origin) and _verdicts(repo, origin or "", [whole]) == ["merged"]
+    return bool(origin) and _verdicts(git, head, origin or "", [whole]) == ["merged"]
 
 
-def _verdicts(repo: ScratchRepository, base: str, parts: Sequence[Part]) -> list[_Verdict]:
+def _verdicts(git: Git, head: str, base: str, parts: Sequence[Part]) -> list[_Verdict]:
     verdicts: list[_Verdict] = ["absent" if part.commit else "empty" for part in parts]
-    if repo.head in ("", base):
+    if head in ("", base):
         return verdicts
-    git = git_of(repo)
     fetched = git.commits({each for part in parts for each in (part.commit, part.final) if each})
     changes: dict[int, list[Change]] = {}
     for at, part in enumerate(parts):
@@ -85,14 +106,14 @@ def _verdicts(repo: ScratchRepository, base: str, parts: Sequence[Part]) -> list
                 found = git.changes("diff-tree", part.origin, fetched[part.commit])
                 changes[at] = [one for one in found if not LOCK.search(one.path)] or found
     with blobs_of(git) as blobs:
-        head = Head(blobs, repo.head, base, {one.path for found in changes.values() for one in found})
+        judge = Head(blobs, head, base, {one.path for found in changes.values() for one in found})
         for at, found in changes.items():
             commit = parts[at].commit or ""
             with contextlib.suppress(GitError):
-                fates = head.fates(found, fetched.get(parts[at].final or "", commit))
+                fates = judge.fates(found, commit, fetched.get(parts[at].final or "", commit))
                 kept, removed, missing = fates["kept"], fates["removed"], fates["missing"]
                 if not kept + removed + missing:
                     verdicts[at] = "absent" if fates["not-undone"] else "replaced" if found and not fates else "empty"
-                elif missing * _KEPT_PER_MISSING <= kept or git.contains(repo.head, commit):
+                elif missing * _KEPT_PER_MISSING <= kept:
                     verdicts[at] = "merged" if kept > removed + missing else "reverted"
     return verdicts

@@ -54,6 +54,7 @@ class Progress:
             by_key = defaultdict[str, list[Judged]](list)
             for each in self.parts[run.summary.id]:
                 by_key[each.part.key].append(each)
+            by_key.pop("", None)
             for key, parts in by_key.items():
                 self.items[key] = _after(self.items[key], parts)
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 
 import msgspec
 
 from fleettrio._util.sizes import format_size
-from fleettrio.attachments.base import Call, FileError, Progress, no_progress
+from fleettrio.attachments.base import Call, Progress, no_progress
 from fleettrio.attachments.projects.names import tags_of
 from fleettrio.attachments.projects.packs import write_pack
 from fleettrio.attachments.projects.pieces import persist
@@ -16,7 +15,7 @@ from fleettrio.attachments.projects.sending import limit_of, offer_project, uplo
 from fleettrio.attachments.scope import project_scope
 from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.runs.host.starting import check_committed
-from fleettrio.runs.laptop.continuing import continuation, refresh
+from fleettrio.runs.laptop.continuing import continuation, namesakes, refresh
 from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
 from fleettrio.runs.laptop.git_rules import branches_to_send
 from fleettrio.runs.laptop.plan_file import is_in_head
@@ -44,14 +43,13 @@ def send_run(
     host = plan.host
     persist(call, "run.list", ListRuns(host, repo.head))  # waits for a host that is away
     refresh(call, repo, plan)
-    _check_host(repo, plan)
     continued = continuation(repo, plan)
     for line in (*continued.notes, *(() if continued.updated else inherit(repo, plan))):
         note(line)
     profiles = plan.profiles or (continued.updated.profiles if continued.updated else [])
     prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(host, profiles))
     dirty = [] if plan.allow_dirty else uncommitted(repo, plan.file)
-    if plan.new or not (continued.updated or _namesakes(repo, plan.name)):  # otherwise the host decides
+    if plan.new or not (continued.updated or namesakes(repo, plan.name)):  # otherwise the host decides
         check_committed(dirty)
     branch = branches_to_send(repo)
     tips = [*dict.fromkeys((repo.head, *branch.values()))]
@@ -110,21 +108,6 @@ def start_run(call: Call, repo: ScratchRepository, plan: RunPlan, prepared: Prep
     base = next((run.base for run in known_runs(repo) if run.id == started.id), repo.head)
     remember(repo, KnownRun(started.id, started.name, prepared.host, base, plan.source))
     return started
-
-
-def _namesakes(repo: ScratchRepository, name: str) -> list[KnownRun]:
-    """Return the recorded runs that a list with this name could update."""
-    pattern = re.compile(rf"{re.escape(name)}(-\d+)?")
-    return [run for run in known_runs(repo) if run.base == repo.head and pattern.fullmatch(run.name)]
-
-
-def _check_host(repo: ScratchRepository, plan: RunPlan) -> None:
-    """Refuse to repeat on one host what another has been given, as after a forgotten `--on`."""
-    same = _namesakes(repo, plan.name)
-    host = plan.host
-    if same and not plan.new and all(run.host != host for run in same):
-        hint = f"update it with --on {same[0].host}, or start another on {host} with --new"
-        raise FileError(f"the run {same[0].name} is on {same[0].host}", reason="other-host", hint=hint)
 
 
 def _taken(repo: ScratchRepository, name: str) -> list[str]:

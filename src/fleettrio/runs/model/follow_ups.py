@@ -25,8 +25,7 @@ def resume(task: Task, graph: Graph) -> None:
     task.start = task.commit
     if task.combined in LEFT_OUT:
         task.needs_merge = task.combined
-    if task.sent and (task.needs_merge or not task.is_settled):  # one merge with all tasks, which is judged as a whole
-        task.start, task.merge, task.contains, task.resolved = task.sent, "", {}, []
+    elif task.sent and not task.contains:  # an agent gets an update only together with the tasks
         task.needs_merge = "conflict"
     forget_unwanted_start(task, graph)
     failure = task.reason if task.state == "failed" else ""

@@ -300,8 +300,9 @@ class Run(msgspec.Struct, kw_only=True):
     source: str = ""
     """As in `RunRequest`. Empty if the run came from 0.5.0."""
     plan: str = ""
+    list_keys: list[str] = []
     cwd: str = ""
-    """The last two are as in `RunRequest`."""
+    """The last three are as in `RunRequest`."""
     has_default_agents: bool = False
     created_at: int = msgspec.field(default_factory=now_ms)
     since: int = msgspec.field(default_factory=now_ms)

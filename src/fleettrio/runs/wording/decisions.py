@@ -82,6 +82,8 @@ def _why_left_out(task: RunTask, view: RunView) -> str:
         return "dropped" * any(task.n in each.blocked_by for each in view.tasks)
     if task.combined == "conflict":
         return conflict_of(task) or "conflicts with another task"
+    if task.combined == "breaks-check" and task.is_update:
+        return "the check fails on your branch, by itself or together with the tasks"
     if task.combined == "breaks-check":
         return "the check fails together with the other tasks"
     if task.state == "failed" and task.reason != "unfinished":
