@@ -5,6 +5,7 @@ import re
 import shlex
 from unittest import mock
 
+import msgspec
 import pytest
 import trio
 
@@ -22,7 +23,7 @@ from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.runs.laptop.finding import KnownRun, remember
 from fleettrio.runs.model.records import Attempt, Task
-from fleettrio.schema.runs import StartedRun
+from fleettrio.schema.runs import Changes, StartedRun
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.attention import NOTIFYING, items, manage, notified, wait_item
 from tests.support.e2e.calls import attach, call, send, take
@@ -246,7 +247,7 @@ def test_only_a_branch_of_the_callers_without_dropped_tasks_counts_as_merged(alo
         task.combined = "dropped"
         task.dropped_by = "review"
         run.combined.commit = run.base
-        store.put(Task(n=2, key="", title="", text="", commit=task.commit, combined="dropped", dropped_by="review"))
+        store.put(msgspec.structs.replace(task, n=2, origin=task.commit, changes=Changes()))
     assert not is_merged()
     assert re.findall(r"warning: .*task (\d)", alone.ok("review", cwd=repo.folder).err) == ["1"]  # 2 changed nothing
 
