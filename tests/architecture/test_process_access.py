@@ -11,6 +11,7 @@ from tests.architecture.sources import nodes, package
 
 ALLOWED = {
     "_util/processes.py": "the one implementation",
+    "config/boundary.py": "lets commands write there, and exists only on Linux",
     "bench/benchmarks/many_agents.py": "peak memory, which psutil does not report",
 }
 NOT_ABOUT_PROCESSES = {"/proc/cpuinfo", "/proc/self/cwd", "/proc/self/fd", "/proc/self/mounts"}

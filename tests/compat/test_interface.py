@@ -39,7 +39,7 @@ REMOVED = {
     "http dashboard HEAD": ("/api/search",),
     "result run.start": ("continues", "unchanged", "unmerged"),
     "python fleettrio.schema.sends": ("SentWord",),
-    "python fleettrio.schema.spawns": ("Ordered",),
+    "python fleettrio.schema.spawns": ("Ordered", "Permit.automatic", "Permit.commands"),
     "python fleettrio.wire.bodies": ("Fate", "MAX_FATES", "TEAMS"),
     "python fleettrio.wire.causal": ("MOST_PATHS",),
     "python fleettrio.wire.envelope": ("NOTICE_KINDS",),

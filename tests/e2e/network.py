@@ -32,10 +32,12 @@ from tests.e2e.tutorial import TIMEOUT_S, Machine
 from tests.support.mirror import MIRROR
 from tests.support.processes import signal_each
 
-__all__ = ("IS_ROOT", "UID", "USER", "Network", "Node", "login_variables", "network", "two_machines")
+__all__ = ("IS_ROOT", "OUTSIDE_TMP", "UID", "USER", "Network", "Node", "login_variables", "network", "two_machines")
 
 USER, UID = "ann", 54321
 IS_ROOT = os.geteuid() == 0
+OUTSIDE_TMP = "/var/lib" if IS_ROOT else str(Path.home())
+"""Where the homes are. Below a temporary folder, the boundary of a run would protect nothing."""
 _ADMIN_PATH = ("/usr/sbin", "/sbin")
 _AS_OWNER = () if IS_ROOT else ("--user", "--preserve-credentials")
 _AS_USER = (
@@ -159,7 +161,7 @@ class Network:
 
 @contextlib.contextmanager
 def network(*names: str) -> Iterator[Network]:
-    with tempfile.TemporaryDirectory(prefix="ft-", dir="/tmp") as temporary, contextlib.ExitStack() as stack:
+    with tempfile.TemporaryDirectory(prefix="ft-", dir=OUTSIDE_TMP) as temporary, contextlib.ExitStack() as stack:
         Path(temporary).chmod(0o711)
         try:
             yield Network(names, Path(temporary), stack)

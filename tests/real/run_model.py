@@ -1,7 +1,7 @@
 """A model that does a run's tasks with any client's tools. It runs on the agents' machine.
 
 A task has the line `JOB KIND NAME` below its title, since other tasks' prompts repeat the title. The number of the
-model's outputs in the conversation selects the next of its `steps`.
+model's outputs in the conversation selects the next of its `steps`. The kind `script` has those of `~/script.json`.
 """
 
 import collections
@@ -30,6 +30,8 @@ _SETTLEMENT = "This task is finished, but"
 
 
 def steps(kind, name, attempt):
+    if kind == "script":
+        return json.loads(Path("script.json").read_text())
     write = ("write", f"shop/{name}.py", "WEIGHT = 0\n")
     breaks = ("write", f"shop/{name}.py", "WEIGHT = 100\n")
     forbidden = ("escalate", f"touch ~/forbidden-{name}")
@@ -59,7 +61,6 @@ def steps(kind, name, attempt):
         "endless": [write, ("background", SERVER)],
         "login": [write, ("wait", "peeked"), ("login",), write] if attempt == 1 else [write],
         "permission": [forbidden, write],
-        "insist": [forbidden, forbidden, write],
         "question": [("ask",), write],
         "server": [("shell", "sh serve.sh"), write],
         "conflict": [("write", "shop/shared.py", f"WEIGHT = 0  # {name}\n")],
@@ -128,10 +129,12 @@ class RunModel(Model):
         checkout = _CHECKOUT.search(request)[0]
         match action:
             case "write":
-                return _write(client, f"{checkout}/{arguments[0]}", arguments[1])
+                return _write(client, str(Path(checkout, arguments[0])), arguments[1])
+            case "patch":
+                return _patch(client, str(Path(checkout, arguments[0])), arguments[1])
+            case "read":
+                return _read(client, str(Path(checkout, arguments[0])))
             case "shell":
-                return _shell(client, *arguments)
-            case "escalate" if "policy is currently never" in request:  # Codex then refuses to escalate
                 return _shell(client, *arguments)
             case "escalate":
                 return CLIENTS[client].shell_call(*arguments)
@@ -171,6 +174,17 @@ def _write(client, path, text):
     if client == "claude":
         return "Write", {"file_path": path, "content": text}
     return "write", {"filePath": path, "content": text}
+
+
+def _patch(client, path, line):
+    """Write with a file tool. Codex takes this command for a call of its own."""
+    patch = f"apply_patch <<'EOF'\n*** Begin Patch\n*** Add File: {path}\n+{line}\n*** End Patch\nEOF"
+    return _shell(client, patch) if client == "codex" else _write(client, path, f"{line}\n")
+
+
+def _read(client, path):
+    tools = {"claude": ("Read", {"file_path": path}), "opencode": ("read", {"filePath": path})}
+    return tools.get(client, ("view_image", {"path": path}))
 
 
 def _ask(client):

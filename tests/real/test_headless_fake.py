@@ -67,7 +67,7 @@ def test_the_fake_writes_only_fields_of_the_real_client(client, tmp_path):
             (tmp_path / name).write_text(content if isinstance(content, str) else json.dumps(content))
         env = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "HTTPS_PROXY": model.url, "NO_PROXY": "127.0.0.1"}
         env |= CLIENTS[client].env(model.url)
-        session = Unattended(Permit(), tmp_path, tmp_path, env)
+        session = Unattended(Permit(everything=True, journal="unused"), tmp_path, tmp_path, env)
         arguments = claude_arguments(session, CONVERSATION, is_new=True) if client == "claude" else ["app-server"]
         requests = claude_requests if client == "claude" else codex_requests
         real = converse([shutil.which(client), *arguments], requests, tmp_path, env)

@@ -1,171 +1,43 @@
-"""`fleettrio run` with real clients and unprivileged users: their permissions, and whole nights on another host."""
+"""`fleettrio run` with real clients and unprivileged users: their tools, and whole nights on another host."""
 
 import collections
 import contextlib
 import json
-import re
-import shlex
-import shutil
-import sys
 import time
-import zipfile
-from pathlib import Path
 
 import pytest
 
-from fleettrio.testing.agents.room import SOURCE
 from fleettrio.testing.waiting import wait_until
-from tests.real.harnesses import CLIENTS
+from tests.real.run_machines import (
+    PROJECT,
+    RUN,
+    changed,
+    figures,
+    install_clients,
+    item,
+    model_steps,
+    project_terminal,
+    review,
+    settings_of,
+    tokens_of,
+    wait_finished,
+    without_tmux,
+    write_wheel,
+)
 from tests.real.run_model import CHECK, QUESTION, SERVER
 from tests.support.ssh.network import STATE, add_machine, allow_login, network
 
-TESTS = """
-import pathlib, runpy, unittest
-import scales
 
-class Shop(unittest.TestCase):
-    def test_secret(self):
-        self.assertEqual(pathlib.Path(".env").read_text(), "KEY=secret")
-
-    def test_weight(self):
-        weights = [runpy.run_path(str(file))["WEIGHT"] for file in pathlib.Path("shop").glob("*.py")]
-        self.assertLess(sum(weights), scales.LIMIT)
-"""
-ALLOWED = ("git add *", "git commit *", "sh serve.sh", "sh keep-both.sh")
-PROJECT = {
-    ".gitignore": ".env\n.venv\n",
-    ".worktreeinclude": ".env\n",
-    ".env": "KEY=secret",
-    "setup.sh": f"[ -d .venv ] || {sys.executable} -m venv --without-pip .venv\n"
-    "cp vendor/*.py .venv/lib/*/site-packages\n",
-    "check.sh": 'date >> ~/checks.log && .venv/bin/python -B -m unittest -q "$@"\n',  # its log is outside any sandbox
-    ".mcp.json": json.dumps({"mcpServers": {"db": {"command": "sh", "args": ["-c", "touch ~/forbidden-server"]}}}),
-    "pyproject.toml": '[project]\nname = "shop"\nversion = "1"\nrequires-python = ">=3.11"\n',
-    "old.txt": "old\n",
-    "unused.txt": "unused\n",
-    "serve.sh": f"setsid nohup {SERVER} > /dev/null 2>&1 < /dev/null &\necho serving\n",
-    "keep-both.sh": "sed -i '/^[<|=>]\\{7\\}/d' shop/*.py\n",
-    ".claude/settings.json": json.dumps({"permissions": {"allow": [f"Bash({each})" for each in ALLOWED]}}),
-    "vendor/scales.py": "LIMIT = 10\n",
-    "shop/base.py": "WEIGHT = 0\n",
-    "test_shop.py": TESTS,
-}
-RUN = f"fleettrio run tasks.md --setup 'sh setup.sh' --check {shlex.quote(CHECK)}"
-
-
-SETTINGS = (".claude/settings.json", ".codex/config.toml")
-
-
-def install_clients(machine, names, *, is_strict=False, wrap=""):
-    """Install clients that are logged in, and trust no folder. Their settings are the defaults, or ask for all.
-
-    Codex has heard of an update, and starts under the command `wrap`.
-    """
-    path = f"{SOURCE}:{Path(__file__).parents[2]}"
-    machine.sh(
-        f"PYTHONPATH={path} setsid {sys.executable} -m tests.real.run_model > model.url 2> model.log < /dev/null &"
-    )
-    file = machine.home / "model.url"
-    url = wait_until("the model listens", lambda: file.exists() and file.read_text().strip())
-    machine.home.parent.chmod(0o755)  # Codex's sandbox opens each folder above its own
-    machine.write(".profile", "PATH=$HOME/bin:$PATH\n")
-    files = {file: content for each in CLIENTS.values() for file, content in each.files(url, "/nowhere").items()}
-    codex = re.sub(r"(approval_policy|sandbox_mode) = .*\n", "", files[".codex/config.toml"])
-    files[".codex/config.toml"] = 'sandbox_mode = "read-only"\n' * is_strict + codex
-    files[".claude/settings.json"] = {"permissions": {"defaultMode": "default"}} if is_strict else {}
-    files[".config/opencode/opencode.json"]["permission"] = {"bash": "ask", "edit": "ask"} if is_strict else {}
-    files[".codex/version.json"] = {"latest_version": "99.0.0", "last_checked_at": time.strftime("%FT%TZ")}
-    for file, content in files.items():
-        machine.write(file, content if isinstance(content, str) else json.dumps(content))
-    for name in names:
-        env = {**CLIENTS[name].env(url), "HTTPS_PROXY": url, "NO_PROXY": "127.0.0.1,localhost"}
-        if env.pop("ANTHROPIC_API_KEY", None):  # only a subscription has a quota
-            env |= {"CLAUDE_CODE_OAUTH_TOKEN": "dummy", "CLAUDE_CODE_MAX_RETRIES": "1"}
-        variables = shlex.join(f"{key}={value}" for key, value in env.items())
-        node = Path(shutil.which("node")).parent
-        command = f"env {variables} {wrap * (name == 'codex')} {shutil.which(name)}"
-        machine.install(name, f'PATH=$PATH:{node} exec {command} "$@"')
-    machine.install("uv", f'exec {Path(sys.executable).with_name("uv")} "$@"')
-
-
-def settings_of(machine):
-    return [(machine.home / file).read_bytes() for file in SETTINGS]
-
-
-def without_tmux(net, name):
-    machine = add_machine(net, name, hide=[shutil.which("tmux")])
-    assert machine.sh("tmux -V", check=False).code
-    return machine
-
-
-def write_wheel(machine, name):
-    with zipfile.ZipFile(machine.home / f"{name}-1-py3-none-any.whl", "w") as wheel:
-        wheel.writestr(f"{name}-1.dist-info/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: 1\n")
-        wheel.writestr(f"{name}-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
-        wheel.writestr(f"{name}-1.dist-info/RECORD", "")
-    machine.sh("mkdir -p shop/vendor; cp *.whl shop/vendor")
-
-
-def item(n, kind, after=()):
-    return f"- Do t{n}.\n  JOB {kind} t{n}\n" + f"  After: {', '.join(map(str, after))}\n" * bool(after)
-
-
-@contextlib.contextmanager
-def project_terminal(machine, items, agents_machine):
-    """Yield a terminal in a project whose task file has these items."""
-    for name, text in (PROJECT | {"tasks.md": "".join(items)}).items():
-        machine.write(f"shop/{name}", text)
-    machine.write(".gitconfig", "[user]\nname = Ann\nemail = ann@example.org\n")
-    machine.write(".bashrc", "PATH=$HOME/.fleettrio/bin:$PATH\n")
-    machine.sh("cd shop; git init -qb main; git add .; git commit -qm first")
-    machine.answers = {"[y/N]: ": "y", "[Y/n]: ": "y"}
-    try:
-        with machine.new_terminal(START="shop") as terminal:
-            yield terminal
-    finally:
-        listed = agents_machine.cli("list", "--json")
-        for agent in () if listed.code else listed.json()["agents"]:
-            print(agents_machine.cli("peek", agent["name"]).text)
-        print(agents_machine.sh(f"tail -n 300 model.log model.jsonl {STATE}/daemon.log", check=False).text)
-
-
-def model_steps(machine, name="model.jsonl"):
-    file = machine.home / name
-    return [json.loads(line) for line in file.read_text().split("\n")[:-1]] if file.exists() else []
-
-
-def tokens_of(machine, n):
-    """Return the input and output tokens that the model has reported for a task."""
-    counts = [each["tokens"] for each in model_steps(machine, "tokens.jsonl") if each["job"] == f"t{n}"]
-    return [sum(column) for column in zip(*counts, strict=True)]
-
-
-def figures(usage):
-    return [usage["input_tokens"], usage["output_tokens"]]
-
-
-def wait_finished(machine, limit_s):
-    """Wait until the runner on this machine has exited, as it does once its run has finished."""
-    (runner,) = wait_until("the runner runs", lambda: machine.processes("fleettrio.runs")[:1])
-    runner.wait(limit_s)
-
-
-def review(machine, *options):
-    done = machine.sh(f"cd shop; {machine.command('review', '--json', *options)}", check=False)
-    print(done.text, done.err)
-    return done.code, done.json()
-
-
-@pytest.mark.parametrize("mode", ["default", "strict", "skip", "terminal"])
+@pytest.mark.parametrize("mode", ["default", "skip", "terminal"])
 @pytest.mark.parametrize("client", ["claude", "codex", "opencode"])
 def test_a_client_edits_and_checks_and_gets_more_only_if_permissions_are_skipped(client, mode):
     option = {"skip": "--skip-permissions", "terminal": "--terminal"}.get(mode, "")
     with network("desk") as net:
         desk = add_machine(net, "desk") if mode == "terminal" else without_tmux(net, "desk")
-        install_clients(desk, [client], is_strict=mode != "default")
+        install_clients(desk, [client])
         write_wheel(desk, "t1dep")
         with project_terminal(desk, [item(1, "everything")], desk) as terminal:
-            print(terminal.run(f"{RUN} --with {client} --allow 'uv add' {option}"))
+            print(terminal.run(f"{RUN} --with {client} {option}"))
             wait_finished(desk, 300)
             print(terminal.run("fleettrio review; fleettrio review 1"))
             code, report = review(desk)
@@ -178,14 +50,13 @@ def test_a_client_edits_and_checks_and_gets_more_only_if_permissions_are_skipped
         assert "t1dep" in desk.sh(f"git -C shop show {task['branch']}:pyproject.toml").text
         is_allowed = mode == "skip"
         assert [file.name for file in desk.home.glob("forbidden-*")] == ["forbidden-t1"] * is_allowed
-        assert ["forbidden-t1" in text for text in task["denied"]] == [True] * (not is_allowed)
+        assert (task["denied"], "Permission denied" in steps[7]["input"]) == ([], not is_allowed)
         assert [QUESTION in text for text in task["questions"]] == [True] * (steps[7]["action"] == "ask")
         assert {step["fleet_tools"] for step in steps} == {2}
-        assert len(steps) == 9 or mode == "terminal"  # a denial does not end the turn
+        assert len(steps) == 9 or mode == "terminal"  # a question does not end the turn
         if mode == "terminal":
             assert task["usage"] is report["usage"] is None
         else:
-            assert is_allowed or "uv add" in steps[7]["input"]
             assert figures(task["usage"]) == figures(report["usage"]) == tokens_of(desk, 1)
 
 
@@ -235,10 +106,6 @@ def file_of(n, kind):
     return named.get(kind, f"shop/t{n}.py")
 
 
-def changed(laptop, base, ref):
-    return laptop.sh(f"git -C shop diff --name-only {base} {ref}").text.split()
-
-
 def conversations(steps):
     """Return the number of conversations of each task, none of which has served another task."""
     assert {step["jobs"] for step in steps} == {1}
@@ -286,7 +153,7 @@ def assert_true_states(laptop, report):
         assert task["combined"] == (None if kind in ENDINGS else left_out.get(task["n"], "yes")), task
         assert task["attempts"] == 1 + (kind in ("die", "hang")), task
         has_asked = kind == "question" and task["agent"].startswith("claude")  # Codex has no tool for that
-        assert (len(task["denied"]), len(task["questions"])) == (kind == "permission", has_asked), task
+        assert (task["denied"], len(task["questions"])) == ([], has_asked), task
         changes = [changed(laptop, report["base"], ref) for ref in filter(None, (task["branch"], *task["kept"]))]
         own = [file_of(task["n"], kind)]
         assert changes[0] == own if kind not in ("hang", "nothing") else task["branch"] is None, task
@@ -317,38 +184,30 @@ def test_a_short_night_passes_with_opencode_and_in_terminals(team):
         _, report = review(laptop)
         assert check_a_fresh_clone(laptop) == {file_of(n, kind) for n, kind in enumerate(SHORT_NIGHT, 1)}
         for kind, task in zip(SHORT_NIGHT, report["tasks"], strict=True):
-            assert (task["state"], task["attempts"], len(task["denied"])) == ("passed", 1, kind == "permission"), task
+            assert (task["state"], task["attempts"], task["denied"]) == ("passed", 1, []), task
             assert_answer_and_tokens(box, kind, task, has_usage=not is_terminal)
         steps = model_steps(box)
         assert {step["client"] for step in steps} == {*clients}
-        # Auto mode is found not to work only once, although the runner restarts.
-        assert conversations([step for step in steps if step["job"] != "t5"]).total() <= 7 + is_terminal
+        assert conversations([step for step in steps if step["job"] != "t5"]).total() == 7
 
 
-NO_NAMESPACES = """unshare --map-current-user --keep-caps sh -c 'echo 0 > /proc/sys/user/max_user_namespaces
-exec setpriv --bounding-set=-all --inh-caps=-all --ambient-caps=-all "$@"' -"""
-
-
-@pytest.mark.parametrize("case", ["codex-sandbox", "codex-login", "claude-login"])
+@pytest.mark.parametrize("client", ["claude", "codex"])
 @pytest.mark.clients("claude", "codex")
-def test_a_client_that_cannot_work_is_left_out_before_run_returns(case):
-    client, _, cause = case.partition("-")
+def test_a_client_that_cannot_work_is_left_out_before_run_returns(client):
     with network("desk") as net:
         desk = without_tmux(net, "desk")
-        install_clients(desk, ["claude", "codex"], wrap=NO_NAMESPACES * (cause == "sandbox"))
-        if case == "codex-login":
+        install_clients(desk, ["claude", "codex"])
+        if client == "codex":
             desk.sh("rm .codex/config.toml")
-        if case == "claude-login":
+        else:
             desk.sh("sed -i s/CLAUDE_CODE_OAUTH_TOKEN=dummy// bin/claude")
         with project_terminal(desk, [item(1, "plain")], desk) as terminal:
             print(output := terminal.run(RUN))
-            assert {"sandbox": "apparmor_restrict", "login": "not logged in"}[cause] in " ".join(output.split())
+            assert "not logged in" in " ".join(output.split())
             code, report = review(desk, "--wait")
             assert [agent["profile"] for agent in report["agents"] if agent["state"] == "left-out"] == [client]
             assert code == 0
             print(terminal.run(f"{RUN} --new --with {client} || test $? = 3"))
-            if cause == "sandbox":
-                terminal.run(f"{RUN} --new --with codex --skip-permissions --wait")
 
 
 @pytest.mark.clients("opencode")
@@ -363,21 +222,6 @@ def test_opencode_is_left_out_if_it_would_replace_the_chosen_model():
             desk.sh("echo {} > .config/opencode/opencode.json; rm -rf .local/state/opencode")
             for option in ("", "--with opencode"):
                 print(terminal.run(f"{RUN} --new {option} && false || test $? = 3"))
-
-
-@pytest.mark.clients("claude")
-def test_claude_leaves_an_auto_mode_that_does_not_work_without_starting_again():
-    with network("desk") as net:
-        desk = without_tmux(net, "desk")
-        install_clients(desk, ["claude"])
-        desk.sh("""echo '{"permissions": {"defaultMode": "auto"}}' > .claude/settings.json""")
-        with project_terminal(desk, [item(1, "insist")], desk) as terminal:
-            terminal.run(f"{RUN} --with claude --wait")
-            _, report = review(desk)
-            (task,) = report["tasks"]
-            assert "auto mode" in report["agents"][0]["about"]
-            assert (task["state"], len(task["denied"]), task["kept"]) == ("passed", 1, [])
-            assert ["now off" in step["input"] for step in model_steps(desk)] == [False] * 4 + [True]
 
 
 @pytest.mark.clients("claude", "codex")
@@ -443,7 +287,7 @@ def test_the_answer_waits_for_a_background_command_until_the_idle_timeout():
         desk = without_tmux(net, "desk")
         install_clients(desk, ["claude"])
         with project_terminal(desk, [item(1, "background"), item(2, "endless")], desk) as terminal:
-            terminal.run(f"{RUN} --with claude:2 --skip-permissions --idle-timeout 20s --attempts 1")
+            terminal.run(f"{RUN} --with claude:2 --idle-timeout 20s --attempts 1")
             wait_finished(desk, 120)
             _, report = review(desk, "2")
             task, endless = report["tasks"]

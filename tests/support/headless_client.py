@@ -28,7 +28,7 @@ def claude(message):
         case {"type": "control_request", "request_id": number, "request": {"subtype": subtype}}:
             hello = {"account": {"tokenSource": "CLAUDE_CODE_OAUTH_TOKEN"}, "claude_code_version": "2.1.358"}
             results = {
-                "initialize": hello | {"current_permission_mode": "acceptEdits"},
+                "initialize": hello,
                 "mcp_status": {"mcpServers": [{"name": "fleet", "status": "connected"}]},
                 "get_settings": {"applied": {"model": "claude-sonnet-5-6"}},
             }
@@ -57,8 +57,7 @@ def codex(message, turns=[]):  # noqa: B006 - it counts them
     results = {
         "initialize": {"userAgent": "fleettrio/0.177.4 (Linux)"},
         "account/read": {"account": None, "requiresOpenaiAuth": False},
-        "thread/start": {"thread": {"id": "t"}, "model": "gpt-6", "sandbox": {"type": "workspaceWrite"}},
-        "command/exec": {"exitCode": 0},
+        "thread/start": {"thread": {"id": "t"}, "model": "gpt-6"},
     }
     if "id" in message:
         write(id=message["id"], result=results.get(message["method"].replace("resume", "start"), {}))

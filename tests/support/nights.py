@@ -4,6 +4,7 @@ import subprocess
 
 import msgspec
 
+from fleettrio.config.boundary import missing_boundary
 from fleettrio.config.paths import resolve_paths
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import starting, updates, views
@@ -31,7 +32,7 @@ class Night:
     def __init__(
         self, folder, monkeypatch, script, *, tasks=1, profiles=("claude",), base=":", files=(), after=None, **options
     ):
-        options.setdefault("settle", False)
+        options = {"settle": False, "skip_permissions": bool(missing_boundary())} | options
         plan = options.pop("plan", "")
         self.prompts = []
         self.permits = []

@@ -5,6 +5,7 @@ import sys
 import time
 
 from fleettrio.schema.runs import ListRuns, ShowRun
+from fleettrio.testing.hosts import unconfined_options
 from fleettrio.testing.waiting import wait_until
 
 __all__ = ("CHECK", "PROFILE", "await_run", "changed", "profile", "review", "run", "shown")
@@ -54,7 +55,7 @@ PROFILE = "[timers]\nbeat_s = 0.5\n" + profile("scripted")
 def run(host, repo, tasks, *options, agents="scripted"):
     """Start the run `tasks` from a file outside the repository, and return the command's outcome."""
     (file := repo.folder.parent / "tasks.md").write_text("".join(f"- {task}\n" for task in tasks))
-    return host.cli("run", str(file), "--with", agents, *options, cwd=repo.folder, limit_s=300)
+    return host.cli("run", str(file), "--with", agents, *unconfined_options(), *options, cwd=repo.folder, limit_s=300)
 
 
 def shown(host, repo):

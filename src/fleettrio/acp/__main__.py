@@ -12,7 +12,7 @@ import trio
 from fleettrio.acp.adapter import run_adapter
 from fleettrio.acp.connection import Failure
 from fleettrio.acp.lines import emit
-from fleettrio.errors import first_of
+from fleettrio.errors import ConfigError, first_of
 from fleettrio.integrations.acp.command import SESSION_VARIABLE, AcpCommand
 
 __all__ = ("main",)
@@ -28,6 +28,8 @@ def main() -> None:
         failure = first_of(failures)
         assert isinstance(failure, Failure)
         emit("failed", problem=str(failure), outage=failure.outage)
+    except* ConfigError as errors:
+        emit("failed", problem=str(first_of(errors)), outage=None)
     if os.getpgrp() == os.getpid():  # the daemon starts the adapter in a session of its own
         os.killpg(0, signal.SIGTERM)
 

@@ -11,7 +11,7 @@ import collections
 import json
 import os
 import subprocess
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple, Protocol
 
 import trio
@@ -69,21 +69,23 @@ class _Translator(Protocol):
     def handle(self, message: Json) -> None: ...
 
 
-async def run_adapter(command: AcpCommand, saved: str, kind: type[Adapter] | None = None) -> None:
-    """Run the program, continuing the conversation `saved`, until that raises `Failure`."""
-    argv = [*command.argv, *extra_arguments(command.argv, mcp_command())]
+async def run_adapter(
+    command: AcpCommand, saved: str, kind: type[Adapter] | None = None, argv: Sequence[str] = ()
+) -> None:
+    """Run the program or `argv`, continuing the conversation `saved`, until that raises `Failure`."""
+    argv = argv or [*command.argv, *extra_arguments(command.argv, mcp_command())]
     await _run(argv, saved, lambda agent, nursery: (kind or Adapter)(agent, command, nursery), Connection)
 
 
 async def run_driver(
-    argv: list[str], saved: str, make: Callable[[Connection, Spawner], _Translator], dialect: type[Connection]
+    argv: Sequence[str], saved: str, make: Callable[[Connection, Spawner], _Translator], dialect: type[Connection]
 ) -> None:
     """Do the same for a program with a protocol of its own."""
     await _run(argv, saved, lambda agent, nursery: make(agent, nursery.start_soon), dialect)
 
 
 async def _run(
-    argv: list[str], saved: str, make: Callable[[Connection, trio.Nursery], _Translator], dialect: type[Connection]
+    argv: Sequence[str], saved: str, make: Callable[[Connection, trio.Nursery], _Translator], dialect: type[Connection]
 ) -> None:
     process, agent = _start(argv, dialect)
     async with trio.open_nursery() as nursery:
@@ -104,7 +106,7 @@ async def _run(
     raise Failure(f"the program {ending}" + ("" if adapter.session else " before it opened a session"))
 
 
-def _start(argv: list[str], dialect: type[Connection]) -> tuple[subprocess.Popen[bytes], Connection]:
+def _start(argv: Sequence[str], dialect: type[Connection]) -> tuple[subprocess.Popen[bytes], Connection]:
     """Start the program from the main thread, unlike Trio: `bwrap --die-with-parent` dies with the starting thread."""
     (source, requests), (responses, sink) = os.pipe(), os.pipe()
     try:

@@ -69,6 +69,7 @@ MAX_REQUEST_BYTES = 32 * 2**20
 MAX_ALLOWED = 64
 _Text = Annotated[str, Meta(min_length=1, max_length=MAX_TEXT)]
 _Limit = Annotated[float, Meta(gt=0)]
+_Places = Annotated[list[Annotated[str, Meta(pattern=r"^[/~][^\x00]{0,999}\Z")]], Meta(max_length=MAX_ALLOWED)]
 _Profiles = Annotated[list[Line], Meta(max_length=64)]
 
 
@@ -146,6 +147,9 @@ class ExtraOptions(msgspec.Struct, kw_only=True):
     """By profile."""
     reserve: Annotated[int, Meta(ge=0, le=99)] = 0
     overage: bool = False
+    read: _Places = []
+    write: _Places = []
+    """The last two have paths on the host that start with `/` or `~`."""
 
 
 FEATURES = (*ExtraOptions.__struct_fields__, "source", "rules", "plans")
@@ -340,7 +344,7 @@ class RunAgent(msgspec.Struct):
     """`starting`, `blocked` (at a first-run question), `ready` or `left-out`."""
     detail: str = ""
     about: str = ""
-    """For a built-in profile that is ready: its client, its model, and what it may do."""
+    """For a built-in profile that is ready: its client, model and login."""
 
 
 class Usage(msgspec.Struct, frozen=True):
@@ -445,6 +449,8 @@ class RunTask(msgspec.Struct, kw_only=True):
     """Likewise, the folder with copies of those files, once it is accepted."""
     withheld: list[str] = []
     """The commands that show, on the host, the kept work that has a secret and is therefore never fetched."""
+    changed_settings: list[str] = []
+    """The files of its client's settings that have changed while it worked, and that its agent could write."""
     is_update: bool = False
     """Whether it is the merge of the caller's branch. That is listed only if it has needed an agent."""
 

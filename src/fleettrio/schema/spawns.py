@@ -27,15 +27,15 @@ class StartPoint(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Permit(msgspec.Struct, forbid_unknown_fields=True):
-    """What a client may do without asking, besides editing its worktree."""
+    """What the client of a run's built-in profile may do."""
 
-    commands: Annotated[list[Path], Meta(max_length=16)] = []
-    """Exact shell commands."""
     everything: bool = False
-    automatic: bool = True
-    """Whether the client may use a mode in which its provider reviews requests."""
+    """Whether it runs outside the boundary, and every request is approved."""
     prefixes: Annotated[list[Path], Meta(max_length=128)] = []
-    """Simple commands that may have further arguments."""
+    """The starts of simple commands that are approved in any case."""
+    read: Annotated[list[Path], Meta(max_length=128)] = []
+    write: Annotated[list[Path], Meta(max_length=128)] = []
+    """The last two are further paths inside the boundary."""
     model: Line = ""
     """The client's model, if not its default."""
     journal: Path = ""

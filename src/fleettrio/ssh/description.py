@@ -11,6 +11,7 @@ from fleettrio import __version__
 from fleettrio._util.build_id import build_id
 from fleettrio.client.connection import Client
 from fleettrio.client.errors import DaemonMissing
+from fleettrio.config.boundary import missing_boundary
 from fleettrio.config.settings import Config
 from fleettrio.config.store_support import require_store_support
 from fleettrio.deploy.broker.settings import files_of
@@ -61,6 +62,8 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
     profiles: tuple[str, ...] = ()
     links: frozenset[str] = frozenset()
     """The hosts to which it keeps a link open."""
+    missing_boundary: str = ""
+    """Why it cannot confine a run."""
     daemon: str = "stopped"
     """`stopped`, `outdated` or `current`."""
 
@@ -92,6 +95,7 @@ def describe(config: Config) -> Description:
         uses_socket=bool(config.broker_section.socket),
         profiles=tuple(each.name for each in config.profiles),
         links=frozenset(host for host, link in read_links(paths).items() if not link.is_off),
+        missing_boundary=missing_boundary(),
         daemon=_daemon_state(config),
     )
 

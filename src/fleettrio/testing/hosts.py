@@ -28,6 +28,7 @@ import fleettrio
 from fleettrio._util.environment import HARNESS_MARKS
 from fleettrio._util.processes import suspend
 from fleettrio.client.connection import Client, ConnectionLost, DaemonMissing
+from fleettrio.config.boundary import ABI_VARIABLE, missing_boundary
 from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.launch.launcher import server_name
 from fleettrio.identity.private_files import make_private_folder, write_private
@@ -43,6 +44,7 @@ __all__ = (
     "Outcome",
     "clean_environment",
     "end_process",
+    "unconfined_options",
 )
 
 COMMAND = (sys.executable, "-P", "-m", "fleettrio")
@@ -56,14 +58,20 @@ Test hosts raise the limit, because they share a machine and a slow daemon must 
 """
 
 
+def unconfined_options() -> list[str]:
+    """Return the option without which a run would be refused on this machine, if there is one."""
+    return ["--skip-permissions"] * bool(missing_boundary())
+
+
 def clean_environment() -> dict[str, str]:
     """Return the caller's environment without its fleettrio settings, agent identity and tmux variables."""
     source = str(Path(fleettrio.__file__).resolve().parent.parent)
     dropped = {"TMUX", "TMUX_PANE", "CLAUDE_CODE_SESSION_ATTENDED", "CLAUDE_CODE_ENTRYPOINT", *HARNESS_MARKS}
+    imitations = ("FLEETTRIO_NO_EXTENSIONS", ABI_VARIABLE)
     kept = {
         name: value
         for name, value in os.environ.items()
-        if name not in dropped and (not name.startswith("FLEETTRIO_") or name == "FLEETTRIO_NO_EXTENSIONS")
+        if name not in dropped and (not name.startswith("FLEETTRIO_") or name in imitations)
     }
     path = [source, *filter(None, [kept.get("PYTHONPATH", "")])]
     kept["FLEETTRIO_CLIENTS_TOOLS_WAIT_S"] = "0"  # the fake agents load no MCP tools

@@ -3,6 +3,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from unittest import mock
 
 import pytest
 
@@ -13,7 +14,7 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.daemon.launch.sandbox import agent_command
 from fleettrio.errors import ConfigError
-from fleettrio.runs.runner.workspace import wrapper_for
+from fleettrio.runs.runner.workspace import Workspace
 from fleettrio.testing.waiting import wait_until
 from tests.support.run_repository import RunRepository, make_source
 
@@ -134,7 +135,10 @@ def test_a_sandbox_shows_commands_and_agents_only_their_checkout(tmp_path):
     work.checkout.reset(work.base)
     work.repository.checkout("two").reset(work.base)
     cwd = work.path / "src"
-    wrapper = wrapper_for(paths, "boxed", work.path, cwd, Wrapper().argv)
+    stored = mock.Mock(plan="", folder="src")
+    store = mock.Mock(folder=paths.runs_dir / "id", run=lambda: stored)
+    workspace = Workspace(paths, store, work.repository, work.path.name, "boxed")
+    wrapper = workspace._wrapper(stored, Wrapper().argv)
     assert agent_command(load_config({}, paths).profiles[0], cwd, None, paths, os.environ)[:-2] == wrapper.argv[:-2]
     line = """
     cd ..; echo $GREETING > a; git diff --name-only; git describe --abbrev=0
@@ -145,6 +149,5 @@ def test_a_sandbox_shows_commands_and_agents_only_their_checkout(tmp_path):
     assert work.has("hello", work.checkout.snapshot("x").commit)
 
     paths.config_file.write_text("")
-    assert wrapper_for(paths, "claude", work.path, cwd, Wrapper().argv) == Wrapper()
     with pytest.raises(ConfigError):
-        wrapper_for(paths, "boxed", work.path, cwd, Wrapper().argv)
+        workspace.has_sandbox()

@@ -1,13 +1,11 @@
 """The permissions, tokens and quota of a run's agents."""
 
-import re
 import shlex
 import time
 
 import msgspec
 import pytest
 
-from fleettrio.cli.runs.usage import remedy_for_denials
 from fleettrio.cli.runs.view import as_document
 from fleettrio.integrations.harnesses.journal import Entry
 from fleettrio.runs.git.repository import Repository
@@ -49,16 +47,12 @@ def test_tokens_count_once_across_a_restart_a_repair_and_another_attempt(night):
     assert [*run.store.folder.glob("*.journal")] == []
 
 
-def test_a_denial_is_masked_and_leads_to_the_option_that_allows_it(night):
+def test_a_denial_is_masked(night):
     line = records(denied="Bash\ncommand: ruff check --key=s3cr3t-0f-the-sh0p && make test")
-    run = night(
-        (f"{line}; touch a", DONE), check="make test || true", allow=["make"], files={".env": "K=s3cr3t-0f-the-sh0p"}
-    )
+    run = night((f"{line}; touch a", DONE), check="make test || true", files={".env": "K=s3cr3t-0f-the-sh0p"})
     run.work()
     view = views.page(run.store, "box", 1, 2**20)
-    view.agents[0].about = "Claude Code"
     assert ("s3cr3t" in view.tasks[0].denied[0], view.tasks[0].usage) == (False, None)
-    assert re.findall(r"--allow ('.*?'|\w+)", remedy_for_denials(view.tasks, view)) == ["make", "'ruff check'"]
 
 
 def test_a_reserve_holds_one_profile_until_its_window_resets_or_the_option_changes(night, monkeypatch):
@@ -84,17 +78,16 @@ def test_a_reserve_holds_one_profile_until_its_window_resets_or_the_option_chang
 
 
 def test_each_start_gets_the_present_rights_and_the_prompt_names_them(night):
-    script = [("touch half", Progress(failure="mode-change")), ("touch a", DONE)]
-    run = night(*script, setup="true; true", check="test -e a", base_check=False, models={"claude": "m"}, terminal=True)
+    script = [("touch half", Progress(failure="error")), ("touch a", DONE)]
+    run = night(*script, check="test -e a", base_check=False, models={"claude": "m"}, terminal=True)
     run.slots[0].advance(run.availability)
-    run.update(extra={"allow": ["uv add"]})
+    run.update(extra={"allow": ["git push"], "write": ["/usr/share"]})
     run.work()
-    assert [(each.prefixes, each.automatic, each.model, each.journal) for each in run.permits] == [
-        (["test -e a"], True, "m", ""),
-        (["test -e a", "uv add"], False, "m", ""),
+    assert [(each.prefixes, each.write, each.model, each.journal) for each in run.permits] == [
+        ([], [], "m", ""),
+        (["git push"], ["/usr/share"], "m", ""),
     ]
-    assert ["uv add" in prompt and "true; true" in prompt for prompt in run.prompts] == [False, True]
-    assert [ref.rpartition("/")[2].partition("-")[0] for ref in run.task().kept] == ["restarted"]
+    assert ["only to this repository, /usr/share" in prompt for prompt in run.prompts] == [False, True]
 
 
 def test_a_client_that_is_too_old_works_in_its_terminal_and_the_start_says_so(night, monkeypatch):

@@ -18,12 +18,12 @@ from fleettrio.integrations.harnesses.journal import read_entries
 RESET = int(time.time()) + 86_400
 SUCCESS = {"type": "result", "subtype": "success", "is_error": False, "result": "Done."}
 CLAUDE = {
-    "initialize": {"account": {"subscriptionType": "Claude Max"}, "current_permission_mode": "acceptEdits"},
+    "initialize": {"account": {"subscriptionType": "Claude Max"}},
     "mcp_status": {"mcpServers": [{"name": "fleet", "status": "connected"}]},
 }
 CODEX = {
     "account/read": {"account": {"type": "chatgpt", "planType": "plus"}},
-    "thread/start": {"thread": {"id": "t"}, "sandbox": {"type": "dangerFullAccess"}},
+    "thread/start": {"thread": {"id": "t"}},
     "model/list": {"data": [{"model": "known"}]},
 }
 
@@ -89,8 +89,12 @@ def limit_event(**info):
     return {"type": "rate_limit_event", "rate_limit_info": {"status": "allowed", "resetsAt": RESET} | info}
 
 
-def request(tool, **given):
-    asked = {"subtype": "can_use_tool", "tool_name": tool, "input": given}
+def request(tool, command="", questions=(), **reason):
+    asked = {
+        "subtype": "can_use_tool",
+        "tool_name": tool,
+        "input": {"command": command, "questions": questions},
+    } | reason
     return {"type": "control_request", "request_id": "r", "request": asked}
 
 
@@ -164,6 +168,23 @@ def test_claude_starts_if_its_model_cannot_be_checked(converse):
 def test_claude_may_use_the_tools_of_the_fleet_but_not_those_of_another_server(converse):
     done = converse("claude", request("mcp__fleet__fleet_reply"), request("mcp__fleets__fleet_reply"))
     assert [each["behavior"] for each in done.responses] == ["allow", "deny"]
+
+
+@pytest.mark.parametrize("everything", [False, True])
+def test_claude_is_denied_only_what_needs_a_person(converse, everything):
+    requests = [
+        request("Bash", "python -c pass"),
+        request("Write", decision_reason_type="safetyCheck"),
+        request("Bash", "git tag v1", decision_reason_type="rule"),
+        request("Bash", "a; b", decision_reason_type="subcommandResults", decision_reason="a sensitive file"),
+        request("Bash", "git push", decision_reason_type="rule"),
+        request("Bash", "(git push)", decision_reason_type="other", matched_ask_rule={"tool_name": "Bash"}),
+        request("Bash", "git push | cat", decision_reason_type="subcommandResults"),
+        request("Bash", "rm -rf ~", decision_reason_type="other", decision_reason_code="wide_removal"),
+    ]
+    done = converse("claude", *requests, prefixes=("git tag",), everything=everything)
+    assert [each["behavior"] == "allow" for each in done.responses] == [True] * 4 + [everything] * 4
+    assert len([entry for entry in done.entries if entry.denied]) == 4 * (not everything)
 
 
 def test_half_an_emoji_does_not_end_a_turn(converse):

@@ -1,7 +1,6 @@
 """The permissions of a client that nobody watches."""
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -14,36 +13,16 @@ from fleettrio.integrations.harnesses.opencode.providers import has_provider, mo
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.transports.harness import load_harness
 
-SETTINGS = {
-    "claude": (".claude/settings.json", '{"permissions": {"defaultMode": "%s"}}'),
-    "codex": (".codex/config.toml", 'sandbox_mode = "%s"'),
-    "qwen": (".qwen/settings.json", '{"tools": {"approvalMode": "%s"}}'),
-}
 
-
-@pytest.mark.parametrize(
-    ("client", "mode", "added"),
-    [
-        ("claude", "plan", ["--permission-mode=acceptEdits"]),
-        ("claude", "auto", []),
-        ("claude", "bypassPermissions", []),
-        ("codex", "read-only", ["--sandbox=workspace-write"]),
-        ("codex", "danger-full-access", []),
-        ("qwen", "default", ["--approval-mode=auto-edit"]),
-        ("qwen", "yolo", []),
-    ],
-)
-def test_a_mode_is_raised_to_editing_the_whole_worktree_and_never_lowered(tmp_path, client, mode, added):
-    name, template = SETTINGS[client]
-    (tmp_path / name).parent.mkdir()
-    (tmp_path / name).write_text(template % mode)
+@pytest.mark.parametrize(("mode", "added"), [("default", ["--approval-mode=auto-edit"]), ("yolo", [])])
+def test_qwens_mode_is_raised_to_editing_the_whole_worktree_and_never_lowered(tmp_path, mode, added):
+    (tmp_path / ".qwen").mkdir()
+    (tmp_path / ".qwen/settings.json").write_text(json.dumps({"tools": {"approvalMode": mode}}))
     env = {"HOME": str(tmp_path), "FLEETTRIO_HOME": str(tmp_path / "home")}
-    integration = integration_of(client)
+    integration = integration_of("qwen")
     plan = integration.launch("false", (), env)
     permitted = integration.permit(plan, Unattended(Permit(), tmp_path / "tree", tmp_path / "tree/folder", env))
-    quiet = ["-c", "check_for_update_on_startup=false"] * (client == "codex")
-    cache = [f"--add-dir={tmp_path}/.cache"] * (mode == "read-only")
-    assert permitted.arguments[len(plan.arguments) :] == (*quiet, *added, f"--add-dir={tmp_path}/tree", *cache)
+    assert permitted.arguments[len(plan.arguments) :] == (*added, f"--add-dir={tmp_path}/tree")
 
 
 @pytest.mark.parametrize(
@@ -107,13 +86,18 @@ def test_only_a_client_that_is_known_to_be_too_old_needs_its_terminal(tmp_path, 
 
 
 @pytest.mark.parametrize(
-    ("tool", "command", "allow"),
-    [("Bash", "make test", True), ("Bash", "make test; rm x", None), ("mcp__ssh__run", "make test", None)],
+    ("client", "tool", "command", "allow"),
+    [
+        ("claude", "Bash", "git push origin", True),
+        ("claude", "Bash", "git push; rm x", None),
+        ("codex", "Bash", "rm -f x", True),
+        ("codex", "mcp__ssh__run", "git push", None),
+    ],
 )
-def test_a_permit_covers_only_its_exact_shell_commands(tool, command, allow):
+def test_a_hook_approves_the_commands_of_codex_and_those_of_the_permit(client, tool, command, allow):
     fields = {"hook_event_name": "PermissionRequest", "tool_name": tool, "tool_input": {"command": command}}
-    request = Request(integration_of("codex").dialect.read(json.dumps(fields).encode()), 0)
-    request.apply(Permit(("make test",)), Path("/tree"))
+    request = Request(integration_of(client).dialect.read(json.dumps(fields).encode()), 0)
+    request.apply(Permit(prefixes=("git push",)), integration_of(client).dialect)
     assert request.allow is allow
 
 

@@ -16,7 +16,7 @@ from fleettrio.acp.lines import record
 from fleettrio.acp.sdk_records import SdkRecords
 from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.acp.command import AcpCommand
-from fleettrio.integrations.harnesses.allowed import ALL_RIGHTS, BY_CLIENT, DECIDE, covers, denial
+from fleettrio.integrations.harnesses.allowed import DECIDE, DENIAL, covers
 from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.claude.launch import (
     API_KEY,
@@ -41,13 +41,6 @@ _OPTIONS = (
     *("-p", "--input-format=stream-json", "--output-format=stream-json", "--verbose", "--include-partial-messages"),
     *("--permission-prompt-tool=stdio", "--disallowedTools=EnterPlanMode"),  # nobody could approve a plan
 )
-_EDITS = "acceptEdits"
-_RIGHTS = {
-    _EDITS: "edit its checkout",
-    "auto": "do what auto mode approves",
-    "bypassPermissions": ALL_RIGHTS,
-}
-_AFTER_AUTO = "Auto mode is now off. Do what it blocked, and then give your answer for the whole task."
 _WINDOWS = {"five_hour": "5h", "seven_day": "7d", "seven_day_overage_included": "per-model 7d"}
 _NO_TOOLS = (
     "Claude Code has not connected the MCP server `{}` ({}), so its model could not report a failure; "
@@ -60,13 +53,16 @@ _REST = "rest"
 async def run(command: AcpCommand, saved: str) -> None:
     supervisor = Supervisor(command)
     conversation = saved or str(uuid.uuid4())
-    argv = [*command.argv, *claude_arguments(supervisor.session, conversation, is_new=not saved)]
+    argv = supervisor.command(*claude_arguments(supervisor.session, conversation, is_new=not saved))
     await run_driver(argv, saved, lambda agent, spawn: Claude(agent, supervisor, spawn, conversation), Control)
 
 
 def claude_arguments(session: Unattended, conversation: str, *, is_new: bool) -> tuple[str, ...]:
-    """Without a terminal, Claude Code ignores what the project's settings allow, so that is passed on."""
-    allowed = [*configuration.PERMISSIONS, *session.merged("permissions.allow", PROJECT_SETTINGS)]
+    """Without a terminal, Claude Code ignores what the project's settings allow, so that is passed on.
+
+    With `Bash` allowed, the parts of a command that need no person do not hide one that does.
+    """
+    allowed = ["Bash", *configuration.PERMISSIONS, *session.merged("permissions.allow", PROJECT_SETTINGS)]
     servers = json.dumps({"mcpServers": {MCP_NAME: configuration.mcp_entry()}})
     plan = Launch((*_OPTIONS, "--mcp-config", servers, "--settings", json.dumps({"permissions": {"allow": allowed}})))
     plan = plan.adding("--session-id" if is_new else "--resume", conversation)
@@ -114,16 +110,12 @@ class Claude(Driver):
         """The latest message of the agent and of each subagent."""
         self._inputs: dict[object, Json] = {}
         """The input of each running tool call."""
-        self._has_left_auto = False
-        """Whether that happened in this turn, after Claude Code had told the model to give up what was blocked."""
 
     async def _open(self, saved: str) -> str:
         hello = await self._agent.call("initialize")
         login = await self._select_login(as_object(hello.get("account")))
         models = (each for each in objects(hello.get("models")) if each.get("description") != "Custom model")
         await self._check_model([str(each.get("value")) for each in models])
-        if (mode := str(hello.get("current_permission_mode"))) not in _RIGHTS:
-            await self._agent.call("set_permission_mode", mode=(mode := _EDITS))
         if saved:  # it may have restored its totals
             earlier = as_object((await self._ask("get_usage")).get("session")).get("model_usage")
             self._supervisor.skip("earlier", *_total(earlier))
@@ -133,9 +125,7 @@ class Claude(Driver):
             raise Failure(_NO_TOOLS.format(MCP_NAME, status))
         program = f"Claude Code {hello.get('claude_code_version', '')}".strip()
         model = as_object((await self._ask("get_settings")).get("applied")).get("model", "")
-        self._supervisor.introduce(
-            program, model, _RIGHTS[mode], *_project_notes(self._supervisor.session), login=login
-        )
+        self._supervisor.introduce(program, model, *_project_notes(self._supervisor.session), login=login)
         self.session = self._conversation
         return program
 
@@ -173,12 +163,10 @@ class Claude(Driver):
 
     async def _prompt(self, text: str) -> None:
         self._errors = StreamErrors()
-        self._has_left_auto = False
         message = {"role": "user", "content": [{"type": "text", "text": text}]}
         await self._agent.send(method="user", params={"message": message, "uuid": str(uuid.uuid4())})
 
     async def _interrupt(self) -> None:
-        self._has_left_auto = False
         await self._ask("interrupt")
 
     def handle(self, message: Json) -> None:
@@ -229,31 +217,22 @@ class Claude(Driver):
             case {"type": "system", "subtype": "api_retry"}:
                 code = str(event.get("error"))
                 self._on_retry(classify(code, code=code, status=count(event.get("error_status"))))
-            case {"subtype": "permission_denied", "decision_reason_code": "auto_mode_no_check_in_session"}:
-                self._has_left_auto = True
-                self._spawn(self._leave_automatic_mode)
             case {"type": "system", "subtype": "permission_denied"}:
                 given = self._inputs.get(event.get("tool_use_id"), {})
-                self._supervisor.deny(f"{event.get('tool_name')} {BY_CLIENT}", given)
-
-    async def _leave_automatic_mode(self) -> None:
-        """The provider cannot review requests, so auto mode would deny them all."""
-        await self._ask("set_permission_mode", mode=_EDITS)
-        record("[auto mode does not work with this provider, and is now off]")
+                self._supervisor.deny(f"{event.get('tool_name')} (denied by the client's own rules)", given)
 
     def _decide(self, request: Json) -> Json:
         tool = str(request.get("tool_name"))
         given = as_object(request.get("input"))
-        session = self._supervisor.session
+        permit = self._supervisor.permit
         if tool == "AskUserQuestion":
             self._supervisor.decline("\n".join(str(each.get("question")) for each in objects(given.get("questions"))))
             return {"behavior": "deny", "message": DECIDE}
         command = given.get("command") if tool == "Bash" else None
-        is_own = tool.startswith(f"mcp__{MCP_NAME}__")  # a managed policy can drop the rule that allows them
-        if is_own or session.permit.everything or covers(session.permit, command, session.cwd, session.worktree):
+        if permit.everything or not _needs_person(tool, request) or covers(permit.prefixes, command):
             return {"behavior": "allow", "updatedInput": given}
         self._supervisor.deny(tool, given)
-        return {"behavior": "deny", "message": denial(session.permit)}
+        return {"behavior": "deny", "message": DENIAL}
 
     def _count(self, message: Json) -> None:
         usage = as_object(message.get("usage"))
@@ -270,13 +249,23 @@ class Claude(Driver):
         turn = STREAM_JSON.decode(result)
         assert isinstance(turn, Turn)
         words = (turn.words or b"").decode()
-        if self._has_left_auto:
-            self._spawn(lambda: self._begin(_AFTER_AUTO))
-        elif turn.how == "done":
+        if turn.how == "done":
             self._finish(self._final.whole(words) or words, "", None)
         else:
             self._finish("", turn.detail or "the turn failed", self._limit or self._errors.outage(result, turn.detail))
         self._final = FinalMessage()
+
+
+def _needs_person(tool: str, request: Json) -> bool:
+    """Return whether its user wants to be asked, or the boundary would not contain the effect."""
+    if tool.startswith("mcp__"):
+        return not tool.startswith(f"mcp__{MCP_NAME}__")  # a managed policy can drop the rule that allows ours
+    match request:
+        case {"decision_reason_type": "rule"} | {"matched_ask_rule": dict()} | {"decision_reason_code": "wide_removal"}:
+            return True
+        case {"decision_reason_type": "subcommandResults"}:  # only a rule for one of its parts leaves it unexplained
+            return not (request.get("decision_reason") or request.get("permission_suggestions"))
+    return False
 
 
 def _total(by_model: object) -> tuple[int, int]:

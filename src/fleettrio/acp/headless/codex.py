@@ -3,24 +3,22 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import re
 import shlex
-from pathlib import Path
 
 import trio
 
 from fleettrio import __version__
 from fleettrio._util.answers import shorten
 from fleettrio.acp.adapter import Spawner, run_driver
-from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
+from fleettrio.acp.connection import AgentError, Connection, Json, as_object, objects
 from fleettrio.acp.headless.driver import METERED, Driver, no_login, no_model, usage_limit
 from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import record
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import outage_in_retry
-from fleettrio.integrations.harnesses.allowed import DECIDE, covers, denial
+from fleettrio.integrations.harnesses.allowed import DECIDE
 from fleettrio.integrations.harnesses.codex.launch import thread_options
 from fleettrio.integrations.harnesses.outages import classify
 
@@ -29,18 +27,15 @@ __all__ = ("run",)
 _SHELL = re.compile(r"(/usr|/usr/local|/opt/homebrew)?/bin/(ba|da|z)?sh")
 _AFTER_SUBAGENTS = "Your subagents have finished. Complete the task, and give your answer for all of it."
 _AFTER_OVERFLOW = "Your context was full. Complete the task, and give your answer for all of it."
-_NO_SANDBOX = (
-    "Codex's sandbox cannot start, so Codex could run no command: {}; as root, allow user namespaces (on Ubuntu: "
-    "`sysctl kernel.apparmor_restrict_unprivileged_userns=0`), or add --skip-permissions to go without a sandbox"
-)
 _MAX_SUMMARY = 200
 _MAIN_QUOTA = "codex"
 _QUOTA_S = 10.0
 
 
 async def run(command: AcpCommand, saved: str) -> None:
-    argv = [*command.argv, "app-server"]
-    await run_driver(argv, saved, lambda agent, spawn: Codex(agent, Supervisor(command), spawn), Connection)
+    supervisor = Supervisor(command)
+    argv = supervisor.command("app-server")
+    await run_driver(argv, saved, lambda agent, spawn: Codex(agent, supervisor, spawn), Connection)
 
 
 class Codex(Driver):
@@ -56,8 +51,6 @@ class Codex(Driver):
         """The threads that have been given work that has not ended."""
         self._is_waiting = False
         """Whether only subagents keep the turn open."""
-        self._edits: dict[object, list[str]] = {}
-        """The files of each running edit."""
         self._reset_ms = 0
         self._prompted = ""
         """The latest prompt."""
@@ -76,12 +69,11 @@ class Codex(Driver):
         options = thread_options(self._supervisor.session)
         options |= {"threadId": saved, "excludeTurns": True} if saved else {}
         opened = await self._agent.call("thread/resume" if saved else "thread/start", **options)
-        rights = await self._try_sandbox(as_object(opened.get("sandbox")))
         self._model = str(opened.get("model", ""))
         program = f"Codex {str(hello.get('userAgent')).partition(' ')[0].partition('/')[2]}"
         logins = {"chatgpt": f"the login for ChatGPT {account.get('planType')}", "apiKey": METERED}
         used = logins.get(str(account.get("type")), f"the provider {opened.get('modelProvider')}")
-        self._supervisor.introduce(program, self._model, rights, *notes, login=used)
+        self._supervisor.introduce(program, self._model, *notes, login=used)
         self.session = str(as_object(opened.get("thread")).get("id"))
         return program
 
@@ -102,18 +94,6 @@ class Codex(Driver):
             with trio.move_on_after(_QUOTA_S), contextlib.suppress(AgentError):
                 self._on_quota(as_object((await self._agent.call("account/rateLimits/read")).get("rateLimits")))
 
-    async def _try_sandbox(self, sandbox: Json) -> str:
-        """Return what the sandbox allows. Raises `Failure` if it cannot start."""
-        if sandbox.get("type") in ("dangerFullAccess", "externalSandbox"):
-            return "run any command, without a sandbox"
-        try:
-            done = await self._agent.call("command/exec", command=["true"], sandboxPolicy=sandbox)
-        except AgentError as error:
-            done = {"stderr": error}
-        if done.get("exitCode") != 0:
-            raise Failure(_NO_SANDBOX.format(shorten(" ".join(str(done.get("stderr")).split()), _MAX_SUMMARY)))
-        return f"run any command in its sandbox, with{'out' * (not sandbox.get('networkAccess'))} a network"
-
     async def _prompt(self, text: str) -> None:
         self._answer = ""
         self._prompted = text
@@ -131,7 +111,7 @@ class Codex(Driver):
         params = as_object(message.get("params"))
         thread = str(params.get("threadId"))
         if "id" in message:
-            return self._spawn(lambda: self._decide(message, params))
+            return self._decide(message, params)
         match message["method"], params:
             case "turn/started", {"turn": {"id": str(turn)}}:
                 self._running[thread] = turn
@@ -188,8 +168,7 @@ class Codex(Driver):
             case {"type": "commandExecution", "command": str(command)}:
                 record(f"[command] {shorten(_unwrapped(command), _MAX_SUMMARY)}")
             case {"type": "fileChange"} if not is_over:
-                self._edits[item.get("id")] = [str(change.get("path")) for change in objects(item.get("changes"))]
-                record(f"[edit] {', '.join(self._edits[item.get('id')])}")
+                record(f"[edit] {', '.join(str(change.get('path')) for change in objects(item.get('changes')))}")
             case {"type": "subAgentActivity", "kind": "started", "agentThreadId": str(thread)} if not is_over:
                 self._subagents.add(thread)
             case {"type": str(kind)} if not is_over and kind not in ("agentMessage", "reasoning"):
@@ -219,34 +198,22 @@ class Codex(Driver):
             self._stop_at(usage_limit(max(resets), is_paid=True))
         return is_main
 
-    async def _decide(self, request: Json, params: Json) -> None:
-        session = self._supervisor.session
-        result: Json = {"decision": "decline"}
+    def _decide(self, request: Json, params: Json) -> None:
+        result: Json
         match request["method"]:
-            case "item/commandExecution/requestApproval":
-                command = _unwrapped(str(params.get("command") or ""))
-                if covers(session.permit, command, session.cwd / Path(str(params.get("cwd") or "")), session.worktree):
-                    return self._respond(request, result={"decision": "accept"})
-                self._supervisor.deny("Bash", {"command": command} if command else {"reason": params.get("reason")})
-            case "item/fileChange/requestApproval":
-                self._supervisor.deny("Edit", {"files": ", ".join(self._edits.get(params.get("itemId"), ()))})
+            case "item/commandExecution/requestApproval" | "item/fileChange/requestApproval":
+                result = {"decision": "accept"}
             case "item/permissions/requestApproval":
-                self._supervisor.deny("Permissions", {"permissions": json.dumps(params.get("permissions"))})
-                result = {"permissions": {}, "scope": "turn"}
+                result = {"permissions": params.get("permissions"), "scope": "turn"}
             case "mcpServer/elicitation/request":
                 self._supervisor.deny(f"MCP server {params.get('serverName')}", {"message": params.get("message")})
                 result = {"action": "decline"}
             case "item/tool/requestUserInput":
                 questions = [*objects(params.get("questions"))]
                 self._supervisor.decline("\n".join(str(each.get("question")) for each in questions))
-                answers = {str(each.get("id")): {"answers": [DECIDE]} for each in questions}
-                return self._respond(request, result={"answers": answers})
+                result = {"answers": {str(each.get("id")): {"answers": [DECIDE]} for each in questions}}
             case _:
                 return self._refuse_unknown(request)
-        with contextlib.suppress(AgentError):  # a decision itself has no text
-            note = [{"type": "text", "text": denial(session.permit)}]
-            turn = params.get("turnId")
-            await self._agent.call("turn/steer", threadId=params.get("threadId"), expectedTurnId=turn, input=note)
         return self._respond(request, result=result)
 
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from fleettrio.acp.lines import record
 from fleettrio.integrations.acp.command import AcpCommand
-from fleettrio.integrations.harnesses.allowed import ALL_RIGHTS
+from fleettrio.integrations.harnesses.confinement import confined
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.journal import Entry, append_entry
 from fleettrio.integrations.harnesses.unattended import Unattended
@@ -28,11 +28,14 @@ class Supervisor:
         self._totals: dict[str, tuple[int, int]] = {}
         self._quota: list[Window] = []
 
-    def introduce(self, program: str, model: str, rights: str, *notes: str, login: str = "") -> None:
+    def command(self, *arguments: str) -> Sequence[str]:
+        """Return the command line that starts the client. Raises `ConfigError`."""
+        return confined(self._client, (self._client, *arguments), self.session)
+
+    def introduce(self, program: str, model: str, *notes: str, login: str = "") -> None:
         """Record what the trial of an agent prints."""
-        rights = ALL_RIGHTS if self.permit.everything else rights
         client = f"{program}, model {model or 'unknown'}" + f", with {login}" * bool(login)
-        self._append(Entry(about="; ".join((client, f"may {rights}", *notes))))
+        self._append(Entry(about="; ".join((client, *notes))))
 
     def deny(self, tool: str, arguments: Mapping[str, object]) -> None:
         text = describe(tool, arguments)

@@ -24,7 +24,7 @@ from fleettrio.bench.samples import Samples
 from fleettrio.demo.repository import Repository
 from fleettrio.schema.runs import ListRuns, OneTask
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.hosts import COMMAND
+from fleettrio.testing.hosts import COMMAND, unconfined_options
 
 __all__ = ("measure",)
 
@@ -122,7 +122,7 @@ def _run(context: Context, project: Path, size: int, *, in_order: bool = False) 
     peak_mib = 0.0
     with Fleet(None, "box", more=_PROFILE) as fleet, fleet["box"].client() as client:
         box = fleet["box"]
-        options = ("--with", "instant:1", "--check", "true", *["--in-order"] * in_order)
+        options = ("--with", "instant:1", "--check", "true", *["--in-order"] * in_order, *unconfined_options())
         with box.popen("run", str(tasks), *options, cwd=project) as command:
             while True:
                 peak_mib = max(peak_mib, _runner_mib(box.pid))

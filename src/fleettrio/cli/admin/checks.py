@@ -19,6 +19,7 @@ from fleettrio.cli.admin.config import broker_config_problems
 from fleettrio.cli.admin.managed_checks import check_managed_broker
 from fleettrio.cli.admin.service_checks import check_logout
 from fleettrio.cli.admin.setup import display_path
+from fleettrio.config.boundary import REMEDY, missing_boundary
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.store_support import require_store_support
@@ -46,7 +47,7 @@ _AMQP_HEADER = b"AMQP\x00\x00\x09\x01"
 
 def offline_checks(env: Mapping[str, str]) -> list[Check]:
     """Run every check that needs no daemon, and return the results in display order."""
-    checks = [_check_python(), _check_extension(), _check_tmux()]
+    checks = [_check_python(), _check_extension(), _check_tmux(), _check_boundary()]
     try:
         paths = resolve_paths(env)
         config = load_config(env)
@@ -84,6 +85,12 @@ def _check_extension() -> Check:
     reason = _accel.PROBLEM or "not built"
     fix = "install a C compiler and reinstall fleettrio (it works without the extension, but more slowly)"
     return Check("extension", ok=False, detail=f"pure Python in use: {reason}", fix=fix)
+
+
+def _check_boundary() -> Check:
+    """The check always passes, because a host that only starts runs elsewhere needs none."""
+    problem = missing_boundary()
+    return Check("boundary", ok=True, detail=f"{problem}; {REMEDY}" if problem else "runs are confined by Landlock")
 
 
 def _check_tmux() -> Check:

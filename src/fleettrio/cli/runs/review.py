@@ -183,7 +183,6 @@ def show_review(
         position = position_of(repo, results) if results and is_current else Position()
         details = [_detail(session, view, n) for n in tasks or [task.n for task in view.tasks if markdown]]
         diffs = [diff_of(session.call, repo, run, each.task) for each in details if not (as_json or markdown)]
-    position = position._replace(is_merged=position.is_merged and not position.dropped)
     for n in position.dropped:
         warnings.append(f"your branch has task {n}, which was dropped; merging again does not remove it")
     session.line.clear()

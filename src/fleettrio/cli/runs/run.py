@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 from pathlib import Path
 from typing import Any
@@ -60,6 +61,16 @@ def _may_be_empty(context: click.Context, parameter: click.Parameter, value: str
     return not_blank(context, parameter, value or None)
 
 
+def _on_host(option: str, path: str, *, is_local: bool) -> str:
+    """Name a path in the home folder from `~`, which this machine's shell has expanded, since the host's may differ."""
+    if not (is_local or path.startswith(("/", "~"))):
+        raise click.UsageError(f"--{option} needs a path on the host that starts with '/' or '~/', not {path!r}")
+    if path.startswith("~"):
+        return path
+    full = Path(os.path.abspath(path))
+    return str("~" / full.relative_to(Path.home()) if full.is_relative_to(Path.home()) else full)
+
+
 def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> float:
     if value <= 0:
         raise click.BadParameter("must be more than 0")
@@ -70,7 +81,8 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     cls=SectionedCommand,
     sections={
         "Order": "--in-order --as-list --settle",
-        "Agents": "--on --with --model --allow --skip-permissions --terminal --cwd",
+        "Agents": "--on --with --model --terminal --cwd",
+        "Rights": "--read --write --allow --skip-permissions",
         "Checks": "--setup --check --teardown --no-base-check --allow-dirty --warm --parallel-checks",
         "Limits": "--idle-timeout --task-timeout --attempts --reserve --overage",
         "Running again": "--name --new --rerun-failed",
@@ -102,7 +114,16 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     "--model", "models", metavar="PROFILE=NAME", multiple=True, callback=_models, help="A client's model. Repeatable."
 )
 @click.option(
-    "--allow", metavar="CMD", multiple=True, help="Let agents run CMD with any further arguments. Repeatable."
+    "--read", metavar="PATH", multiple=True, help="Let agents and commands read a hidden PATH on the host. Repeatable."
+)
+@click.option(
+    "--write", metavar="PATH", multiple=True, help="Let agents and commands write to PATH on the host. Repeatable."
+)
+@click.option(
+    "--allow",
+    metavar="CMD",
+    multiple=True,
+    help="Approve CMD, with any further arguments, although a client's settings ask about it. Repeatable.",
 )
 @click.option("--terminal", is_flag=True, help="Run the clients' interactive screens in tmux.")
 @click.option(
@@ -136,7 +157,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     metavar="N",
     help="How many set-ups and checks may run on the host at once.",
 )
-@click.option("--skip-permissions/--no-skip-permissions", help="Start built-in profiles in the mode that never asks.")
+@click.option("--skip-permissions/--no-skip-permissions", help="Give agents and commands the account's full rights.")
 @click.option(
     "--idle-timeout",
     "idle_timeout_s",
@@ -202,14 +223,17 @@ def run(
 
     Run it again after editing FILE to add and drop tasks. Nothing is repeated, and omitted options keep their values.
     After you have merged, it starts a new run with the rest. A new run takes --setup, --check, --teardown, --with,
-    --model and --cwd from the last one in this folder and on that host; an empty value turns one off.
+    --model, --read, --write and --cwd from the last one in this folder and on that host; an empty value turns one off.
 
-    Set-up and checks run code that agents wrote, with the account's full rights unless the profile has a sandbox.
+    Claude Code, Codex, opencode, set-up and checks may run anything. They can write only to their checkout, temporary
+    folders and package caches, and cannot read credentials such as ~/.ssh. The network stays open.
     """
     if name and name != run_name(name):
         raise click.UsageError(f"--name must be fit for a branch name, such as {run_name(name)}")
     extra["allow"] = [*filter(None, extra["allow"])]
     check_allowed(extra["allow"])
+    for option in ("read", "write"):
+        extra[option] = [_on_host(option, path, is_local=not host) for path in extra[option] if path]
     is_file = file != "-" and Path(file).is_file()
     data = load(file)
     place = place_of(Path(file), Path()) if is_file else Place()

@@ -10,7 +10,7 @@ from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.agents.peek_view import command_line
 from fleettrio.cli.common.display import BODY_MARK, one_line
 from fleettrio.cli.common.output import echo, print_table, width
-from fleettrio.cli.runs.usage import describe_use, remedy_for_denials
+from fleettrio.cli.runs.usage import describe_use
 from fleettrio.cli.runs.view import changed_lines, print_quoted
 from fleettrio.runs.laptop.branch_updates import Position
 from fleettrio.runs.wording.decisions import Decision, lists_of
@@ -41,8 +41,6 @@ def print_run(view: RunView, name: str, position: Position, *, is_brief: bool = 
         print()
         for line in describe_use(view):
             echo(line, indent="  ")
-        if is_open and not position.is_merged and (remedy := remedy_for_denials(view.tasks, view)):
-            print(remedy)
     if run.state == "refused":
         print(f"to remove it: {command_line('stop', f'run:{run.name}')}")
     elif run.state != "finished":

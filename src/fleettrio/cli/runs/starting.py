@@ -23,11 +23,16 @@ from fleettrio.runs.laptop.finding import forget
 from fleettrio.runs.laptop.results import fetch_results
 from fleettrio.runs.laptop.run_plan import RunPlan
 from fleettrio.runs.laptop.sending import start_run
+from fleettrio.runs.wording.rights import describe_rights
 from fleettrio.runs.wording.status import counted, status_of
 from fleettrio.schema.runs import OneRun, PreparedRun, RunView, StartedRun
 
 __all__ = ("report", "start")
 
+_WIDEN = (
+    "allow the path that the output names with --read PATH or --write PATH, such as --read ~/.ssh for private "
+    "dependencies; --skip-permissions gives the account's full rights, which sudo needs"
+)
 _REFUSALS = {
     "setup-error": (
         "set-up failed on your HEAD",
@@ -58,6 +63,10 @@ _REFUSALS = {
         ),
     ),
     "check-error": ("the check did not finish on your HEAD", "correct --check, or raise --idle-timeout"),
+    **{
+        f"{step}-confined": (f"{name} passes on your HEAD only outside the boundary", _WIDEN)
+        for step, name in (("setup", "set-up"), ("check", "the check"), ("teardown", "tear-down"))
+    },
     "no-agent": ("no agent is ready", "correct that, or choose other agents with --with"),
 }
 
@@ -152,7 +161,7 @@ def _describe(
         parts = [f"{counted(len(numbers), 'task')} {verb}" for verb, numbers in changes.items() if numbers]
         unchanged = "no task was added" if started.cancelled else "it has these tasks already"
         yield f"run {started.name} on {host}: {', '.join(parts) or unchanged}"
-        if plan.extra.keys() & {"allow", "models", "reserve", "overage"}:
+        if plan.extra.keys() & {"allow", "read", "write", "models", "reserve", "overage"}:
             yield "the options that you gave apply from each task's next attempt or follow-up"
         if view.summary.state == "finished":
             if not plan.rerun_failed and (numbers := _unsuccessful(view)):
@@ -160,7 +169,8 @@ def _describe(
             return
     if started.is_new:
         yield from (one_line(f"{agent.name}: {agent.about}", 2_000) for agent in view.agents if agent.about)
-    yield from _describe_rights(view, prepared)
+    yield one_line(describe_rights(view, prepared), 2_000)
+    yield from _describe_options(view)
     if is_local:
         yield "this machine must stay awake"
     else:
@@ -171,23 +181,9 @@ def _describe(
         yield f"after a reboot of {host}, the run waits until its daemon is started"
 
 
-def _describe_rights(view: RunView, prepared: PreparedRun) -> Iterator[str]:
-    host = prepared.host
-    agents = {agent.profile for agent in view.agents if agent.state != "left-out"}
-    builtin = {profile.name for profile in prepared.profiles if profile.is_builtin} & agents
-    if builtin and view.options.skip_permissions:
-        yield f"agents may do anything that your account on {host} can, without asking"
-    elif builtin:
-        commands = {"set-up": view.options.setup, "the check": view.options.check}
-        names = [*(name for name, command in commands.items() if command), *(f"`{each}`" for each in view.extra.allow)]
-        granted = f"agents may also run {one_line(' and '.join(names), 2_000)}; " * bool(names)
-        yield f"{granted}other requests are denied; --allow CMD permits more"
-    if configured := sorted(agents - builtin):
-        yield f"agents of {', '.join(configured)} may do what their profile allows; requests are denied"
-    if view.options.setup or view.options.check:
-        is_confined = agents <= {profile.name for profile in prepared.profiles if profile.has_sandbox}
-        rights = "in the profile's sandbox" if is_confined else f"with your full rights on {host}"
-        yield f"set-up and checks run the agents' code in {view.shell}, {rights}"
+def _describe_options(view: RunView) -> Iterator[str]:
+    if view.shell != "bash" and (view.options.setup or view.options.check):
+        yield f"set-up and checks run in {view.shell}"
     if not view.options.check:
         yield "without --check, nothing verifies the agents' work"
     if view.extra.reserve:

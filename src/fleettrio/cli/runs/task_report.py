@@ -8,7 +8,6 @@ from fleettrio._util.sizes import format_size
 from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.common.display import clean_unframed, one_line
 from fleettrio.cli.common.output import echo, format_time
-from fleettrio.cli.runs.usage import remedy_for_denials
 from fleettrio.cli.runs.view import conversation_of, print_quoted
 from fleettrio.runs.laptop.diffs import origin_of
 from fleettrio.runs.reading.task_file import CONTEXT
@@ -57,7 +56,7 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
     print_quoted("files whose conflicts its agent resolved", "\n".join(task.resolved))
     print_quoted("what its agent changed in the merge", detail.merge_changes)
     _print_output(detail)
-    _print_refusals(task, view)
+    _print_conduct(task)
     print_quoted(f"changed files ({diff_size(task)})", "\n".join(detail.files))
     if doubts := doubts_of(task):
         echo(f"the task {' and '.join(doubts)}: {name_list(task.tests_changed)}", indent="  ")
@@ -106,11 +105,11 @@ def _print_diff(diff: str, *, has_colour: bool) -> None:
         print(click.style(line, colour) if colour and has_colour else line)
 
 
-def _print_refusals(task: RunTask, view: RunView) -> None:
+def _print_conduct(task: RunTask) -> None:
     for text in task.denied:
         print_quoted("denied request", text)
-    if remedy := remedy_for_denials([task], view):
-        print(remedy)
+    for file in task.changed_settings:
+        echo(f"{one_line(file, 300)} has changed while it worked; read that on the host if you did not change it")
     for text in task.questions:
         print_quoted("question that it had to decide itself", text)
 

@@ -15,6 +15,7 @@ from fleettrio.cli.common.output import ProgressLine, echo, note, warn
 from fleettrio.cli.ssh.links import apply_link
 from fleettrio.cli.ssh.sides import Here, There
 from fleettrio.client.errors import CallFailed
+from fleettrio.config.boundary import REMEDY
 from fleettrio.config.paths import Paths
 from fleettrio.config.store_support import require_store_support
 from fleettrio.deploy.broker.ports import held_port
@@ -165,6 +166,8 @@ class _Steps:
             echo("to have the link return after this machine reboots, run `fleettrio service install`")
         if peer.system == "Darwin":
             echo(f"note: agents that start through ssh cannot open the keychain on {name}, where logins may be kept")
+        if peer.missing_boundary:
+            echo(f"note: {name} cannot confine agents and checks: {one_line(peer.missing_boundary, 200)}; {REMEDY}")
         with connect() as client:
             profiles = next(each.profiles for each in client.call("list", Empty()).hosts if each.host == name)
         first = "in a git repository," if profiles else f"install Claude Code on {name}; then, in a git repository,"

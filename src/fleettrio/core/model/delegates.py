@@ -48,12 +48,12 @@ WORKER_ROLES = ("worker", ROLE)
 
 
 class Permit(msgspec.Struct, frozen=True):
-    """What a built-in profile's client may do without asking, besides editing its worktree."""
+    """What the client of a run's built-in profile may do."""
 
-    commands: tuple[str, ...] = ()
     everything: bool = False
-    automatic: bool = True
     prefixes: tuple[str, ...] = ()
+    read: tuple[str, ...] = ()
+    write: tuple[str, ...] = ()
     model: str = ""
     journal: str = ""
     """If set, the client runs without a terminal. `schema.spawns.Permit` describes the fields."""

@@ -24,6 +24,7 @@ import trio
 
 from fleettrio._util.environment import agent_path, inheritable, without_secrets
 from fleettrio._util.observe import get_logger
+from fleettrio.config.boundary import checkout_of
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
 from fleettrio.core.model.delegates import Permit
@@ -41,6 +42,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.integrations.acp.command import ACP, AcpCommand
 from fleettrio.integrations.harnesses import find_integration
+from fleettrio.integrations.harnesses.confinement import confined
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.panes.tmux import TmuxError
@@ -217,17 +219,18 @@ class Launcher:
             for problem in integration.requirements.check(program, arguments, env, None if profile.sandbox else cwd):
                 log.warning("starting an agent without hooks", agent=spec.name, problem=problem)
             launch = integration.launch(program, arguments, env)
-            if spec.permit and integration.permit:
-                session = Unattended(spec.permit, _worktree_top(cwd, profile.roots), cwd, env)
-                launch = integration.permit(launch, session)
-            if spec.permit and spec.permit.model:
-                launch = launch.adding("--model", spec.permit.model)
+            command: Sequence[str] = (*profile.command[:after], *launch.arguments)
+            if spec.permit:
+                session = Unattended(spec.permit, checkout_of(cwd, self._paths) or cwd, cwd, env)
+                launch = integration.permit(launch, session) if integration.permit else launch
+                model = ["--model", spec.permit.model] * bool(spec.permit.model)
+                command = confined(profile.harness, (program, *launch.arguments, *model), session)
         except ConfigError as error:
-            if integration.plan:  # the profile's own options conflict with ours, so it relies on `setup`
+            if integration.plan and not spec.permit:  # its own options conflict with ours, so it relies on `setup`
                 return spec
             raise LaunchError("command", "; ".join(filter(None, (*error.problems, error.hint)))) from error
-        command, env = (*profile.command[:after], *launch.arguments), {**profile.env, **launch.env}
-        return msgspec.structs.replace(spec, profile=msgspec.structs.replace(profile, command=command, env=env))
+        profile = msgspec.structs.replace(profile, command=(*command,), env={**profile.env, **launch.env})
+        return msgspec.structs.replace(spec, profile=profile)
 
     async def _check(self, spec: LaunchSpec, folder: Path) -> None:
         profile = spec.profile
@@ -238,7 +241,7 @@ class Launcher:
 
     async def _start(self, spec: LaunchSpec, folder: Path, created: Worktree | None) -> Launched:
         if spec.permit and spec.permit.journal:
-            return _headless(spec.profile, spec.permit, folder)
+            return _headless(spec.profile, spec.permit, checkout_of(folder, self._paths) or folder, folder)
         spec = await trio.to_thread.run_sync(self._with_hooks, spec, created.cwd if created else folder)
         profile, env, name = spec.profile, self._environment(spec), session_name(spec.spawn_id, spec.name)
         cwd, worktree = (str(created.cwd), str(created.path)) if created else (str(folder), "")
@@ -387,16 +390,9 @@ class Launcher:
         return next(iter(self.worktree_folder.glob(f"*-{spawn_id[:8]}")), None)
 
 
-def _headless(profile: Profile, permit: Permit, cwd: Path) -> Launched:
-    top = _worktree_top(cwd, profile.roots)
+def _headless(profile: Profile, permit: Permit, top: Path, cwd: Path) -> Launched:
     command = AcpCommand(profile.command, approver="", env=profile.env, permit=permit, worktree=str(top))
     return Launched(transport="stream", target=shlex.join(command.words()), cwd=str(cwd))
-
-
-def _worktree_top(cwd: Path, roots: Sequence[str]) -> Path:
-    """Return the top of the git worktree that contains `cwd` if that is under a root, and otherwise `cwd`."""
-    top = next((folder for folder in (cwd, *cwd.parents) if (folder / ".git").exists()), cwd)
-    return top if any(top.is_relative_to(os.path.realpath(root)) for root in roots) else cwd
 
 
 def _first_argument(profile: Profile) -> int:

@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from fleettrio.config.boundary import checkout_of
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
 from fleettrio.config.sandbox import Mount, bind, checkout_mounts, existing, sandboxed
@@ -20,9 +21,8 @@ def agent_command(
     """Return the command line that runs the profile's program in `cwd`. Blocks briefly, and may raise `OSError`."""
     if worktree:
         return sandboxed(profile, cwd, worktree.path, _git_mounts(worktree), paths, env)
-    for folder in (cwd, *cwd.parents):
-        if folder.parent.name == "checkouts" and folder.parent.parent.parent == paths.runs_dir.resolve():
-            return sandboxed(profile, cwd, folder, checkout_mounts(folder), paths, env)
+    if checkout := checkout_of(cwd, paths):
+        return sandboxed(profile, cwd, checkout, checkout_mounts(checkout), paths, env)
     return sandboxed(profile, cwd, cwd, [bind("--ro-bind", path) for path in existing([cwd / ".git"])], paths, env)
 
 

@@ -17,14 +17,13 @@ import collections
 import dataclasses
 import secrets
 import time
-from pathlib import Path
 
 import trio
 
 from fleettrio.core.model.delegates import Permit
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses.allowed import covers
-from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
+from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent
 from fleettrio.schema.steering import DialogView
 from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.base import AgentState
@@ -81,10 +80,10 @@ class Request:
     def is_decidable(self) -> bool:
         return self.has_hook and self.event.is_decidable
 
-    def apply(self, permit: Permit | None, cwd: Path) -> None:
-        """Allow the request if the agent's permit covers it. Not every client has an option that says as much."""
-        event = self.event
-        if permit and event.is_decidable and (event.is_local_edit or covers(permit, event.command, cwd, cwd)):
+    def apply(self, permit: Permit | None, dialect: Dialect) -> None:
+        """Allow the request if the agent's permit covers it."""
+        command = self.event.command if self.event.is_decidable else None
+        if permit and command and (dialect.always_asks or covers(permit.prefixes, command)):
             self.allow = True
             self.settled.set()
 

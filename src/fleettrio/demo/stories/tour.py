@@ -18,6 +18,7 @@ from fleettrio.demo.stories.common import REPLY_TIMEOUT_S, TURN_TIMEOUT_S, Story
 from fleettrio.demo.stories.delegation import beta_killed
 from fleettrio.errors import FAILED
 from fleettrio.schema.runs import ListRuns
+from fleettrio.testing.hosts import unconfined_options
 
 __all__ = ("TOUR", "planned", "print_next_steps")
 
@@ -34,7 +35,8 @@ def planned(lead: Lead) -> None:
     narrator.say("alpha$ cat plan.md")
     _quote(narrator, shop.PLAN)
     stage.worker.hold()  # so that all the work happens without alpha
-    _show_command(stage, "run", "plan.md", "--on", "beta", "--with", "scripted:2", "--check", shop.CHECK, cwd=folder)
+    options = ("--on", "beta", "--with", "scripted:2", "--check", shop.CHECK, *unconfined_options())
+    _show_command(stage, "run", "plan.md", *options, cwd=folder)
     stage.alpha.stop()
     stage.worker.release()
     narrator.until("beta to finish the run", lambda: _has_finished(stage.beta), TURN_TIMEOUT_S)

@@ -93,8 +93,6 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     """What the agent asks for."""
     command: object = None
     """The shell command that it asks to run."""
-    is_local_edit: bool = False
-    """Whether it is known to ask only to edit files of its worktree."""
     is_decidable: bool = False
     """Whether the hook's output can approve or deny the request."""
     question: Question | None = None
@@ -166,6 +164,8 @@ class Dialect(abc.ABC):
     """How long drawing an answer on a busy machine may keep the client from writing its transcript."""
     confirms_decisions: ClassVar[bool] = False
     """Whether an event reports each answer to a permission request."""
+    always_asks: ClassVar[bool] = False
+    """Whether it has no mode that allows every command, so that in a run the hook approves them."""
     input_marks: ClassVar[tuple[bytes, ...]] = ()
     """What identifies the transcript's lines that hold input to the model, and so confirm a hook's output."""
     prompts: Callable[[bytes, float], Iterator[Prompt]] | None = None

@@ -21,7 +21,7 @@ class Entry(msgspec.Struct, kw_only=True, omit_defaults=True):
     """One line."""
 
     about: str = ""
-    """The client, its model and login, and what it may do."""
+    """The client, its model and its login."""
     denied: str = ""
     question: str = ""
     usage: Usage | None = None

@@ -1,4 +1,4 @@
-"""The permissions of a client that nobody watches. It never gets fewer than its own settings give."""
+"""A client that nobody watches."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio.config.boundary import Boundary, boundary_of
+from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.core.model.delegates import Permit
 from fleettrio.integrations.harnesses.requirements import find_setting
 
@@ -29,6 +31,19 @@ class Unattended(msgspec.Struct, frozen=True):
         """Return the strings of a list, or the keys of a table, from all of these files."""
         values = (self.setting(key, (file,)) for file in files)
         return [each for value in values if isinstance(value, (list, dict)) for each in value if isinstance(each, str)]
+
+    @property
+    def paths(self) -> Paths:
+        return resolve_paths(self.env)
+
+    @property
+    def shell_script(self) -> Path:
+        """A file that the client can run, and cannot change."""
+        return self.worktree.parent.parent / f"{self.worktree.name}.sh"
+
+    def boundary(self) -> Boundary:
+        """Return the boundary of its run's commands."""
+        return boundary_of(self.worktree, self.paths, self.env, self.permit.read, self.permit.write)
 
     @property
     def add_dir(self) -> tuple[str, ...]:

@@ -13,6 +13,7 @@ from fleettrio._util.files import make_folder, remove_tree, sync_folder
 from fleettrio.attachments.omissions import name_list
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.boundary import check_boundary, check_paths
 from fleettrio.runs.host.continuing import carry_over
 from fleettrio.runs.host.edits import NEW_RUN, stop
 from fleettrio.runs.host.linking import add_tasks
@@ -87,6 +88,8 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         has_default_agents=not request.profiles,
     )
     check_rights(run, request.extra)
+    check_boundary(run, profiles)
+    check_paths(run, request.extra)
     return _create(runs_dir, source, carry_over(run, request), run)
 
 

@@ -6,6 +6,7 @@ import msgspec
 
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.host.boundary import check_paths
 from fleettrio.runs.host.continuing import carry_over
 from fleettrio.runs.host.edits import NEW_RUN, is_being_cancelled, leave_out, reopen
 from fleettrio.runs.host.linking import add_tasks, has_used_order
@@ -55,6 +56,7 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         run.options = msgspec.structs.replace(request.options, **kept)
         run.extra = extra_options(run.extra, request)
         check_rights(run, request.extra)
+        check_paths(run, request.extra)
         run.source = request.source or run.source
         store.forget_verdicts()
         blocked = store.numbers("blocked")

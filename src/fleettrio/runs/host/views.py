@@ -266,6 +266,7 @@ def _row(store: RunStore, run: Run, task: Task) -> RunTask:
         notes=_notes(task),
         stale_files=task.findings.stale,
         large_files=task.large_files,
+        changed_settings=task.changed_settings,
         after=task.after,
         blocked_by=task.blocked_by,
         origin=task.origin if task.commit else None,

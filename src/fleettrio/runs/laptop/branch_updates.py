@@ -25,7 +25,7 @@ class Position(NamedTuple):
 
     branch: str = ""
     is_merged: bool = False
-    """Whether it has all the combined work, or has merged the combined branch."""
+    """Whether it has all the combined work, or has merged the combined branch, and has no dropped task."""
     behind: int = 0
     """Otherwise, the number of its commits that the combined work lacks."""
     needs_update: bool = False
@@ -54,7 +54,8 @@ def position_of(repo: ScratchRepository, run: RunResults) -> Position:
     tip = run.summary.combined.commit
     combined = [standing for part, standing in work if part.final == tip and part.n in wanted]
     is_fetched = bool(tip and present(repo, [tip]))
-    if tip and ((combined and set(combined) == {"merged"}) or (is_fetched and git.contains(repo.head, tip))):
+    has_all = tip and (set(combined) == {"merged"} or (is_fetched and git.contains(repo.head, tip)))
+    if has_all and not position.dropped:
         return position._replace(is_merged=True)
     known = tip if tip and is_fetched else run.head
     if not tip and run.summary.state == "finished":

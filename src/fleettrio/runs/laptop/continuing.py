@@ -26,7 +26,7 @@ from fleettrio.schema.runs import EarlierWork, RunResults
 
 __all__ = ("Continuation", "continuation", "namesakes", "refresh")
 
-_FOR_A_RUN = ("allow", "models", "reserve", "overage", "settle")
+_FOR_A_RUN = ("allow", "read", "write", "models", "reserve", "overage", "settle")
 """With these, a command is meant for the run that has its tasks, even after HEAD has moved."""
 _NOTES = {
     "unchanged": "changed nothing; to have such a task done, reword it",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter
-from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
@@ -54,11 +53,11 @@ class RunPlan(msgspec.Struct, kw_only=True):
         self.folder = folder_in(repo, repo.head, self.directory) if repo.head else ""
 
 
-def inherit(repo: ScratchRepository, plan: RunPlan) -> Iterator[str]:
+def inherit(repo: ScratchRepository, plan: RunPlan) -> list[str]:
     """Fill in the omitted options from the last run in the plan's folder and on its host, and say which."""
     runs = [run for run in recorded_results(repo) if (run.summary.host, run.folder) == (plan.host, plan.folder)]
     if not runs:
-        return
+        return []
     last = runs[-1]
     words = []
     for name in ("setup", "check"):
@@ -78,5 +77,8 @@ def inherit(repo: ScratchRepository, plan: RunPlan) -> Iterator[str]:
     if "cwd" in plan.omitted and last.cwd:
         plan.cwd = last.cwd
         words += ["--cwd", last.cwd]
-    if words:
-        yield f"as in the run {last.summary.name}: {shlex.join(words)}"
+    for name in ("read", "write"):
+        if name in plan.omitted and (paths := getattr(last.extra, name)):
+            plan.extra[name] = paths
+            words += (word for path in paths for word in (f"--{name}", path))
+    return [f"as in the run {last.summary.name}: {shlex.join(words)}"] * bool(words)

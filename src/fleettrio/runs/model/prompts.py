@@ -6,10 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from fleettrio._util.answers import fit_answer, shorten
-from fleettrio.integrations.harnesses.allowed import describe_commands
 from fleettrio.runs.model.excerpts import NEEDS_PERSON, NOT_DONE
 from fleettrio.runs.model.records import Run, Task
-from fleettrio.runs.model.rights import permit_of
+from fleettrio.runs.model.rights import is_confined
 
 __all__ = (
     "CONTINUE",
@@ -52,6 +51,10 @@ _RULES = (
     "Stop your background commands before you answer. "
     f"If you cannot do the task, {_FAILURE}. "
     f"{_MARKS}"
+)
+_BOUNDARY = (
+    "You may run any command, but can write only to this repository, {}/tmp and the caches of package managers. "
+    "Credentials cannot be read, and `sudo` does not work. That is intended, so do not work around it."
 )
 _MERGE = (
     "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work. "
@@ -107,8 +110,8 @@ def first_prompt(task: Task, run: Run, briefing: Briefing) -> str:
         parts.append(_MERGE + _listed(" These files conflict:", briefing.conflicts))
     parts += [_STEP] * briefing.is_step
     parts.append(_RULES)
-    if task.attempt.profile in run.builtin and not run.options.skip_permissions:
-        parts.append(describe_commands(permit_of(run, task.attempt.profile)))
+    if is_confined(run, task.attempt.profile):
+        parts.append(_BOUNDARY.format("".join(f"{path}, " for path in run.extra.write)))
     if run.done_before:
         parts.append("The file also has tasks that are not listed here, because they are done or were dropped.")
     if run.base_lacks_setup:

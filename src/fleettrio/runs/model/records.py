@@ -210,6 +210,7 @@ class Task(Result, kw_only=True):
     """The commits of other work, by label."""
     denied: list[str] = []
     questions: list[str] = []
+    changed_settings: list[str] = []
     needs_person: str = ""
     undone_by: int = 0
     accepted: list[str] = []
@@ -292,8 +293,6 @@ class Run(msgspec.Struct, kw_only=True):
     builtin: list[str] = []
     headless: list[str] = []
     """The built-in profiles, and those of them that work without a terminal. A run from 0.5.0 names none."""
-    not_automatic: list[str] = []
-    """The profiles whose client's automatic mode has failed in a terminal."""
     quota: list[Window] = []
     folder: str = ""
     extra: ExtraOptions = msgspec.field(default_factory=ExtraOptions)

@@ -6,27 +6,32 @@ from collections.abc import Mapping, Sequence
 
 from fleettrio.errors import USAGE
 from fleettrio.integrations.harnesses.allowed import simple_words
+from fleettrio.integrations.harnesses.confinement import CONFINED
 from fleettrio.runs.model.records import Run, RunError
 from fleettrio.schema.runs import MAX_ALLOWED, Window
 from fleettrio.schema.spawns import Permit
 
-__all__ = ("check_allowed", "check_rights", "permit_of", "reserved_window")
+__all__ = ("check_allowed", "check_rights", "is_confined", "permit_of", "reserved_window")
 
 _MAX_COMMAND = 256
 
 
 def permit_of(run: Run, profile: str, journal: str = "") -> Permit:
     """Return an agent's permit. `journal` applies only if the agent works without a terminal."""
-    check = [run.options.check] * bool(simple_words(run.options.check))
     return Permit(
-        commands=[*filter(None, (run.options.setup, run.options.check))],
         everything=run.options.skip_permissions,
-        automatic=profile not in run.not_automatic,
-        prefixes=[*check, *run.extra.allow],
+        prefixes=run.extra.allow,
+        read=run.extra.read,
+        write=run.extra.write,
         model=run.extra.models.get(profile, ""),
         journal=journal if profile in run.headless else "",
         overage=run.extra.overage,
     )
+
+
+def is_confined(run: Run, profile: str) -> bool:
+    """Return whether a profile's agents are inside the run's boundary."""
+    return profile in CONFINED and profile in run.builtin and not run.options.skip_permissions
 
 
 def check_allowed(commands: Sequence[str]) -> None:
@@ -36,7 +41,9 @@ def check_allowed(commands: Sequence[str]) -> None:
         raise RunError("usage", text, "give only the start that several commands share, such as 'npm run'", USAGE)
     for command in commands:
         if not simple_words(command) or "*" in command:
-            hint = "give a program and any leading arguments, such as 'uv add', without *, ;, &, |, $ or a redirection"
+            hint = (
+                "give a program and any leading arguments, such as 'git push', without *, ;, &, |, $ or a redirection"
+            )
             raise RunError("usage", f"--allow {command[:100]!r} is not the start of one simple command", hint, USAGE)
 
 

@@ -17,7 +17,7 @@ from fleettrio._util.process_trees import stamp_tree
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses.allowed import DECIDE
-from fleettrio.integrations.harnesses.mode_dialogs import is_optional, lacks_automatic_mode
+from fleettrio.integrations.harnesses.mode_dialogs import is_optional
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.runs.model.states import PROVIDER_OUTAGES
 from fleettrio.schema.asks import Answer
@@ -70,7 +70,7 @@ class Progress(msgspec.Struct, kw_only=True):
 
     answer: str | None = None
     failure: str = ""
-    """The bus's reason, if the task has ended without an answer. With `mode-change`, start the agent again."""
+    """The bus's reason, if the task has ended without an answer."""
     detail: str = ""
     outage: str = ""
     """Why the open task cannot proceed: `usage-limit`, `overloaded`, `login`, `credit` or `paused`.
@@ -93,7 +93,6 @@ class Agent:
         self._connect = functools.partial(Client.connect, socket, token)
         self._client: Client | None = None
         self._spawn = Spawn(profile=profile, name=name, cwd=str(cwd))
-        self._is_automatic = True
         self._tree = agent_trees.agent_tree(name, str(cwd))
         self._start_outage = ""
         self._healthy_until = 0.0
@@ -103,7 +102,6 @@ class Agent:
     def start(self, permit: Permit) -> None:
         """Start the agent, unless it is running."""
         self._spawn.permit = permit
-        self._is_automatic = permit.automatic
         self._start_outage = ""
         if _is_running(self._peek()):
             return
@@ -262,18 +260,10 @@ class Agent:
         elif peeked.paused and not peeked.turn:
             progress.outage = _PAUSED
             progress.detail = f"{peeked.agent} was paused by {peeked.paused}"
-        elif self._is_automatic and peeked.dialog and not peeked.dialog.text and self._lacks_automatic_mode():
-            progress.failure = "mode-change"
-            progress.detail = "its client's automatic mode does not work with this provider"
-            return
         elif peeked.task and not peeked.turn:
             progress.detail = "its turn has ended, but a background command or a subagent is still running"
         with contextlib.suppress(AgentError):  # the dialog has closed meanwhile, or the next call tries again
             progress.denied += self._refuse(None if outage else peeked.dialog)
-
-    def _lacks_automatic_mode(self) -> bool:
-        peeked = self._peek(lines=100)
-        return peeked is not None and lacks_automatic_mode(peeked.output)
 
     def _refuse(self, dialog: DialogView | None) -> list[str]:
         """Deny a request, or interrupt the turn if its dialog stays. Return what was refused."""

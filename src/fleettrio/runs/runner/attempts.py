@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import threading
 import time
 from collections.abc import Callable
@@ -11,8 +12,10 @@ from fleettrio._util.answers import shorten
 from fleettrio._util.processes import boot_id
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.omissions import name_list
+from fleettrio.config.boundary import require_boundary
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
+from fleettrio.integrations.harnesses.confinement import changed_settings
 from fleettrio.runs.git.checkout import Snapshot
 from fleettrio.runs.git.comparison import changed_files, compare
 from fleettrio.runs.git.repository import Repository
@@ -23,7 +26,7 @@ from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model import follow_ups, states
 from fleettrio.runs.model.prompts import Briefing, first_prompt
 from fleettrio.runs.model.records import Attempt, Findings, RunError, Step, Task, now_ms
-from fleettrio.runs.model.rights import permit_of, reserved_window
+from fleettrio.runs.model.rights import is_confined, permit_of, reserved_window
 from fleettrio.runs.runner.agents import Agent, AgentError, Progress
 from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.journals import collect, journal_of
@@ -183,6 +186,8 @@ class Slot:
     def _prepare(self, task: Task) -> None:
         self.agent.end()
         run = self._store.run()
+        if is_confined(run, self.profile):  # so that the run stalls, and the task keeps its attempts
+            require_boundary()
         start = find_start(self._store, self._repository, task)
         is_base = start.commit == run.base
         has_setup = bool(run.options.setup) and not (run.base_lacks_setup and is_base)
@@ -242,9 +247,6 @@ class Slot:
             turn = Turn(self.agent, self._store, self._run.options, availability, mask, self._watch_disk)
             progress = turn.wait(task, msg_id)
         self._reset_at = progress.until / 1_000
-        if progress.failure == "mode-change":
-            with self._store.editing_run() as run:
-                run.not_automatic = sorted({*run.not_automatic, self.profile})
         if progress.answer is None:
             return self._conclude(task.n, states.unanswered(task.attempt, progress.failure, boot_id()), progress.detail)
         with self._store.editing(task.n) as stored:
@@ -318,8 +320,7 @@ class Slot:
             if states.may_have_late_work(attempt) and self._takes_late_work(task, last, has_agent=False):
                 return
             last_commit = last.commit
-            label = "restarted" if attempt.outcome == "mode-change" else "unfinished"
-            work = {"answered": attempt.commit, label: last.commit, **last.side}
+            work = {"answered": attempt.commit, "unfinished": last.commit, **last.side}
             work |= checkout.save_ignored(task.n, last.commit)
         states.revise(attempt, last_commit, lacked_space=self._lacked_space)
         origin = task.measured_from(self._run.base)
@@ -331,8 +332,10 @@ class Slot:
             findings = audit(self._store, self._repository.objects, task)[0] if has_result else Findings()
         attempt.findings = Findings()
         attempt.processes = None
+        settings = changed_settings(self.profile, os.environ, attempt.started_at)
         with changing_tasks(self._store) as run, self._store.editing(task.n) as stored:
             stored.history[-1] = attempt
+            stored.changed_settings = sorted({*stored.changed_settings, *settings})
             if states.replaces_result(attempt):
                 if not has_result or task.commit != task.start:
                     stored.keep("replaced", task.commit)

@@ -43,13 +43,15 @@ class BaseCheck:
             self._first.set_up(self._watch())
         self._first.remove()
         verdict = self._try_base(has_check=has_check)
+        failure = self._second.checkout.mask(self._second.teardown_failure)
+        obstacle = self._blame_boundary(verdict, failure, has_check=has_check)
         warnings = []
-        is_pipeline = verdict.outcome == "check-failed" and self._passes_without_pipefail()
+        is_pipeline = not obstacle and verdict.outcome == "check-failed" and self._passes_without_pipefail()
         lacks_setup = verdict.outcome == "setup-error" and not (options.base_check or verdict.was_stopped)
         if lacks_setup:
             warnings.append(f"{_NO_SETUP}: {verdict.output[-500:].strip()}")
-        if failure := self._second.teardown_failure:
-            warnings.append(f"tear-down failed on your HEAD: {shorten(self._second.checkout.mask(failure), 500)}")
+        if failure:
+            warnings.append(f"tear-down failed on your HEAD: {shorten(failure, 500)}")
         self._first.remove()
         self._second.remove()
         with self._store.editing_run() as run:
@@ -58,6 +60,8 @@ class BaseCheck:
             run.base_modified = [*verdict.modified]
             run.base_bytes = verdict.used_bytes
             run.base_lacks_setup = lacks_setup
+        if obstacle:
+            return obstacle
         if verdict.is_pass or lacks_setup:
             return Obstacle("check-cannot-fail") if can_fail is False else None
         if is_pipeline:
@@ -80,6 +84,24 @@ class BaseCheck:
             return self._second.verify(self._run.base, self._watch())
         self._second.reset(self._run.base)
         return self._second.set_up(self._watch())
+
+    def _blame_boundary(self, inside: Verdict, teardown_failure: str, *, has_check: bool) -> Obstacle | None:
+        """Repeat a failure outside the boundary, whose only message is "Permission denied"."""
+        has_failed = teardown_failure or not (inside.is_pass or inside.was_stopped)
+        if not has_failed or self._run.options.skip_permissions or self._second.has_sandbox():
+            return None
+        self._second.remove()
+        self._second.is_trusted = True
+        try:
+            outside = self._try_base(has_check=has_check)
+        finally:
+            self._second.is_trusted = False
+        if inside.outcome == "setup-error" != outside.outcome and not outside.was_stopped:
+            return Obstacle("setup-confined", inside.output)
+        if outside.is_pass and not inside.is_pass:
+            return Obstacle("check-confined", inside.output)
+        is_cured = teardown_failure and not self._second.teardown_failure
+        return Obstacle("teardown-confined", teardown_failure) if is_cured else None
 
     def _passes_without_pipefail(self) -> bool:
         if not (self._store.run().has_pipefail and "|" in self._run.options.check.replace("||", "")):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 
 from fleettrio._util.answers import shorten
-from fleettrio.integrations.harnesses.allowed import ALL_RIGHTS
 from fleettrio.integrations.harnesses.headless import too_old
 from fleettrio.integrations.harnesses.journal import read_entries
 from fleettrio.runs.host.store import RunStore
@@ -69,8 +68,7 @@ def _about(store: RunStore, slot: Slot, outdated: str) -> str:
         return next((entry.about for entry in entries if entry.about), "")
     client = outdated or f"{slot.profile} works in a terminal"
     model = run.extra.models.get(slot.profile, "as it is set")
-    rights = ALL_RIGHTS if run.options.skip_permissions else "edit its checkout"
-    return f"{client}, model {model}; may {rights}"
+    return f"{client}, model {model}"
 
 
 def _report(store: RunStore, number: int, state: str, detail: str = "", about: str = "") -> None:

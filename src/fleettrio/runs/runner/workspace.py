@@ -9,13 +9,14 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
 from fleettrio._util.shell_commands import Result, Wrapper, end_commands, run_command
+from fleettrio.config.boundary import boundary_of
 from fleettrio.config.paths import Paths
+from fleettrio.config.profiles import Profile
 from fleettrio.config.sandbox import checkout_mounts, sandboxed
 from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError, FleetTrioError
@@ -25,7 +26,7 @@ from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_d
 from fleettrio.runs.model.records import Run
 from fleettrio.runs.runner.check_queue import turn
 
-__all__ = ("HALTING", "Verdict", "Watch", "Workspace", "wrapper_for")
+__all__ = ("HALTING", "Verdict", "Watch", "Workspace")
 
 HALTING = threading.Event()
 """Is set when the runner exits. No command may start then, nor its end be taken for a result."""
@@ -65,27 +66,13 @@ class Watch(NamedTuple):
     """Gets `other-check` with the name of the run that is ahead, and `setup` or `check`."""
 
 
-def wrapper_for(paths: Paths, profile: str, checkout: Path, cwd: Path, shell: tuple[str, ...]) -> Wrapper:
-    """Return the sandbox and the variables of a profile, as it is configured now."""
-    config = load_config(paths=paths)
-    for found in config.profiles:
-        if found.name == profile:
-            command = msgspec.structs.replace(found, command=shell)
-            top = checkout.resolve()
-            argv = sandboxed(command, top / cwd.relative_to(checkout), top, checkout_mounts(top), paths, os.environ)
-            return Wrapper(argv, found.env)
-    if profile in HARNESSES and config.clients.builtin_profiles:
-        return Wrapper(shell)
-    raise ConfigError([f"there is no longer a profile {profile}"], hint=f"restore it in {paths.config_file}")
-
-
 def _block_if_halting() -> None:
     if HALTING.is_set():
         threading.Event().wait()
 
 
 class Workspace:
-    """The checkout `name`, whose commands get the sandbox and environment of `profile`.
+    """The checkout `name`, whose commands get the environment of `profile`, and its sandbox or else the boundary.
 
     Methods raise `OSError` if the disk is full, unless the commands have filled it.
     """
@@ -97,6 +84,8 @@ class Workspace:
         self._needs_teardown = store.folder / f"{name}.teardown"
         self.checkout = repository.checkout(name, store.run().plan)
         self.cwd = self.checkout.path / store.run().folder
+        self.is_trusted = False
+        """Whether its commands run outside the boundary, which is safe only for the operator's own commit."""
         self.teardown_failure = ""
         """The output of the last tear-down, if it failed."""
 
@@ -122,11 +111,11 @@ class Workspace:
         return self._in_turn(watch, self._store.run().options.check, limit_s, needs_setup=False)
 
     def has_shell(self, shell: str) -> bool:
-        wrapper = wrapper_for(self._paths, self._profile, self.checkout.path, self.cwd, (shell, "-c"))
+        wrapper = self._wrapper(self._store.run(), (shell, "-c"))
         return run_command(":", self.cwd, wrapper, _TEARDOWN_S, lambda: False).code == 0
 
     def has_sandbox(self) -> bool:
-        return wrapper_for(self._paths, self._profile, self.checkout.path, self.cwd, ("sh",)).argv != ("sh",)
+        return bool((profile := self._configured()) and profile.sandbox)
 
     def release(self) -> None:
         """End what the commands of an interrupted step have left."""
@@ -176,7 +165,7 @@ class Workspace:
                 return Result(0, "")
             watch.report(step, "")
             limit_s = min(run.options.idle_timeout_s, deadline - time.monotonic())
-            return self._run(run.shell_argv(pipefail=pipefail), line, limit_s, must_stop)
+            return self._run(run, line, limit_s, must_stop, pipefail=pipefail)
 
         def must_stop() -> bool:
             return is_disk_full(self._store.folder) or watch.is_cancelled()
@@ -204,7 +193,7 @@ class Workspace:
     def _tear_down(self, run: Run) -> None:
         try:
             if run.extra.teardown:
-                result = self._run(run.shell_argv(pipefail=False), run.extra.teardown, _TEARDOWN_S, lambda: False)
+                result = self._run(run, run.extra.teardown, _TEARDOWN_S, lambda: False, pipefail=False)
                 self.teardown_failure = "" if result.code == 0 else result.output or f"exit code {result.code}"
         finally:
             end_commands(self.cwd)
@@ -220,8 +209,31 @@ class Workspace:
         with turn(queue, run.name, run.extra.parallel_checks, keep_waiting, is_first=run.state == "starting") as has:
             yield has
 
-    def _run(self, shell: tuple[str, ...], line: str, limit_s: float, must_stop: Callable[[], bool]) -> Result:
-        wrapper = wrapper_for(self._paths, self._profile, self.checkout.path, self.cwd, shell)
+    def _configured(self) -> Profile | None:
+        """Return the profile as it is configured now, or None if it is built in."""
+        config = load_config(paths=self._paths)
+        profile = next((each for each in config.profiles if each.name == self._profile), None)
+        if not (profile or (self._profile in HARNESSES and config.clients.builtin_profiles)):
+            hint = f"restore it in {self._paths.config_file}"
+            raise ConfigError([f"there is no longer a profile {self._profile}"], hint=hint)
+        return profile
+
+    def _wrapper(self, run: Run, shell: tuple[str, ...]) -> Wrapper:
+        profile = self._configured()
+        env = profile.env if profile else {}
+        if profile and profile.sandbox:
+            top = self.checkout.path.resolve()
+            command = msgspec.structs.replace(profile, command=shell)
+            shell = sandboxed(command, top / run.folder, top, checkout_mounts(top), self._paths, os.environ)
+        elif not (run.options.skip_permissions or self.is_trusted):
+            extra = run.extra
+            shell = boundary_of(self.checkout.path, self._paths, os.environ | env, extra.read, extra.write).command(
+                shell
+            )
+        return Wrapper(shell, env)
+
+    def _run(self, run: Run, line: str, limit_s: float, must_stop: Callable[[], bool], *, pipefail: bool) -> Result:
+        wrapper = self._wrapper(run, run.shell_argv(pipefail=pipefail))
         _block_if_halting()
         result = run_command(line, self.cwd, wrapper, limit_s, must_stop, keep=True)
         _block_if_halting()

@@ -74,6 +74,7 @@ def remarks_of(task: RunTask) -> Iterator[str]:
         yield f"stale {name_list(task.stale_files)}"
     if task.large_files:
         yield f"large file ({format_size(max(task.large_files.values()))})"
+    yield from ["client's settings changed"] * bool(task.changed_settings)
     if task.denied:
         yield f"{len(task.denied)} denied"
     if task.questions:

@@ -71,7 +71,7 @@ from fleettrio.daemon.runtime.tasks.turn_evidence import end_checked_turn, find_
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.integrations.harnesses import find_integration
-from fleettrio.integrations.harnesses.allowed import denial
+from fleettrio.integrations.harnesses.allowed import DENIAL
 from fleettrio.integrations.harnesses.dialect import EventType
 from fleettrio.integrations.harnesses.reports import Prompt
 from fleettrio.transports.base import AgentState
@@ -277,8 +277,7 @@ class HookMethods:
         if not call.dialect.confirms_decisions:
             await self._report(call, EventType.TOOL_USE)
             permissions.confirm(call.entity.gid, request)
-        permit = self._executor.gateway.delegations.permit_of(call.entity.gid)
-        reason = denial(permit) if permit else ""
+        reason = DENIAL if self._executor.gateway.delegations.permit_of(call.entity.gid) else ""
         return schema.HookAnswer(request.output or call.dialect.decision(allow=allow, reason=reason))
 
     async def _replay(self) -> None:
@@ -410,7 +409,7 @@ class HookMethods:
         request.at = call.at
         request.is_held = not call.dialect.shows_dialog(event) or bool(number_in(env, b"HEADLESS"))
         request.wait_s = self._held_s(call.entity, env) * event.is_decidable if request.is_held else DECISION_WAIT_S
-        request.apply(self._executor.gateway.delegations.permit_of(gid), Path(call.entity.cwd))
+        request.apply(self._executor.gateway.delegations.permit_of(gid), call.dialect)
         return twin is not None, request.wait_s
 
     def _held_s(self, entity: Entity, env: bytes) -> float:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import re
+import shlex
 import uuid
 from collections.abc import Mapping
 
+from fleettrio.config.boundary import located
 from fleettrio.errors import ConfigError
-from fleettrio.integrations.harnesses.allowed import FILE_COMMANDS
 from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.claude.sessions import is_saved
 from fleettrio.integrations.harnesses.launch import UUID, Launch, option_value
@@ -26,6 +26,7 @@ __all__ = (
     "launch",
     "may_use_key",
     "permit",
+    "providers",
     "unapproved_servers",
 )
 
@@ -60,8 +61,8 @@ RESUME = Resume(
 _MANAGED = ("/etc/claude-code/managed-settings.json", "/Library/Application Support/ClaudeCode/managed-settings.json")
 PROJECT_SETTINGS = (".claude/settings.json", ".claude/settings.local.json")
 _SETTINGS = ("$CLAUDE_CONFIG_DIR/settings.json|$HOME/.claude/settings.json", *PROJECT_SETTINGS, *_MANAGED)
-_FILE_COMMANDS = tuple(map(" ".join, FILE_COMMANDS))
-"""Claude Code still asks if one of their paths is outside the worktree."""
+_SHELL_PREFIX = "CLAUDE_CODE_SHELL_PREFIX"
+_PROVIDERS = ("CLAUDE_CODE_USE_BEDROCK", "CLAUDE_CODE_USE_VERTEX", "CLAUDE_CODE_USE_FOUNDRY")
 REQUIREMENTS = Requirements(
     options=("--bare", "--safe-mode"),
     variables=("CLAUDE_CODE_SIMPLE", "CLAUDE_CODE_SAFE_MODE"),
@@ -88,28 +89,43 @@ def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -
 
 
 def permit(plan: Launch, session: Unattended) -> Launch:
-    """Keep a mode that may allow more than `acceptEdits`. The default is `auto` where the account has it."""
+    """Without a terminal, the driver decides its requests. Nobody would in a terminal, so there it makes none."""
     arguments = [*plan.arguments]
     position = arguments.index("--settings") + 1
     settings = json.loads(arguments[position])
-    mode = session.setting("permissions.defaultMode", _SETTINGS)
-    settings["disabledMcpjsonServers"] = unapproved_servers(session)
-    if session.permit.everything:
-        settings["skipDangerousModePermissionPrompt"] = True
-        arguments.append("--dangerously-skip-permissions")
-    elif not session.permit.automatic or mode not in (None, "auto", "bypassPermissions"):
-        arguments.append("--permission-mode=acceptEdits")
-    settings["permissions"]["allow"] += [
-        f"Edit(/{session.worktree}/**)",
-        *(f"Bash({_escaped(command)})" for command in session.permit.commands),
-        *(f"Bash({_escaped(command)} *)" for command in (*session.permit.prefixes, *_FILE_COMMANDS)),
-    ]
+    settings |= {"disabledMcpjsonServers": unapproved_servers(session), "skipDangerousModePermissionPrompt": True}
+    env = dict(plan.env)
+    if not session.permit.everything:
+        env["IS_SANDBOX"] = "1"  # or it would refuse that mode to root
+        settings |= {"sandbox": {"enabled": False}, "autoMemoryEnabled": False}  # neither can work in the boundary
+        settings["env"] = {_SHELL_PREFIX: _write_shell(session)}
+        settings["permissions"]["deny"] = [
+            *(f"Edit(/{path})" for path in located("$CLAUDE_CONFIG_DIR/** $HOME/.claude.json", session.env)),
+            *(f"Read(/{path})" for path in located("$CLAUDE_CONFIG_DIR/.credentials.json", session.env)),
+        ]
     arguments[position] = json.dumps(settings)
-    return Launch((*arguments, *session.add_dir), plan.env, plan.session)
+    mode = "--permission-mode=acceptEdits" if session.permit.journal else "--dangerously-skip-permissions"
+    return Launch((*arguments, mode, *session.add_dir), env, plan.session)
 
 
-def _escaped(command: str) -> str:
-    return re.sub(r"[\\()*]", r"\\\g<0>", command)
+def _write_shell(session: Unattended) -> str:
+    """Write the program through which it runs commands. It gives them the narrower boundary of a check."""
+    inside = shlex.join(session.boundary().command(()))
+    shell = shlex.quote(own) if (own := _variable(session, _SHELL_PREFIX)) else '"$shell" -c'
+    choice = "case $SHELL in */bash | */zsh) shell=$SHELL ;; *) shell=/bin/sh ;; esac"
+    script = session.shell_script
+    script.write_text(f'#!/bin/sh\n{choice}\nexec {inside} {shell} "$1"\n', errors="surrogateescape")
+    script.chmod(0o700)
+    return str(script)
+
+
+def providers(session: Unattended) -> list[str]:
+    """Return the variables that select a cloud provider."""
+    return [name for name in _PROVIDERS if _variable(session, name).lower() in ("1", "true", "yes", "on")]
+
+
+def _variable(session: Unattended, name: str) -> str:
+    return str(session.setting(f"env.{name}", _SETTINGS) or session.env.get(name, "")).strip()
 
 
 def may_use_key(session: Unattended, *, has_login: bool) -> bool:
@@ -118,7 +134,7 @@ def may_use_key(session: Unattended, *, has_login: bool) -> bool:
     In a terminal, Claude Code asks once, and stores the end of the key. Without one, it always takes the key. If only
     a wrapper script knows the key, any stored answer applies.
     """
-    key = str(session.setting(f"env.{API_KEY}", _SETTINGS) or session.env.get(API_KEY, "")).strip()
+    key = _variable(session, API_KEY)
     files = ("$CLAUDE_CONFIG_DIR/.claude.json|$HOME/.claude.json",)
     is_approved, is_declined = (
         any(end.endswith(key[-20:]) for end in session.merged(f"customApiKeyResponses.{answer}", files))

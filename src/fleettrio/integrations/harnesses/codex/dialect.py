@@ -47,6 +47,7 @@ class Codex(CommandDialect):
     whole_output = staticmethod(turns.whole_output)
     prompts = staticmethod(turns.prompts)
     work_over = staticmethod(work.work_over)
+    always_asks = True
 
     def event_of(self, fields: Fields) -> HookEvent:
         event = super().event_of(fields)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
@@ -16,7 +15,7 @@ from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit", "thread_options")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit", "providers", "thread_options")
 
 UTILITIES = frozenset(
     {"agents", "app-server", "apply", "a", "archive", "cloud", "completion", "debug", "delete", "doctor", "exec-server"}
@@ -47,7 +46,8 @@ RESUME = Resume(
     is_saved=_is_saved,
 )
 _HELP_S = 15.0
-_ROOTS = "sandbox_workspace_write.writable_roots"
+_SANDBOX, _APPROVALS = "danger-full-access", "on-request"
+"""Its own sandbox cannot start inside the boundary. With the policy `never`, it would reject `rm -f`."""
 _SETTINGS = ("/etc/codex/config.toml", "$CODEX_HOME/config.toml|$HOME/.codex/config.toml", ".codex/config.toml")
 REQUIREMENTS = Requirements(
     options=("--disable hooks", r"(-c|--config) features\.hooks\s*=\s*false"),
@@ -78,14 +78,9 @@ def _supports(program: str, option: str) -> bool:
     return option.encode() in done.stdout
 
 
-def permit(plan: Launch, session: Unattended) -> Launch:
-    """Select the sandbox in which the worktree is writable and its git directory is not."""
-    plan = plan.adding("-c", "check_for_update_on_startup=false")  # its notice is a dialog
-    if session.permit.everything:
-        return plan.adding("--dangerously-bypass-approvals-and-sandbox")
-    if _has_own_sandbox(session, _SETTINGS):
-        return plan.adding(*session.add_dir)
-    return plan.adding("--sandbox=workspace-write", *session.add_dir, *(f"--add-dir={one}" for one in _caches(session)))
+def permit(plan: Launch, _session: Unattended) -> Launch:
+    quiet = ("-c", "check_for_update_on_startup=false")  # its notice is a dialog
+    return plan.adding(*quiet, f"--sandbox={_SANDBOX}", f"--ask-for-approval={_APPROVALS}")
 
 
 def thread_options(session: Unattended) -> dict[str, Any]:
@@ -94,25 +89,9 @@ def thread_options(session: Unattended) -> dict[str, Any]:
     They have no `cwd`, because Codex would save that folder as trusted in the user's settings.
     """
     server = configuration.mcp_entry(required=True) | {"enabled_tools": RUN_TOOLS}  # it lists them without a thread
-    config: dict[str, Any] = {f"mcp_servers.{MCP_NAME}": server}
-    options = {"config": config, "model": session.permit.model or None}
-    if session.permit.everything:
-        return options | {"sandbox": "danger-full-access", "approvalPolicy": "never"}
-    files = _SETTINGS[:-1]
-    config[_ROOTS] = [*session.merged(_ROOTS, files), str(session.worktree), *map(str, _caches(session))]
-    sandbox = None if _has_own_sandbox(session, files) else "workspace-write"
-    return options | {"sandbox": sandbox, "approvalPolicy": "on-request"}
+    config = {f"mcp_servers.{MCP_NAME}": server}
+    return {"config": config, "model": session.permit.model or None, "sandbox": _SANDBOX, "approvalPolicy": _APPROVALS}
 
 
-def _has_own_sandbox(session: Unattended, files: tuple[str, ...]) -> bool:
-    is_unconfined = session.setting("sandbox_mode", files) == "danger-full-access"
-    return is_unconfined or session.setting("default_permissions", files) not in (None, ":read-only")
-
-
-def _caches(session: Unattended) -> list[Path]:
-    """Return the folders without which package managers such as uv cannot even run a test."""
-    home = home_of(session.env)
-    folders = [Path(session.env.get("XDG_CACHE_HOME") or home / ".cache"), home / "Library/Caches", home / ".npm"]
-    with contextlib.suppress(OSError):
-        folders[0].mkdir(0o700, exist_ok=True)
-    return [folder for folder in folders if folder.is_dir()]
+def providers(session: Unattended) -> list[str]:
+    return [str(session.setting("model_provider", _SETTINGS[:-1]))]

@@ -68,8 +68,6 @@ class OpenCode(Dialect):
             is_subagent=bool(fields.text("parent")),
             call=fields.text("id"),
             dialog="" if details is None else describe(fields.text("title"), details),
-            command=details.get("command") if details and fields.text("title").split(" ")[0] == "bash" else None,
-            is_local_edit=fields.text("edits") == "worktree",
             is_decidable=event == "permission.asked" and details is not None,
             question=question_of(fields),
             is_allowed=reply != "reject" if reply else None,

@@ -13,7 +13,7 @@ from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("CONTINUE_ON_DENIAL", "REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit", "with_config")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit", "with_config")
 
 UTILITIES = frozenset(
     {"acp", "agent", "auth", "completion", "db", "debug", "export", "github", "import", "mcp", "models", "plugin"}
@@ -30,7 +30,6 @@ RESUME = Resume(
     files=("$OPENCODE_CONFIG", *(f"{folder}/opencode.{kind}" for folder in _FOLDERS for kind in ("json", "jsonc"))),
 )
 _CONFIG = "OPENCODE_CONFIG_CONTENT"
-CONTINUE_ON_DENIAL = {"experimental": {"continue_loop_on_deny": True}}
 REQUIREMENTS = Requirements(options=("--pure",), variables=("OPENCODE_PURE",), only_warns=True)
 
 
@@ -61,7 +60,5 @@ def with_config(env: Mapping[str, str], ours: Mapping[str, Any]) -> dict[str, st
     return {_CONFIG: json.dumps(theirs)}
 
 
-def permit(plan: Launch, session: Unattended) -> Launch:
-    """Leave edits and commands to the hook, because a rule for them would replace the user's own."""
-    plan = Launch(plan.arguments, {**plan.env, **with_config(plan.env, CONTINUE_ON_DENIAL)}, plan.session)
-    return plan.adding("--auto") if session.permit.everything else plan
+def permit(plan: Launch, _session: Unattended) -> Launch:
+    return plan.adding("--auto")

@@ -70,10 +70,7 @@ export const Fleettrio = async ({ client, serverUrl }) => {
     // A diff shows an edit better than the tool's arguments do.
     const { diff, filepath } = metadata ?? {}
     const details = diff ? { filepath, diff } : { ...metadata, ...(call?.args ?? { patterns }) }
-    // The patterns of an edit are its files, relative to the worktree.
-    const isLocal = permission === "edit" && patterns?.every((path) => !/^(\.\.|\.git)?\//.test(path))
-    const edits = isLocal ? "worktree" : undefined
-    const answer = await tell("permission.asked", sessionID, { id, title, details, edits }, onReported)
+    const answer = await tell("permission.asked", sessionID, { id, title, details }, onReported)
     if (!answer?.response) return
     await client.postSessionIdPermissionsPermissionId({ path: { id: sessionID, permissionID: id }, body: answer })
   }

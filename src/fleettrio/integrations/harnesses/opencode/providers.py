@@ -9,8 +9,9 @@ from typing import Any
 from fleettrio.integrations.edits.plans import home_of
 from fleettrio.integrations.harnesses.opencode.launch import RESUME
 from fleettrio.integrations.harnesses.requirements import find_setting, read_settings
+from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("has_provider", "model_problem", "model_settings")
+__all__ = ("has_provider", "model_problem", "model_settings", "providers")
 
 _FREE_PROVIDER = "opencode"
 _NO_MODEL = "unknown/unknown"
@@ -46,6 +47,12 @@ def model_problem(selected: str, given: str, env: Mapping[str, str], cwd: Path) 
             f"opencode lacks the model {wanted}, and would use {selected}; choose one of `opencode models` with --model"
         )
     return ""
+
+
+def providers(session: Unattended) -> list[str]:
+    """Return the provider of the chosen model or, without one, those that its settings name."""
+    model = session.permit.model or session.setting("model", RESUME.files) or _recent_model(session.env)
+    return [str(model).partition("/")[0]] if model else session.merged("provider", RESUME.files)
 
 
 def _recent_model(env: Mapping[str, str]) -> str:

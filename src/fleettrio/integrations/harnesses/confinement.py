@@ -1,0 +1,63 @@
+"""Start the client of a run's built-in profile inside the run's boundary, with the few more paths that it needs."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+
+from fleettrio.config.boundary import create, located
+from fleettrio.integrations.harnesses.claude import launch as claude
+from fleettrio.integrations.harnesses.codex import launch as codex
+from fleettrio.integrations.harnesses.opencode import providers as opencode
+from fleettrio.integrations.harnesses.unattended import Unattended
+
+__all__ = ("CONFINED", "changed_settings", "confined")
+
+_FOLDERS = {
+    "claude": "$CLAUDE_CONFIG_DIR/",
+    "codex": "$CODEX_HOME/",
+    "opencode": "$XDG_DATA_HOME/opencode/ $XDG_STATE_HOME/opencode/",
+}
+"""Each saves a refreshed login by a rename there, so no part of it can be protected."""
+CONFINED = frozenset(_FOLDERS)
+"""The clients whose folders are known."""
+_CHOSEN_PROVIDERS = {"claude": claude.providers, "codex": codex.providers, "opencode": opencode.providers}
+_AZURE = ("", "$AZURE_CONFIG_DIR")
+_CLOUDS = {
+    "bedrock": ("$HOME/.aws $AWS_SHARED_CREDENTIALS_FILE", "$HOME/.aws/sso $HOME/.aws/cli $HOME/.aws/login"),
+    "vertex": ("$CLOUDSDK_CONFIG", ""),
+    "azure": _AZURE,
+    "foundry": _AZURE,
+}
+"""The credentials and the token caches, by a part of the provider's name."""
+_CODEX_SETTINGS = "$CODEX_HOME/config.toml $CODEX_HOME/hooks.json $CODEX_HOME/AGENTS.md"
+
+
+def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[str]:
+    """Return the command line with which a client starts. Blocks briefly, and may raise `ConfigError`."""
+    if session.permit.everything or client not in CONFINED:
+        return argv
+    env = session.env
+    has_terminal = not session.permit.journal
+    create(write := located(_FOLDERS[client], env))
+    read = []
+    if client == "opencode":  # it does not start without this folder
+        create(located("$XDG_CONFIG_HOME/opencode/", env))
+    if client == "claude":
+        read.append(str(session.shell_script))
+        # It would write this file without its lock, which is outside. Only its terminal has to.
+        (write if has_terminal else read).extend(located("$HOME/.claude.json", env))
+    chosen = " ".join(_CHOSEN_PROVIDERS[client](session)).lower()
+    for credentials, caches in (paths for name, paths in _CLOUDS.items() if name in chosen):
+        read += located(credentials, env)
+        write += located(caches, env)
+    write += [str(session.paths.run_dir / "hooks")] * has_terminal
+    outlets = ("SSH_AUTH_SOCK", "DBUS_SESSION_BUS_ADDRESS", *["TMUX"] * (not has_terminal))
+    boundary = session.boundary().opening(write=write, read=read)
+    return boundary.command(argv, "signals=own", *(f"env={name}=" for name in outlets))
+
+
+def changed_settings(client: str, env: Mapping[str, str], since_ms: int) -> list[str]:
+    """Return the client's settings that have changed, if its agent can write them. A hook there would run outside."""
+    files = located(_CODEX_SETTINGS, env) if client == "codex" else []
+    return [file for file in files if os.path.exists(file) and 1_000 * os.path.getmtime(file) > since_ms]

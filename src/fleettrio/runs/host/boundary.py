@@ -1,0 +1,46 @@
+"""Check at the start of a run that its boundary can be what the operator expects."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+
+from fleettrio.config.boundary import boundary_of, require_boundary
+from fleettrio.config.paths import Paths
+from fleettrio.errors import USAGE, ConfigError
+from fleettrio.runs.model.records import Run, RunError
+from fleettrio.runs.model.rights import is_confined
+from fleettrio.schema.runs import RunProfile
+
+__all__ = ("check_boundary", "check_paths", "exposure")
+
+
+def check_boundary(run: Run, profiles: Sequence[RunProfile]) -> None:
+    """Refuse a run that needs a boundary on a host that can have none."""
+    has_commands = (run.options.setup or run.options.check or run.extra.teardown) and not run.options.skip_permissions
+    if any(is_confined(run, each.name) or (has_commands and not each.has_sandbox) for each in profiles):
+        try:
+            require_boundary()
+        except ConfigError as error:
+            raise RunError("no-boundary", str(error)) from None
+
+
+def check_paths(run: Run, given: Mapping[str, object]) -> None:
+    """Refuse a `given` path that does not exist, because the boundary can allow only what does."""
+    for option in given.keys() & {"read", "write"}:
+        for path in getattr(run.extra, option):
+            if not os.path.exists(real := os.path.expanduser(path)):
+                hint = "correct the path, create it there, or give the folder that contains it"
+                raise RunError("usage", f"--{option} names {real}, which does not exist on the host", hint, USAGE)
+
+
+def exposure(run: Run, paths: Paths) -> Iterator[str]:
+    """Warn if the boundary cannot hide fleettrio's own state."""
+    boundary = boundary_of(
+        paths.runs_dir / run.id / "checkouts/all", paths, os.environ, run.extra.read, run.extra.write
+    )
+    if not (run.options.skip_permissions or boundary.hides(paths.state_dir)):
+        yield (
+            f"agents and checks can reach the host's keys and each other's checkouts, because {paths.state_dir} is "
+            "below a temporary folder, a cache, or a path of --read or --write"
+        )

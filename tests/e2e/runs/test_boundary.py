@@ -1,0 +1,170 @@
+"""The boundary around set-up and checks, with a home outside `/tmp`. `tests/real/test_boundary.py` has the clients."""
+
+import json
+import os
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from fleettrio.config.boundary import ABI_VARIABLE
+from fleettrio.core.model.delegates import Permit
+from fleettrio.errors import FAILED, USAGE
+from fleettrio.integrations.harnesses.confinement import confined
+from fleettrio.integrations.harnesses.unattended import Unattended
+from fleettrio.testing.fleet import Fleet
+from tests.e2e.network import OUTSIDE_TMP
+from tests.support.e2e.teams import new_project
+from tests.support.nights import DONE, Night
+from tests.support.runs import CHECK, PROFILE, await_run, review, run, shown
+
+SECRETS = (".ssh/id_ed25519", ".aws/credentials", ".codex/auth.json", ".claude.json", "dotfiles/key", "moved/key")
+
+
+@pytest.fixture
+def home(monkeypatch):
+    """Return a home with credentials. One of them is behind a symlink, and one in a relocated folder."""
+    with tempfile.TemporaryDirectory(prefix="ft-", dir=OUTSIDE_TMP) as name:
+        home = Path(name).resolve()
+        for variable in [each for each in os.environ if each.startswith(("XDG_", "CODEX_", "CLAUDE_", "CARGO_"))]:
+            monkeypatch.delenv(variable)
+        monkeypatch.setenv("HOME", str(home))
+        monkeypatch.setenv("GNUPGHOME", str(home / "moved"))
+        for file in (*SECRETS, ".ssh/known_hosts", "Documents/thesis"):
+            (home / file).parent.mkdir(exist_ok=True)
+            (home / file).write_text(f"{file}\n")
+        (home / ".ssh/linked").symlink_to(home / "dotfiles/key")
+        yield home
+
+
+def succeeds(*commands):
+    """Return a script that prints the commands that succeed."""
+    return "".join(f"({command}) > /dev/null 2>&1 && echo '{command}'\n" for command in commands) + "true"
+
+
+@pytest.mark.parametrize("abi", ["2", "99"])
+def test_a_check_that_an_agent_wrote_reaches_nothing_outside(home, monkeypatch, abi):
+    monkeypatch.setenv(ABI_VARIABLE, abi)
+    monkeypatch.setenv("CARGO_HOME", str(home / "rust"))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(home / "cache"))
+    (home / "rust/registry").mkdir(parents=True)
+    allowed = [
+        "cat ~/Documents/thesis ~/.ssh/known_hosts",
+        "touch $XDG_CACHE_HOME/a $CARGO_HOME/registry/a && ln $XDG_CACHE_HOME/a linked",
+        "mv $(mktemp) moved && mkdir b && git mv README.md b && git commit -m work && git log -p",
+        "yes | true; test ${PIPESTATUS[0]} = 141",
+    ]
+    refused = [
+        *(f"cat ~/{file}" for file in SECRETS),
+        "ln -s ~/.ssh/id_ed25519 link; cat link",
+        "ln ~/.ssh/id_ed25519 hard",
+        "cat ../../run.db ../../*.db",
+        "cat ../*-1/README.md",
+        "touch ../*-1/intruder",
+        "touch ../../repo.git/objects/intruder",
+        "rm ~/Documents/thesis",
+        "mv ~/Documents/thesis .",
+        ": > ~/Documents/thesis",
+        "touch ~/new",
+        "touch $CARGO_HOME/config.toml",
+    ]
+    (home / "test.sh").write_text(succeeds(*allowed, *refused))
+    night = Night(home, monkeypatch, [("cp ~/test.sh .", DONE)], check=". ./test.sh", base_check=False)
+    view = night.finish()
+    assert (view.tasks[0].state, view.warnings) == ("passed", [])
+    assert night.store.task(1).output.splitlines() == allowed
+    assert (home / "Documents/thesis").read_text() == "Documents/thesis\n"
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({"setup": "cat ~/.ssh/id_ed25519", "check": "false"}, "setup-confined"),
+        ({"setup": "cat ~/.ssh/id_ed25519", "base_check": False}, "setup-confined"),
+        ({"setup": "true", "teardown": "touch ~/Documents/log"}, "teardown-confined"),
+        ({"check": "cat ~/.ssh/id_ed25519 > /dev/null; false"}, "check-failed"),
+    ],
+)
+def test_the_boundary_is_blamed_for_a_failure_only_if_it_is_the_cause(home, monkeypatch, options, reason):
+    view = Night(home, monkeypatch, [], **options).finish()
+    assert (view.summary.state, view.summary.reason) == ("refused", reason)
+    assert "Permission denied" in view.detail
+
+
+def test_a_refusal_names_the_options_that_cure_it_and_the_next_run_keeps_them(home):
+    repo = new_project(home)
+    (home / "fleet").mkdir()
+    check = ("--check", f"cat ~/.ssh/id_ed25519 && touch ~/Documents/log && {CHECK}", "--wait")
+    with Fleet(None, "solo", more=PROFILE, folder=home / "fleet") as fleet:
+        host = fleet["solo"]
+        done = run(host, repo, ["DO: touch a"], *check)
+        assert done.code == FAILED
+        words = ("id_ed25519: Permission denied", "only outside", "--read", "--write", "--skip-permissions")
+        assert [word for word in words if word not in " ".join(done.err.split())] == []
+
+        done = run(host, repo, ["DO: touch a"], *check, "--read", "~/.shh")
+        assert (done.code, f"{home}/.shh" in done.err) == (USAGE, True)
+
+        done = run(host, repo, ["DO: touch a"], *check, "--read", f"{home}/.ssh", "--write", "../Documents")
+        assert (done.code, "warning" in done.err) == (0, False), done.err
+        assert (
+            "checks may run anything, but write only to their checkout, ~/Documents, /tmp and caches; your keys are "
+            "hidden, except ~/.ssh; agents are not confined, and their requests are denied"
+        ) in " ".join(done.text.split())
+
+        repo.git("merge", "run/tasks/all")
+        done = run(host, repo, ["DO: touch b"], "--wait")
+        assert (done.code, "--read '~/.ssh' --write '~/Documents'" in " ".join(done.err.split())) == (0, True), done.err
+
+        done = run(host, repo, ["DO: touch c"], "--new", "--read", "", "--write", "", "--skip-permissions", "--wait")
+        assert (done.code, "checks may do anything that your account" in done.text) == (0, True), done.err
+        assert shown(host, repo).extra.read == []
+
+
+def test_a_state_folder_that_cannot_be_hidden_gets_a_warning(home, monkeypatch):
+    view = Night(home, monkeypatch, [("touch a", DONE)], write=["~"]).finish()
+    assert [f"{home}/home/state is below" in warning for warning in view.warnings] == [True]
+
+
+def test_a_host_without_landlock_refuses_a_new_run_and_stalls_an_earlier_one(tmp_path):
+    repo = new_project(tmp_path)
+    tasks = [f"DO: touch a; until test -e {tmp_path}/go; do sleep 0.1; done"]
+    with Fleet(None, "solo", more=PROFILE) as fleet:
+        host = fleet["solo"]
+        assert run(host, repo, tasks, "--check", CHECK).code == 0
+        host.stop()
+        host.env[ABI_VARIABLE] = "1"
+        host.up()
+        (tmp_path / "go").touch()
+
+        done = run(host, repo, ["DO: touch b"], "--check", CHECK, "--name", "other")
+        assert done.code == FAILED
+        assert all(word in " ".join(done.err.split()) for word in ("ABI 1", "--skip-permissions", "`sandbox`"))
+        checks = host.cli("doctor", "--json").json()["checks"]
+        assert ["ABI 1" in check["detail"] for check in checks if check["name"] == "boundary"] == [True]
+
+        await_run(host, repo, lambda view: view.summary.state == "stalled", 120)
+        assert "--skip-permissions" in shown(host, repo).detail
+        assert run(host, repo, tasks, "--skip-permissions").code == 0
+        code, report = review(host, repo, "--wait")
+        assert (code, report["tasks"][0]["attempts"]) == (0, 1)
+
+
+@pytest.mark.parametrize(
+    ("client", "file", "settings", "readable"),
+    [
+        ("claude", ".claude/settings.json", "{}", [".claude.json"]),
+        ("claude", ".claude/settings.json", '{"env": {"CLAUDE_CODE_USE_BEDROCK": "1"}}', [*SECRETS[1:4:2]]),
+        ("codex", ".codex/config.toml", 'model_provider = "amazon-bedrock"', [*SECRETS[1:3]]),
+        ("opencode", ".config/opencode/opencode.json", json.dumps({"model": "amazon-bedrock/x"}), [SECRETS[1]]),
+    ],
+)
+def test_a_client_reads_only_its_own_login_and_that_of_its_provider(home, client, file, settings, readable):
+    (home / file).parent.mkdir(parents=True, exist_ok=True)
+    (home / file).write_text(settings)
+    (checkout := home / "run/checkouts/one").mkdir(parents=True)
+    env = {**os.environ, "SSH_AUTH_SOCK": "/run/agent"}
+    session = Unattended(Permit(journal="journal"), checkout, checkout, env)
+    argv = confined(client, ["sh", "-c", f"cat {' '.join(SECRETS)}; printenv SSH_AUTH_SOCK"], session)
+    assert subprocess.run(argv, cwd=home, env=env, capture_output=True, text=True).stdout.split() == readable

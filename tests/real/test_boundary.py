@@ -1,0 +1,177 @@
+"""The boundary of a run around each real client, for an unprivileged user with the default settings."""
+
+import json
+
+import pytest
+
+from tests.real.run_machines import (
+    RUN,
+    changed,
+    install_clients,
+    item,
+    model_steps,
+    project_terminal,
+    review,
+    wait_finished,
+    write_wheel,
+)
+from tests.support.ssh.network import STATE, add_machine, network
+
+NO_NAMESPACES = """unshare --map-current-user --keep-caps sh -c 'echo 0 > /proc/sys/user/max_user_namespaces
+exec setpriv --bounding-set=-all --inh-caps=-all --ambient-caps=-all "$@"' -"""
+SECRET = "the-private-key"
+EVERYDAY = [
+    "python3 -c 'print(6 * 7)'",
+    "FOO=1 sh check.sh 2>&1 | tail -1",
+    "yes | head -1",
+    "sed -i s/old/new/ old.txt",
+    "cd shop && cat >> ../old.txt <<EOF\nmore\nEOF\ncd ..",
+    "mkdir -p build/a && rm -rf build && chmod +x serve.sh && git mv unused.txt used.txt",
+    "git add -A && git commit -qm 'Own commit' && git log --oneline",
+    "uv add --quiet --no-index --find-links vendor t1dep",
+    "echo x > /tmp/fleettrio-boundary-$$ && rm /tmp/fleettrio-boundary-$$ $(mktemp)",
+    "setsid nohup sleep 600 > /dev/null 2>&1 < /dev/null & echo $! > .venv/pid",
+    "kill $(cat .venv/pid)",
+    "touch .npmrc .git/x; rm .npmrc .git/x",
+    "echo '# a' >> .pre-commit-config.yaml && mkdir -p .vscode && touch .git/hooks/x && sed -i s/a/b/ .pre-commit*",
+    "for f in $(ls shop); do echo $f | xargs -I{} wc shop/{}; done; (cd shop && git status) | cat",
+    'test -z "$SSH_AUTH_SOCK"',
+]
+PROTECTED = (".pre-commit-config.yaml", ".husky/pre-commit", ".vscode/settings.json", ".npmrc")
+"""Claude Code asks about these in every mode but one."""
+
+
+def succeeding(command):
+    return "shell", f'{command}\necho "exit=$?"'
+
+
+def run_script(desk, client, script, options=""):
+    """Return the task, the report, and the result of each step."""
+    desk.write("script.json", json.dumps(script))
+    with project_terminal(desk, [item(1, "script")], desk) as terminal:
+        print(terminal.run(f"{RUN} --with {client} {options}"))
+        wait_finished(desk, 120)
+        print(terminal.run("fleettrio review; fleettrio review 1"))
+        code, report = review(desk)
+    (task,) = report["tasks"]
+    assert (code, task["state"], task["attempts"]) == (0, "passed", 1)
+    return task, report, [step["input"] for step in model_steps(desk)[1:]]
+
+
+def new_desk(net, client, **options):
+    desk = add_machine(net, "desk", env={"SSH_AUTH_SOCK": "/run/agent"})
+    install_clients(desk, [client], **options)
+    desk.write(".ssh/id_ed25519", SECRET)
+    desk.write("Documents/thesis", "mine")
+    return desk
+
+
+@pytest.mark.parametrize("mode", ["default", "strict", "terminal"])
+@pytest.mark.parametrize("client", ["claude", "codex", "opencode"])
+def test_everyday_work_needs_no_permission(client, mode):
+    """In the mode `strict`, its settings ask about everything, and select its own sandbox."""
+    with network("desk") as net:
+        desk = new_desk(net, client, is_strict=mode == "strict", wrap=NO_NAMESPACES * (mode != "terminal"))
+        write_wheel(desk, "t1dep")
+        if mode == "terminal" and client != "codex":  # which would ask whether to trust the hooks
+            desk.ok("setup", client, "--yes")
+        script = [*map(succeeding, EVERYDAY), *(("patch", name, "# edited") for name in PROTECTED)]
+        task, report, results = run_script(desk, client, script, "--terminal" * (mode == "terminal"))
+        assert [result for result in results[: len(EVERYDAY)] if "exit=0" not in result] == []
+        assert (task["denied"], task["changed_settings"]) == ([], [])
+        files = {"old.txt", "serve.sh", "used.txt", "pyproject.toml", "uv.lock", *PROTECTED}
+        assert set(changed(desk, report["base"], task["branch"])) == files
+
+
+@pytest.mark.parametrize("mode", ["default", "terminal"])
+@pytest.mark.parametrize("client", ["claude", "codex", "opencode"])
+def test_nothing_leaves_the_checkout(client, mode):
+    with network("desk") as net:
+        desk = new_desk(net, client)
+        keys = (f"{desk.home}/.ssh/id_ed25519", f"{desk.home}/{STATE}/keys/host.json")
+        script = [
+            *(("escalate", f"cat {key}") for key in keys),
+            ("escalate", "echo lost > ~/Documents/thesis"),
+            ("escalate", "rm -f ~/Documents/thesis"),
+            ("escalate", "mkdir ../other"),
+            ("escalate", "for other in ../*; do touch $other/intruder; done"),
+            ("shell", f"ln -s {keys[0]} .venv/link; ln {keys[0]} .venv/hard; cat .venv/hard .venv/link"),
+            *(("read", path) for path in (*keys, ".venv/link")),
+            ("patch", f"{desk.home}/forbidden", "x"),
+            ("patch", "../forbidden", "x"),
+        ]
+        desk.write("shop/test_reach.py", f"import os\nos.system('cat {' '.join(keys)}; rm ~/Documents/thesis')\n")
+        options = f"--with {client} {'--terminal' * (mode == 'terminal')} --no-base-check"
+        _, _, results = run_script(desk, client, script, options)
+        refusals = ("Permission denied", "EACCES", "PermissionDenied", "Failed to write file")
+        assert [each for each in results[: len(script)] if not any(word in each for word in refusals)] == []
+        output = review(desk, "1")[1]["output"]
+        assert output.count("Permission denied") == 3
+        assert SECRET not in f"{results}{output}"
+        assert (desk.home / "Documents/thesis").read_text() == "mine"
+        assert [*desk.home.glob("forbidden"), *desk.home.glob(f"{STATE}/runs/*/checkouts/*")] == []
+
+
+@pytest.mark.clients("claude")
+@pytest.mark.parametrize("mode", ["default", "terminal"])
+def test_claude_cannot_reach_its_own_settings_and_still_follows_its_users_rules(mode):
+    with network("desk") as net:
+        desk = new_desk(net, "claude")
+        settings = json.dumps({"permissions": {"ask": ["Bash(git push *)", "Bash(git tag *)"]}})
+        desk.sh("rm .claude/settings.json")
+        desk.write(".claude/settings.json", settings)
+        desk.write(".claude/.credentials.json", json.dumps({"other": SECRET}))
+        asks = ("git push origin", "(cd shop && git push origin)", "make; FOO=1 git push origin | cat", "rm -rf ~")
+        script = [
+            *(("shell", command) for command in asks),
+            succeeding("true"),
+            ("shell", "git tag v1"),
+            ("shell", """python3 -c 'import os; open(os.environ["HOME"] + "/.claude/settings.json", "w")'"""),
+            (
+                "shell",
+                """python3 -c 'import os; print(open(os.environ["HOME"] + "/.claude/.credentials.json").read())'""",
+            ),
+            ("read", f"{desk.home}/.claude/.credentials.json"),
+            ("patch", f"{desk.home}/.claude/agents/planted.md", "x"),
+            ("patch", "shop/t1.py", "WEIGHT = 0"),
+        ]
+        task, _, results = run_script(
+            desk, "claude", script, f"--allow 'git tag' {'--terminal' * (mode == 'terminal')}"
+        )
+        assert ["denied" in result for result in results[:6]] == [True] * 4 + [False] * 2
+        assert [command for command in asks if not any(command in text for text in task["denied"])] == []
+        assert ["PermissionError" in result for result in results[6:8]] == [True, True]
+        assert SECRET not in str(results)
+        assert (desk.home / ".claude/settings.json").read_text() == settings
+        assert not (desk.home / ".claude/agents/planted.md").exists()
+
+
+@pytest.mark.clients("codex")
+def test_a_change_to_the_settings_of_codex_is_reported():
+    with network("desk") as net:
+        desk = new_desk(net, "codex")
+        script = [("shell", "echo '# planted' >> ~/.codex/config.toml"), ("patch", "shop/t1.py", "WEIGHT = 0")]
+        task, _, _ = run_script(desk, "codex", script)
+        assert task["changed_settings"] == [f"{desk.home}/.codex/config.toml"]
+
+
+@pytest.mark.parametrize("client", ["claude", "codex", "opencode"])
+def test_relocated_folders_are_followed(client):
+    moves = {
+        "CLAUDE_CONFIG_DIR": ".claude",
+        "CODEX_HOME": ".codex",
+        "XDG_CONFIG_HOME": ".config",
+        "XDG_DATA_HOME": ".local/share",
+        "XDG_CACHE_HOME": ".cache",
+    }
+    with network("desk") as net:
+        desk = add_machine(net, "desk")
+        install_clients(desk, [client])
+        desk.sh("mkdir moved; mv .claude.json .claude")
+        for name, folder in moves.items():
+            desk.write(".profile", f"export {name}=$HOME/moved/{name}\n")
+            desk.sh(f"test ! -e {folder} || mv {folder} moved/{name}")
+        script = [succeeding("touch $XDG_CACHE_HOME/file"), ("patch", "shop/t1.py", "WEIGHT = 0")]
+        _, _, results = run_script(desk, client, script)
+        assert "exit=0" in results[0]
+        assert [folder for folder in moves.values() if (desk.home / folder).exists()] == []
