@@ -37,6 +37,7 @@ REMOVED = {
     ),
     "http dashboard GET": ("/api/search",),
     "http dashboard HEAD": ("/api/search",),
+    "request spawn": ("permit.automatic", "permit.commands"),
     "result run.start": ("continues", "unchanged", "unmerged"),
     "python fleettrio.schema.sends": ("SentWord",),
     "python fleettrio.schema.spawns": ("Ordered", "Permit.automatic", "Permit.commands"),

@@ -18,6 +18,7 @@ import msgspec
 
 from fleettrio._util import landlock
 from fleettrio.config.paths import Paths
+from fleettrio.config.sandbox import installation
 from fleettrio.errors import ConfigError
 
 __all__ = (
@@ -125,8 +126,7 @@ def boundary_of(
         entry for folder in hidden for entry in glob.glob(f"{glob.escape(folder)}/*") if os.path.islink(entry)
     )
     repository = checkout.parent.parent / "repo.git"
-    installation = (sys.prefix, sys.base_prefix, Path(__file__).parents[2])
-    public = _real(("/", repository / "objects", repository / "lfs", *installation, *located(_PUBLIC, env)))
+    public = _real(("/", repository / "objects", repository / "lfs", *installation(env), *located(_PUBLIC, env)))
     system = (*_SYSTEM.split(), *glob.glob("/dev/nvidia*"), *["/proc"] * (os.geteuid() != 0))  # as for Chromium
     tools = f"UV_TOOL_DIR={located('$XDG_CACHE_HOME/fleettrio/uv-tools', env)[0]}"  # `uvx` writes there
     return Boundary((), public, (*hidden, *linked), (tools,)).opening(

@@ -25,7 +25,7 @@ from pathlib import Path
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import MOUNTS, Profile
 
-__all__ = ("Mount", "bind", "checkout_mounts", "existing", "sandboxed")
+__all__ = ("Mount", "bind", "checkout_mounts", "existing", "installation", "sandboxed")
 
 _TMP = "/tmp"  # noqa: S108
 Mount = tuple[str, ...]
@@ -72,7 +72,7 @@ def _mounts(workspace: Path, git_mounts: Iterable[Mount], paths: Paths, env: Map
     mounts: list[Mount] = [("--tmpfs", str(folder)) for folder in hidden]
     mounts.append(bind("--bind", workspace))
     mounts += git_mounts
-    for path in (paths.run_dir, *_installation(env)):
+    for path in (paths.run_dir, *installation(env)):
         real = Path(os.path.realpath(path))
         if real not in hidden and real.exists():
             if is_hidden(real) or real.is_relative_to(workspace):
@@ -84,7 +84,7 @@ def _mounts(workspace: Path, git_mounts: Iterable[Mount], paths: Paths, env: Map
     return sorted(dict.fromkeys(mounts), key=lambda mount: len(Path(mount[-1]).parts))
 
 
-def _installation(env: Mapping[str, str]) -> list[Path]:
+def installation(env: Mapping[str, str]) -> list[Path]:
     """Return the paths that the `fleettrio` command and the hook program need."""
     programs = (shutil.which(name, path=env.get("PATH")) for name in ("fleettrio", "fleettrio-hook"))
     folders = [Path(sys.prefix), Path(sys.base_prefix), Path(__file__).parents[2]]

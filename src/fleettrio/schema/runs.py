@@ -250,6 +250,8 @@ class StartedRun(msgspec.Struct, kw_only=True):
     repeated: list[int] = []
     cancelled: list[int] = []
     """The listed tasks that stay cancelled. The last four are numbers of tasks."""
+    exposed: str = ""
+    """The host's state folder, if the boundary cannot hide it."""
 
 
 class ListRuns(msgspec.Struct, forbid_unknown_fields=True):

@@ -72,7 +72,7 @@ def test_a_check_that_an_agent_wrote_reaches_nothing_outside(home, monkeypatch, 
     (home / "test.sh").write_text(succeeds(*allowed, *refused))
     night = Night(home, monkeypatch, [("cp ~/test.sh .", DONE)], check=". ./test.sh", base_check=False)
     view = night.finish()
-    assert (view.tasks[0].state, view.warnings) == ("passed", [])
+    assert view.tasks[0].state == "passed"
     assert night.store.task(1).output.splitlines() == allowed
     assert (home / "Documents/thesis").read_text() == "Documents/thesis\n"
 
@@ -117,14 +117,12 @@ def test_a_refusal_names_the_options_that_cure_it_and_the_next_run_keeps_them(ho
         done = run(host, repo, ["DO: touch b"], "--wait")
         assert (done.code, "--read '~/.ssh' --write '~/Documents'" in " ".join(done.err.split())) == (0, True), done.err
 
+        done = run(host, repo, ["DO: touch b"], "--write", "~")
+        assert (done.code, "can reach the host's keys" in done.err) == (0, True)
+
         done = run(host, repo, ["DO: touch c"], "--new", "--read", "", "--write", "", "--skip-permissions", "--wait")
         assert (done.code, "checks may do anything that your account" in done.text) == (0, True), done.err
         assert shown(host, repo).extra.read == []
-
-
-def test_a_state_folder_that_cannot_be_hidden_gets_a_warning(home, monkeypatch):
-    view = Night(home, monkeypatch, [("touch a", DONE)], write=["~"]).finish()
-    assert [f"{home}/home/state is below" in warning for warning in view.warnings] == [True]
 
 
 def test_a_host_without_landlock_refuses_a_new_run_and_stalls_an_earlier_one(tmp_path):

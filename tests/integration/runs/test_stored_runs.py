@@ -248,8 +248,9 @@ def test_only_a_branch_of_the_callers_without_dropped_tasks_counts_as_merged(alo
         task.dropped_by = "review"
         run.combined.commit = run.base
         store.put(msgspec.structs.replace(task, n=2, origin=task.commit, changes=Changes()))
-    assert not is_merged()
-    assert re.findall(r"warning: .*task (\d)", alone.ok("review", cwd=repo.folder).err) == ["1"]  # 2 changed nothing
+    done = alone.ok("review", cwd=repo.folder)
+    assert ("review --update" in done.text, "you have merged" in done.text) == (True, False)  # no check has seen HEAD
+    assert re.findall(r"warning: .*task (\d)", done.err) == ["1"]  # 2 changed nothing
 
 
 @pytest.mark.parametrize("is_lingering", [False, True])

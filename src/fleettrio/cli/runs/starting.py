@@ -67,7 +67,10 @@ _REFUSALS = {
         f"{step}-confined": (f"{name} passes on your HEAD only outside the boundary", _WIDEN)
         for step, name in (("setup", "set-up"), ("check", "the check"), ("teardown", "tear-down"))
     },
-    "no-agent": ("no agent is ready", "correct that, or choose other agents with --with"),
+    "no-agent": (
+        "no agent is ready",
+        "correct that, or choose other agents with --with; --read or --write allows a path that was denied",
+    ),
 }
 
 
@@ -138,6 +141,11 @@ def _warnings(started: StartedRun, view: RunView, prepared: PreparedRun) -> Iter
         yield (
             f"the run stops when your last login on {prepared.host} closes, even one over ssh; stay logged in, or "
             f"run `{prepared.logout_fix}` and `fleettrio service install` on {prepared.host}"
+        )
+    if started.exposed:
+        yield (
+            f"agents and checks can reach the host's keys and each other's checkouts, because {started.exposed} is in "
+            "a temporary folder, a cache, or a path of --read or --write"
         )
     yield from view.warnings
 

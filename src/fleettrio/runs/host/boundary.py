@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from fleettrio.config.boundary import boundary_of, require_boundary
 from fleettrio.config.paths import Paths
 from fleettrio.errors import USAGE, ConfigError
+from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model.records import Run, RunError
 from fleettrio.runs.model.rights import is_confined
 from fleettrio.schema.runs import RunProfile
 
-__all__ = ("check_boundary", "check_paths", "exposure")
+__all__ = ("check_boundary", "check_paths", "exposed_state")
 
 
 def check_boundary(run: Run, profiles: Sequence[RunProfile]) -> None:
@@ -34,13 +35,10 @@ def check_paths(run: Run, given: Mapping[str, object]) -> None:
                 raise RunError("usage", f"--{option} names {real}, which does not exist on the host", hint, USAGE)
 
 
-def exposure(run: Run, paths: Paths) -> Iterator[str]:
-    """Warn if the boundary cannot hide fleettrio's own state."""
-    boundary = boundary_of(
-        paths.runs_dir / run.id / "checkouts/all", paths, os.environ, run.extra.read, run.extra.write
-    )
-    if not (run.options.skip_permissions or boundary.hides(paths.state_dir)):
-        yield (
-            f"agents and checks can reach the host's keys and each other's checkouts, because {paths.state_dir} is "
-            "below a temporary folder, a cache, or a path of --read or --write"
-        )
+def exposed_state(store: RunStore, paths: Paths) -> str:
+    """Return fleettrio's state folder if the run has a boundary that cannot hide it. Blocks briefly."""
+    run = store.run()
+    if run.options.skip_permissions:
+        return ""
+    boundary = boundary_of(store.folder / "checkouts/all", paths, os.environ, run.extra.read, run.extra.write)
+    return "" if boundary.hides(paths.state_dir) else str(paths.state_dir)

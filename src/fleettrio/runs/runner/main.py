@@ -19,7 +19,6 @@ from fleettrio.client.errors import ClientError
 from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.boundary import exposure
 from fleettrio.runs.host.store import RunStore, is_disk_full
 from fleettrio.runs.model.records import UNFINISHED, RunError
 from fleettrio.runs.runner.agents import AgentError
@@ -47,7 +46,6 @@ class Runner:
     """Works on one run. It stops at its end, or when its options change, and the daemon then starts the next."""
 
     def __init__(self, paths: Paths, token: str, store: RunStore) -> None:
-        self._paths = paths
         self._store = store
         self._run = store.run()
         self._repository = Repository(store.folder)
@@ -93,7 +91,6 @@ class Runner:
             refusal = self._obstacle(error)
         with self._store.editing_run() as run:
             if not (refusal or run.is_abandoned):
-                run.warnings += exposure(run, self._paths)
                 return run.enter("running")
         self._clean_up()
         refusal = refusal or Obstacle("cancelled")

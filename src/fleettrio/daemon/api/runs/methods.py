@@ -33,6 +33,7 @@ from fleettrio.deploy.services.logout import check_logout
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import branch_updates, edits, packing, results, starting, upkeep, views
+from fleettrio.runs.host.boundary import exposed_state
 from fleettrio.runs.model.records import Run
 from fleettrio.schema import Done, Orphan, runs
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
@@ -190,7 +191,9 @@ class RunMethods:
             source = await self._on_disk(resolve_cwd, request.cwd, self._launches.profiles.get(profiles[0].name).roots)
         else:
             source = self._launches.launcher.projects.find(request.project)
-        return await self._edit(starting.start, self._runners.folder, source, request, profiles, origin.host)
+        started = await self._edit(starting.start, self._runners.folder, source, request, profiles, origin.host)
+        started.exposed = await self._on_disk(exposed_state, self._runners.store(started.id), self._paths)
+        return started
 
     # --- reading and changing
 
