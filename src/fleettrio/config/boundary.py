@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import glob
+import json
 import os
 import shutil
 import sys
@@ -53,12 +54,13 @@ _DEFAULTS = {
     "GOPATH": "$HOME/go",
     "GRADLE_USER_HOME": "$HOME/.gradle",
     "RUSTUP_HOME": "$HOME/.rustup",
+    "UV_TOOL_DIR": "$XDG_DATA_HOME/uv/tools",
 }
 _CACHES = {
     "sh": """$XDG_CACHE_HOME/ $TMPDIR/ $UV_CACHE_DIR/ $UV_PYTHON_INSTALL_DIR/ $PIP_CACHE_DIR/ $POETRY_CACHE_DIR/
         $PRE_COMMIT_HOME/ $npm_config_cache/ $NPM_CONFIG_CACHE/ $PNPM_HOME/ $YARN_CACHE_FOLDER/ $DENO_DIR/
         $PLAYWRIGHT_BROWSERS_PATH/ $CARGO_TARGET_DIR/ $GOCACHE/ $GOMODCACHE/ $CCACHE_DIR/ $NUGET_PACKAGES/""",
-    "uv": "$XDG_DATA_HOME/uv/python/",
+    "uv": "$XDG_DATA_HOME/uv/python/ $UV_TOOL_DIR/.lock $UV_TOOL_DIR/.gitignore",
     "hatch": "$XDG_DATA_HOME/hatch/",
     "pipenv": "$XDG_DATA_HOME/virtualenvs/",
     "node": "$HOME/.npm/ $XDG_DATA_HOME/pnpm/ $XDG_STATE_HOME/pnpm/",
@@ -84,7 +86,8 @@ _HIDDEN = """$XDG_CONFIG_HOME/fleettrio $XDG_STATE_HOME/fleettrio
     $HOME/.claude.json $HOME/.claude.json.backup $CLAUDE_CONFIG_DIR/.claude.json $CLAUDE_CONFIG_DIR/.credentials.json
     $CLAUDE_CONFIG_DIR/backups $CODEX_HOME/auth.json $XDG_DATA_HOME/opencode/auth.json
     $HOME/.copilot/config.json $HOME/.qwen/oauth_creds.json $HOME/.pi/agent/auth.json"""
-_PUBLIC = "$HOME/.ssh/config $HOME/.ssh/known_hosts $HOME/.local/state/fleettrio/launchers"
+_PUBLIC = """$HOME/.ssh/config $HOME/.ssh/config.d $HOME/.ssh/conf.d $HOME/.ssh/known_hosts
+    $HOME/.local/state/fleettrio/launchers"""
 
 
 class Boundary(msgspec.Struct, frozen=True):
@@ -128,11 +131,21 @@ def boundary_of(
     repository = checkout.parent.parent / "repo.git"
     public = _real(("/", repository / "objects", repository / "lfs", *installation(env), *located(_PUBLIC, env)))
     system = (*_SYSTEM.split(), *glob.glob("/dev/nvidia*"), *["/proc"] * (os.geteuid() != 0))  # as for Chromium
-    tools = f"UV_TOOL_DIR={located('$XDG_CACHE_HOME/fleettrio/uv-tools', env)[0]}"  # `uvx` writes there
-    return Boundary((), public, (*hidden, *linked), (tools,)).opening(
+    return Boundary((), public, (*hidden, *linked), _variables(env)).opening(
         write=(str(checkout), *system, *located(caches, env), *located(caches, usual), *map(os.path.expanduser, write)),
         read=map(os.path.expanduser, read),
     )
+
+
+def _variables(env: Mapping[str, str]) -> tuple[str, ...]:
+    """Keep Chromium and nyc out of the home folder, and Docker with the engine that its hidden settings select."""
+    cache = located("$XDG_CACHE_HOME", env)[0]
+    added = {"CHROME_CONFIG_HOME": f"{cache}/fleettrio/chrome", "SPAWN_WRAP_SHIM_ROOT": cache}
+    with contextlib.suppress(OSError, ValueError, LookupError, TypeError):
+        if not env.get("DOCKER_HOST"):
+            settings = Path(located("$DOCKER_CONFIG/config.json", env)[0])
+            added["DOCKER_CONTEXT"] = json.loads(settings.read_bytes())["currentContext"]
+    return (*(f"{name}={value}" for name, value in added.items() if not env.get(name)),)
 
 
 def checkout_of(cwd: Path, paths: Paths) -> Path | None:

@@ -27,7 +27,9 @@ def home(monkeypatch):
     """Return a home with credentials. One of them is behind a symlink, and one in a relocated folder."""
     with tempfile.TemporaryDirectory(prefix="ft-", dir=OUTSIDE_TMP) as name:
         home = Path(name).resolve()
-        for variable in [each for each in os.environ if each.startswith(("XDG_", "CODEX_", "CLAUDE_", "CARGO_"))]:
+        for variable in [
+            each for each in os.environ if each.startswith(("XDG_", "CODEX_", "CLAUDE_", "CARGO_", "DOCKER_"))
+        ]:
             monkeypatch.delenv(variable)
         monkeypatch.setenv("HOME", str(home))
         monkeypatch.setenv("GNUPGHOME", str(home / "moved"))
@@ -49,7 +51,10 @@ def test_a_check_that_an_agent_wrote_reaches_nothing_outside(home, monkeypatch, 
     monkeypatch.setenv("CARGO_HOME", str(home / "rust"))
     monkeypatch.setenv("XDG_CACHE_HOME", str(home / "cache"))
     (home / "rust/registry").mkdir(parents=True)
+    (home / ".docker").mkdir()
+    (home / ".docker/config.json").write_text('{"currentContext": "rootless"}')
     allowed = [
+        "test $DOCKER_CONTEXT = rootless",
         "cat ~/Documents/thesis ~/.ssh/known_hosts",
         "touch $XDG_CACHE_HOME/a $CARGO_HOME/registry/a && ln $XDG_CACHE_HOME/a linked",
         "mv $(mktemp) moved && mkdir b && git mv README.md b && git commit -m work && git log -p",
@@ -110,7 +115,7 @@ def test_a_refusal_names_the_options_that_cure_it_and_the_next_run_keeps_them(ho
         assert (done.code, "warning" in done.err) == (0, False), done.err
         assert (
             "checks may run anything, but write only to their checkout, ~/Documents, /tmp and caches; your keys are "
-            "hidden, except ~/.ssh; agents are not confined, and their requests are denied"
+            "hidden, except any in ~/.ssh, ~/Documents; agents are not confined, and their requests are denied"
         ) in " ".join(done.text.split())
 
         repo.git("merge", "run/tasks/all")

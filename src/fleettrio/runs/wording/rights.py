@@ -21,7 +21,8 @@ def describe_rights(view: RunView, prepared: PreparedRun) -> str:
         rights = f"may do anything that your account on {prepared.host} can"
     else:
         writable = ", ".join(("their checkout", *view.extra.write, "/tmp"))  # noqa: S108
-        readable = f", except {', '.join(view.extra.read)}" * bool(view.extra.read)
+        opened = ", ".join(dict.fromkeys((*view.extra.read, *view.extra.write)))
+        readable = f", except any in {opened}" * bool(opened)
         rights = f"may run anything, but write only to {writable} and caches; your keys are hidden{readable}"
     parts = {
         f"{' and '.join(subjects)} {rights}": subjects,
