@@ -112,7 +112,11 @@ def _write_shell(session: Unattended) -> str:
     """Write the program through which it runs commands. It gives them the narrower boundary of a check."""
     inside = shlex.join(session.boundary().command(()))
     shell = shlex.quote(own) if (own := _variable(session, _SHELL_PREFIX)) else '"$shell" -c'
-    choice = "case $SHELL in */bash | */zsh) shell=$SHELL ;; *) shell=/bin/sh ;; esac"
+    choice = (
+        "case $SHELL in */bash | */zsh) shell=$SHELL ;; *) shell=/bin/sh ;; esac\n"
+        # Hooks and MCP servers are written for sh. Only they get the first variable, and only its tool the second.
+        'if [ "$CLAUDE_PROJECT_DIR" ] && [ -z "$CLAUDE_CODE_EXECPATH" ]; then shell=/bin/sh; fi'
+    )
     script = session.shell_script
     script.write_text(f'#!/bin/sh\n{choice}\nexec {inside} {shell} "$1"\n', errors="surrogateescape")
     script.chmod(0o700)
