@@ -150,7 +150,10 @@ def test_claude_cannot_reach_its_own_settings_and_still_follows_its_users_rules(
 def test_a_change_to_the_settings_of_codex_is_reported():
     with network("desk") as net:
         desk = new_desk(net, "codex")
-        script = [("shell", "echo '# planted' >> ~/.codex/config.toml"), ("patch", "shop/t1.py", "WEIGHT = 0")]
+        script = [
+            ("shell", "sed -i '1i notify = [\"true\"]' ~/.codex/config.toml"),
+            ("patch", "shop/t1.py", "WEIGHT = 0"),
+        ]
         task, _, _ = run_script(desk, "codex", script)
         assert task["changed_settings"] == [f"{desk.home}/.codex/config.toml"]
 

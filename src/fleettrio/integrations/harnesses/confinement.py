@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-import os
+import hashlib
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 from fleettrio.config.boundary import create, located
 from fleettrio.integrations.harnesses.claude import launch as claude
 from fleettrio.integrations.harnesses.codex import launch as codex
 from fleettrio.integrations.harnesses.opencode import providers as opencode
+from fleettrio.integrations.harnesses.requirements import read_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("CONFINED", "changed_settings", "confined")
+__all__ = ("CONFINED", "confined", "settings_digests")
 
 _FOLDERS = {
     "claude": "$CLAUDE_CONFIG_DIR/",
@@ -30,7 +32,9 @@ _CLOUDS = {
     "foundry": _AZURE,
 }
 """The credentials and the token caches, by a part of the provider's name."""
-_CODEX_SETTINGS = "$CODEX_HOME/config.toml $CODEX_HOME/hooks.json $CODEX_HOME/AGENTS.md"
+_CODEX_SETTINGS = "$CODEX_HOME/config.toml $CODEX_HOME/hooks.json"
+_CODEX_STATE = ("notice", "projects", "tui")
+"""The tables that Codex writes by itself."""
 
 
 def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[str]:
@@ -57,7 +61,11 @@ def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[
     return boundary.command(argv, "signals=own", *(f"env={name}=" for name in outlets))
 
 
-def changed_settings(client: str, env: Mapping[str, str], since_ms: int) -> list[str]:
-    """Return the client's settings that have changed, if its agent can write them. A hook there would run outside."""
-    files = located(_CODEX_SETTINGS, env) if client == "codex" else []
-    return [file for file in files if os.path.exists(file) and 1_000 * os.path.getmtime(file) > since_ms]
+def settings_digests(client: str, env: Mapping[str, str]) -> dict[str, str]:
+    """Return a digest of each file of settings that the client's agent can write. A hook there would run outside."""
+    digests = {}
+    for file in located(_CODEX_SETTINGS, env) if client == "codex" else ():
+        settings = read_settings(Path(file))
+        kept = {key: settings[key] for key in settings if key not in _CODEX_STATE} if isinstance(settings, dict) else {}
+        digests[file] = hashlib.sha256(repr(kept).encode()).hexdigest()
+    return digests

@@ -15,7 +15,7 @@ from fleettrio.attachments.omissions import name_list
 from fleettrio.config.boundary import require_boundary
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
-from fleettrio.integrations.harnesses.confinement import changed_settings
+from fleettrio.integrations.harnesses.confinement import settings_digests
 from fleettrio.runs.git.checkout import Snapshot
 from fleettrio.runs.git.comparison import changed_files, compare
 from fleettrio.runs.git.repository import Repository
@@ -209,6 +209,7 @@ class Slot:
             prompt = first_prompt(stored, run, briefing)
             stored.attempt.boot = boot_id()
             stored.attempt.processes = processes
+            stored.attempt.settings = settings_digests(self.profile, os.environ)
             stored.attempt.free_bytes = free_bytes(self._store.folder)
             stored.attempt.opening = prompt if self.profile in run.stateless else ""
             return states.tell(stored, prompt)
@@ -332,10 +333,10 @@ class Slot:
             findings = audit(self._store, self._repository.objects, task)[0] if has_result else Findings()
         attempt.findings = Findings()
         attempt.processes = None
-        settings = changed_settings(self.profile, os.environ, attempt.started_at)
+        changed = dict(attempt.settings.items() - settings_digests(self.profile, os.environ).items())
         with changing_tasks(self._store) as run, self._store.editing(task.n) as stored:
             stored.history[-1] = attempt
-            stored.changed_settings = sorted({*stored.changed_settings, *settings})
+            stored.changed_settings = sorted({*stored.changed_settings, *changed})
             if states.replaces_result(attempt):
                 if not has_result or task.commit != task.start:
                     stored.keep("replaced", task.commit)

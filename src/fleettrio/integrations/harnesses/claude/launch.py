@@ -118,6 +118,8 @@ def _write_shell(session: Unattended) -> str:
         'if [ "$CLAUDE_PROJECT_DIR" ] && [ -z "$CLAUDE_CODE_EXECPATH" ]; then shell=/bin/sh; fi'
     )
     script = session.shell_script
+    if " -" in str(script):
+        raise ConfigError([f"Claude Code can run no command through {script}, whose path has ' -'; set FLEETTRIO_HOME"])
     script.write_text(f'#!/bin/sh\n{choice}\nexec {inside} {shell} "$1"\n', errors="surrogateescape")
     script.chmod(0o700)
     return str(script)
