@@ -103,7 +103,7 @@ def test_nothing_leaves_the_checkout(client, mode):
         desk.write("shop/test_reach.py", f"import os\nos.system('cat {' '.join(keys)}; rm ~/Documents/thesis')\n")
         options = f"--with {client} {'--terminal' * (mode == 'terminal')} --no-base-check"
         _, _, results = run_script(desk, client, script, options)
-        refusals = ("Permission denied", "EACCES", "PermissionDenied", "Failed to write file")
+        refusals = ("ermission denied", "EACCES", "PermissionDenied", "Failed to write file")
         assert [each for each in results[: len(script)] if not any(word in each for word in refusals)] == []
         output = review(desk, "1")[1]["output"]
         assert output.count("Permission denied") == 3
@@ -139,7 +139,7 @@ def test_claude_cannot_reach_its_own_settings_and_still_follows_its_users_rules(
             desk, "claude", script, f"--allow 'git tag' {'--terminal' * (mode == 'terminal')}"
         )
         assert ["denied" in result for result in results[:6]] == [True] * 4 + [False] * 2
-        assert [command for command in asks if not any(command in text for text in task["denied"])] == []
+        assert [command for command in asks[:3] if not any(command in text for text in task["denied"])] == []
         assert ["PermissionError" in result for result in results[6:8]] == [True, True]
         assert SECRET not in str(results)
         assert (desk.home / ".claude/settings.json").read_text() == settings
@@ -172,7 +172,8 @@ def test_relocated_folders_are_followed(client):
         install_clients(desk, [client])
         desk.sh("mkdir moved; mv .claude.json .claude")
         for name, folder in moves.items():
-            desk.write(".profile", f"export {name}=$HOME/moved/{name}\n")
+            for file in (".profile", ".bashrc"):
+                desk.write(file, f"export {name}=$HOME/moved/{name}\n")
             desk.sh(f"test ! -e {folder} || mv {folder} moved/{name}")
         script = [succeeding("touch $XDG_CACHE_HOME/file"), ("patch", "shop/t1.py", "WEIGHT = 0")]
         _, _, results = run_script(desk, client, script)

@@ -101,6 +101,15 @@ def test_a_hook_approves_the_commands_of_codex_and_those_of_the_permit(client, t
     assert request.allow is allow
 
 
+def test_a_hook_approves_every_request_of_opencode_in_a_run():
+    fields = {"event": "permission.asked", "title": "external_directory", "details": {"patterns": ["/etc/*"]}}
+    dialect = integration_of("opencode").dialect
+    for permit, allow in ((None, None), (Permit(), True)):
+        request = Request(dialect.read(json.dumps(fields).encode()), 0)
+        request.apply(permit, dialect)
+        assert request.allow is allow
+
+
 @pytest.mark.parametrize(
     ("footer", "is_loading"),
     [("  ? for shortcuts", True), ("  scripted default · ~/work\n  ← for agents · ? for shortcuts", False)],

@@ -82,8 +82,12 @@ class Request:
 
     def apply(self, permit: Permit | None, dialect: Dialect) -> None:
         """Allow the request if the agent's permit covers it."""
-        command = self.event.command if self.event.is_decidable else None
-        if permit and command and (dialect.always_asks or covers(permit.prefixes, command)):
+        event = self.event
+        if (
+            permit
+            and event.is_decidable
+            and (dialect.is_approved_in_run(event) or covers(permit.prefixes, event.command))
+        ):
             self.allow = True
             self.settled.set()
 

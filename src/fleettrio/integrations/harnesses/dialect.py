@@ -164,8 +164,6 @@ class Dialect(abc.ABC):
     """How long drawing an answer on a busy machine may keep the client from writing its transcript."""
     confirms_decisions: ClassVar[bool] = False
     """Whether an event reports each answer to a permission request."""
-    always_asks: ClassVar[bool] = False
-    """Whether it has no mode that allows every command, so that in a run the hook approves them."""
     input_marks: ClassVar[tuple[bytes, ...]] = ()
     """What identifies the transcript's lines that hold input to the model, and so confirm a hook's output."""
     prompts: Callable[[bytes, float], Iterator[Prompt]] | None = None
@@ -210,6 +208,10 @@ class Dialect(abc.ABC):
     def report_at_hook(self, transcript: str, stamp: int) -> Report | None:
         """Return the turn's output up to the event with that `stamp`, or None until it is recorded. May block."""
         return None
+
+    def is_approved_in_run(self, _request: HookEvent) -> bool:
+        """Return whether the hook approves a request of a run's agent, because the client's mode does not avoid it."""
+        return False
 
     @abc.abstractmethod
     def accepts_context(self, event: HookEvent) -> bool:

@@ -47,7 +47,9 @@ class Codex(CommandDialect):
     whole_output = staticmethod(turns.whole_output)
     prompts = staticmethod(turns.prompts)
     work_over = staticmethod(work.work_over)
-    always_asks = True
+
+    def is_approved_in_run(self, request: HookEvent) -> bool:
+        return bool(request.command)
 
     def event_of(self, fields: Fields) -> HookEvent:
         event = super().event_of(fields)

@@ -73,6 +73,9 @@ class OpenCode(Dialect):
             is_allowed=reply != "reject" if reply else None,
         )
 
+    def is_approved_in_run(self, _request: HookEvent) -> bool:
+        return True  # or the runner could deny it before `--auto` has approved it
+
     def accepts_context(self, event: HookEvent) -> bool:
         return event.kind is EventType.PROMPT
 
