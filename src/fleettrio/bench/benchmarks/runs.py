@@ -63,7 +63,7 @@ class _Cost(NamedTuple):
 
 
 def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 400)) -> Iterator[Row]:
-    """Time a short list, the same tasks as a chain, a long list, and a shell loop that does the same.
+    """Time a short list, the same tasks without the boundary and as a chain, a long list, and a shell loop that does the same.
 
     Each run has a new host and one agent, so a list gains nothing from parallelism, which a chain cannot have.
     """
@@ -78,6 +78,7 @@ def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 
     project.commit("lead", "README", "1\n")
     loop = Samples((_loop_s(context, project, sizes[0]),))
     short = _run(context, project.folder, sizes[0])
+    unconfined = _run(context, project.folder, sizes[0], "--skip-permissions")
     chain = _run(context, project.folder, sizes[0], in_order=True)
     long = _run(context, project.folder, sizes[1])
 
@@ -96,6 +97,9 @@ def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 
     title = f"time per task in a run of {sizes[1]}"
     notes = [f"without start-up and combining: {long.interval_s:.2f} s against {short.interval_s:.2f} s"]
     yield row("runs.growth", title, "s", ours, peer, peer_name=str(sizes[0]), goal=ratio_at_least(1), notes=notes)
+    added = Samples((1_000 * max(0.0, short.interval_s - unconfined.interval_s),))
+    notes = [f"from one task to the next: {short.interval_s:.3f} s against {unconfined.interval_s:.3f} s"]
+    yield row("runs.boundary", "time that the boundary adds to a task", "ms", added, goal=at_most(50), notes=notes)
     peak = Samples((max(short.peak_mib, chain.peak_mib, long.peak_mib),))
     yield row("runs.memory", "peak memory of the runner", "MiB", peak, goal=at_most(50))
 
@@ -115,14 +119,14 @@ def _loop_s(context: Context, project: Repository, size: int) -> float:
     return (time.monotonic() - started) / size
 
 
-def _run(context: Context, project: Path, size: int, *, in_order: bool = False) -> _Cost:
+def _run(context: Context, project: Path, size: int, *more: str, in_order: bool = False) -> _Cost:
     context.progress.step(f"a {'chain' if in_order else 'list'} of {size} tasks")
     tasks = context.folder / f"tasks-{size}.md"
     tasks.write_text("".join(f"- Add file {number}\n" for number in range(size)))
     peak_mib = 0.0
     with Fleet(None, "box", more=_PROFILE) as fleet, fleet["box"].client() as client:
         box = fleet["box"]
-        options = ("--with", "instant:1", "--check", "true", *["--in-order"] * in_order, *unconfined_options())
+        options = ("--with", "instant:1", "--check", "true", *["--in-order"] * in_order, *unconfined_options(), *more)
         with box.popen("run", str(tasks), *options, cwd=project) as command:
             while True:
                 peak_mib = max(peak_mib, _runner_mib(box.pid))
