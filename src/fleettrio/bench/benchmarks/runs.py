@@ -63,7 +63,7 @@ class _Cost(NamedTuple):
 
 
 def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 400)) -> Iterator[Row]:
-    """Time a short list, the same tasks without the boundary and as a chain, a long list, and a shell loop that does the same.
+    """Time a short list, also without the boundary and as a chain, a long list, and a shell loop that does the same.
 
     Each run has a new host and one agent, so a list gains nothing from parallelism, which a chain cannot have.
     """
