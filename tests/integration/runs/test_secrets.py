@@ -76,7 +76,7 @@ def test_a_secret_beside_the_result_stays_on_the_host_and_is_no_failure(night, l
 def test_unclean_work_without_a_secret_is_fetched(night):
     run = night(("echo WORK > a; git add a; git commit -q --amend -m New", DONE), *[(":", DONE)] * 3, attempts=1)
     [task] = run.finish().tasks
-    assert (task.reason, task.withheld, "\nNew\n" in download(run)) == ("unclean", [], True)
+    assert (task.reason, task.withheld, "New" in download(run).splitlines()) == ("unclean", [], True)
 
 
 def test_unclean_work_of_an_earlier_release_stays_on_the_host(night):
