@@ -25,15 +25,19 @@ DONE = Progress(answer="Done.")
 class Night:
     """A run. Each poll takes the next entry of `script`: the shell line that the agent runs, and its progress.
 
+    `script` can also be a function of the agent's profile and its prompt. `verifier` may be none of the `profiles`.
+
     `base` is a shell line that adds to the project's files. `after` has the predecessors of tasks, by number. A run
-    settles nothing unless `settle` is given.
+    settles and verifies nothing unless `settle` or `verify` is given.
     """
 
     def __init__(
         self, folder, monkeypatch, script, *, tasks=1, profiles=("claude",), base=":", files=(), after=None, **options
     ):
-        options = {"settle": False, "skip_permissions": bool(missing_boundary())} | options
+        options = {"settle": False, "verify": False, "skip_permissions": bool(missing_boundary())} | options
         plan = options.pop("plan", "")
+        text = options.pop("text", "Do it.")
+        further = {options.get("verifier")} - {None, *profiles}
         self.prompts = []
         self.permits = []
         self.on_end = []
@@ -41,7 +45,8 @@ class Night:
         night = self
 
         class Agent:
-            def __init__(self, _socket, _token, _name, _profile, cwd):
+            def __init__(self, _socket, _token, _name, profile, cwd):
+                self.profile = profile
                 self.cwd = cwd
 
             def question(self):
@@ -62,10 +67,11 @@ class Night:
 
             def send(self, text, key):
                 night.prompts.append(text)
+                self.prompt = text
                 return key
 
             def poll(self, *_):
-                line, progress = script.pop(0)
+                line, progress = script(self.profile, self.prompt) if callable(script) else script.pop(0)
                 subprocess.run(["sh", "-c", line], cwd=self.cwd, check=True)
                 return progress
 
@@ -79,7 +85,7 @@ class Night:
         )
         extra = {name: options.pop(name) for name in ExtraOptions.__struct_fields__ if name in options}
         keys = {n - 1: [str(each - 1) for each in numbers] for n, numbers in (after or {}).items()}
-        items = [NewTask(f"Task {n}", "Do it.", str(n), keys.get(n, [])) for n in range(tasks)]
+        items = [NewTask(f"Task {n}", text.format(n + 1), str(n), keys.get(n, [])) for n in range(tasks)]
         self.request = request = RunRequest(
             name="tasks",
             project=repo.head,
@@ -95,7 +101,10 @@ class Night:
             self.paths.runs_dir,
             repo.folder,
             request,
-            [RunProfile(name, True, False, is_headless=True) for name in profiles],
+            [
+                RunProfile(name, True, False, is_headless=True, only_verifies=name in further)
+                for name in (*profiles, *further)
+            ],
             "box",
         )
         self.store = RunStore(self.paths.runs_dir / started.id)

@@ -13,6 +13,7 @@ from fleettrio.runs.wording.decisions import Decision, lists_of
 from fleettrio.runs.wording.remarks import remarks_of
 from fleettrio.runs.wording.status import ranges, status_of, verdict_of
 from fleettrio.runs.wording.usage import describe_usage, describe_window, total_usage
+from fleettrio.runs.wording.verification import coverage_of, describe_verification
 from fleettrio.schema.attention import Attention, ShowAttention
 from fleettrio.schema.base import Done
 from fleettrio.schema.runs import (
@@ -69,6 +70,7 @@ def _worded_run(view: RunView) -> dict[str, object]:
     return asdict(view) | {
         "status": status_of(view),
         "verdict": verdict_of(view),
+        "coverage": [*coverage_of(view)],
         "tokens": usage and describe_usage(usage),
         "quota": [{"text": describe_window(window), "resets_at": window.resets_at} for window in view.quota],
         "lists": {heading: [*map(_worded_decision, decisions)] for heading, decisions in lists_of(view).items()},
@@ -82,7 +84,8 @@ def _worded_decision(decision: Decision) -> dict[str, object]:
 
 def _worded_task(task: RunTask) -> dict[str, object]:
     tokens = task.usage and describe_usage(task.usage)
-    return asdict(task) | {"remarks": ", ".join(remarks_of(task)), "order": ranges(task.after), "tokens": tokens}
+    words = {"remarks": ", ".join(remarks_of(task)), "order": ranges(task.after), "tokens": tokens}
+    return asdict(task) | words | {"finding": describe_verification(task)}
 
 
 def stop_run(client: Client, reference: str) -> object:

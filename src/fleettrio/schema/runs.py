@@ -24,6 +24,7 @@ __all__ = (
     "MAX_REQUEST_BYTES",
     "MAX_TASKS",
     "MAX_TEXT",
+    "Addition",
     "AttemptView",
     "ChangeTask",
     "Changes",
@@ -59,6 +60,7 @@ __all__ = (
     "TaskDiff",
     "UpdateRun",
     "Usage",
+    "Verification",
     "Window",
 )
 
@@ -79,6 +81,8 @@ class PrepareRun(msgspec.Struct, forbid_unknown_fields=True):
     host: Line = ""
     profiles: _Profiles = []
     """One entry for each agent. By default, the host chooses from its installed clients."""
+    verifier: Line = ""
+    """A profile that gets an agent of its own, unless it has one."""
 
 
 class RunProfile(msgspec.Struct):
@@ -91,6 +95,7 @@ class RunProfile(msgspec.Struct):
     """Whether its command runs once for each message."""
     is_headless: bool = False
     """Whether its client can work without a terminal."""
+    only_verifies: bool = False
 
 
 class PreparedRun(msgspec.Struct):
@@ -150,6 +155,9 @@ class ExtraOptions(msgspec.Struct, kw_only=True):
     read: _Places = []
     write: _Places = []
     """The last two have paths on the host that start with `/` or `~`."""
+    verify: bool = True
+    verifier: Line = ""
+    """The profile that verifies. By default, any of the run's built-in ones does."""
 
 
 FEATURES = (*ExtraOptions.__struct_fields__, "source", "rules", "plans")
@@ -174,7 +182,7 @@ class EarlierWork(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     dropped: list[Line] = []
     """Those among them that were dropped."""
     left: dict[Line, str] = {}
-    """By key, what to add to an item's text: the rest of its work, or its follow-ups."""
+    """By key, what to add to an item's text: the rest of its work, its follow-ups, or why it has failed."""
 
 
 class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
@@ -292,7 +300,7 @@ class RunSummary(msgspec.Struct, kw_only=True):
     reason: str
     """While `starting`: `other-check` (it waits for one), `broken-sources`, `setup`, `check` or `agents`.
 
-    While `running`: `combining`, or empty. Otherwise the cause.
+    While `running`: `combining`, `verifying`, `repairing` or empty. Otherwise the cause.
     """
     created_at: int
     since: int
@@ -347,6 +355,7 @@ class RunAgent(msgspec.Struct):
     detail: str = ""
     about: str = ""
     """For a built-in profile that is ready: its client, model and login."""
+    only_verifies: bool = False
 
 
 class Usage(msgspec.Struct, frozen=True):
@@ -382,6 +391,31 @@ class Changes(msgspec.Struct):
     deletions: int = 0
 
 
+class Addition(msgspec.Struct):
+    """What a verification has added to the combined work `origin`."""
+
+    branch: str | None
+    origin: str
+    commit: str
+
+
+class Verification(msgspec.Struct):
+    """How a task's `verified` came about."""
+
+    agent: str = ""
+    """The verifier."""
+    lines: str = ""
+    """Its lines about the task."""
+    missing: str = ""
+    """Why there is no verdict: `cancelled`, `no-agent`, `left-out`, `no-verdict`, `edited-source` or another reason."""
+    repaired_by: str = ""
+    """The agent that was asked to close its gaps."""
+    repair: Addition | None = None
+    """That agent's work with the tests, if the combined work has it."""
+    tests: Addition | None = None
+    """The failing tests of a `gap`."""
+
+
 class RunTask(msgspec.Struct, kw_only=True):
     """A task, as `fleettrio review --json` prints it."""
 
@@ -410,7 +444,7 @@ class RunTask(msgspec.Struct, kw_only=True):
     original_check: str | None = None
     """`passed` or `failed`, with the tests as the task found them; null if that check did not run."""
     notes: list[str] = []
-    """Any of `needs-own-tests`, `check-changed`, `tests-changed`, `flaky` and `left-failing`."""
+    """Any of `needs-own-tests`, `check-changed`, `tests-changed`, `tests-miss-change`, `flaky` and `left-failing`."""
     stale_files: list[str] = []
     """The tracked files that set-up or the check changes on its commit, but not on the base."""
     large_files: dict[str, int] = {}
@@ -438,9 +472,9 @@ class RunTask(msgspec.Struct, kw_only=True):
     needs_person: str = ""
     """What its agent has marked as work that only a person can do."""
     decision: str | None = None
-    """`held`, `undone` or `unfinished` while a person must decide about it, and then `accepted`."""
+    """`held`, `undone`, `unfinished` or `gap` while a person must decide about it, and then `accepted`."""
     to_decide: list[str] = []
-    """The causes of an open decision that the host knows: any of `tests`, `undone` and `unfinished`."""
+    """The causes of an open decision that the host knows: any of `tests`, `undone`, `unfinished` and `gap`."""
     changed_lines: str = ""
     """If it is held for its tests, the start of `TaskDetail.changed_lines`."""
     undone_by: int = 0
@@ -455,6 +489,12 @@ class RunTask(msgspec.Struct, kw_only=True):
     """The files of its client's settings that have changed while it worked, and that its agent could write."""
     is_update: bool = False
     """Whether it is the merge of the caller's branch. That is listed only if it has needed an agent."""
+    taken_over_from: list[str] = []
+    """The agents whose failing work a later attempt has continued."""
+    verified: str | None = None
+    """`done`, `repaired`, `gap` or `doubt`."""
+    verification: Verification | None = None
+    """Null unless one has ended since its last follow-up."""
 
 
 class RunView(msgspec.Struct, kw_only=True):
@@ -478,6 +518,10 @@ class RunView(msgspec.Struct, kw_only=True):
     look_first: int = 0
     """The task that blocks the most others, or 0."""
     quota: list[Window] = []
+    verifiers: list[str] = []
+    """The profiles that may verify the work."""
+    verification_usage: Usage | None = None
+    """That of the verifiers and their repairs."""
 
 
 class Part(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -503,6 +547,8 @@ class Part(msgspec.Struct, kw_only=True, omit_defaults=True):
     """What its agent has left undone, unless that was accepted."""
     is_rest: bool = False
     """Whether it only finishes the work of an earlier run."""
+    failure: str = ""
+    """Why its last attempt has failed."""
 
 
 class RunResults(msgspec.Struct, kw_only=True):
@@ -559,6 +605,8 @@ class AttemptView(msgspec.Struct, kw_only=True):
     """False if an outage, a reboot or a full disk ended it."""
     is_settlement: bool = False
     """Whether the run queued it, to merge the finished task with others."""
+    is_taken_over: bool = False
+    """Whether the next attempt has started from its failing work."""
 
 
 class TaskDetail(msgspec.Struct, kw_only=True):
@@ -579,6 +627,10 @@ class TaskDetail(msgspec.Struct, kw_only=True):
     """If it is `settled` or has `resolved` a conflict, what the agent changed in the merge, as a patch."""
     answers: list[str] = []
     """All that was answered to `text`, and then to each follow-up. An entry is empty if there is no answer."""
+    repair_answer: str = ""
+    """That of the agent that was asked to close its gaps."""
+    verification_changes: str = ""
+    """The combined repair or else the verifier's tests, as a patch."""
 
 
 class TaskDiff(msgspec.Struct):

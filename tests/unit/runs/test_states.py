@@ -3,7 +3,7 @@
 import pytest
 
 from fleettrio.runs.model import states
-from fleettrio.runs.model.records import Attempt
+from fleettrio.runs.model.records import Attempt, Task
 
 
 def attempt(**fields):
@@ -32,5 +32,5 @@ def test_reboot_excuses_a_failure_unless_the_agent_reported_it(failure, boot, ou
 )
 def test_outcome_is_revised_once_the_agent_has_ended(before, last_commit, lacked_space, after):
     ended = attempt(outcome=before)
-    states.revise(ended, last_commit, lacked_space=lacked_space)
+    states.revise(Task(n=1, key="", title="", text="", history=[ended]), last_commit, lacked_space=lacked_space)
     assert ended.outcome == after

@@ -17,6 +17,7 @@ from fleettrio.runs.wording.decisions import Decision, lists_of
 from fleettrio.runs.wording.remarks import diff_size, remarks_of
 from fleettrio.runs.wording.status import status_of, task_list, verdict_of
 from fleettrio.runs.wording.usage import describe_usage, total_usage
+from fleettrio.runs.wording.verification import coverage_of, describe_verification
 from fleettrio.schema.runs import MAX_TEXT, RunView, TaskDetail
 
 __all__ = ("MAX_LENGTH", "as_markdown")
@@ -47,6 +48,7 @@ def _head(view: RunView) -> Iterator[str]:
         yield "**There is no combined branch to merge.**" if run.state == "finished" else "**The run is unfinished.**"
     usage = total_usage(view)
     facts = {"State": status_of(view), "Check": view.options.check, "Usage": describe_usage(usage) if usage else ""}
+    facts["Verification"] = "; ".join(coverage_of(view))
     yield "\n".join(f"- {name}: {_span(fact)}" for name, fact in facts.items() if fact)
     yield from (f"**Warning:** {_span(warning)}" for warning in view.warnings)
     for heading, decisions in lists_of(view).items():
@@ -70,6 +72,7 @@ def _task(detail: TaskDetail, limit: int) -> Iterator[str]:
     yield f"<details><summary>{task.n}. {title}: {state}</summary>"
     facts = {
         "Notes": ", ".join(remarks_of(task)),
+        "Verification": describe_verification(task),
         "Cause": task.cause * (task.combined != "yes"),
         "Usage": describe_usage(task.usage) if task.usage else "",
     }

@@ -84,6 +84,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
         "Agents": "--on --with --model --terminal --cwd",
         "Rights": "--read --write --allow --skip-permissions",
         "Checks": "--setup --check --teardown --no-base-check --allow-dirty --warm --parallel-checks",
+        "Verification": "--verify --no-verify",
         "Limits": "--idle-timeout --task-timeout --attempts --reserve --overage",
         "Running again": "--name --new --rerun-failed",
     },
@@ -157,6 +158,14 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     metavar="N",
     help="How many set-ups and checks may run on the host at once.",
 )
+@click.option(
+    "--verify",
+    "verifier",
+    metavar="PROFILE",
+    callback=_may_be_empty,
+    help="Who tries the finished work and writes tests for its gaps (default: the client that wrote least of it).",
+)
+@click.option("--no-verify", "verify", flag_value=False, default=True, help="Finish once the check passes.")
 @click.option("--skip-permissions/--no-skip-permissions", help="Give agents and commands the account's full rights.")
 @click.option(
     "--idle-timeout",
@@ -221,15 +230,21 @@ def run(
     on, in a clean checkout and a new conversation. The command returns once the host can continue alone.
     `fleettrio review` fetches the results, and `fleettrio stop run:NAME` cancels the rest.
 
+    With a check, an agent then verifies the combined work against each task's text, and adds a failing test for each
+    gap. If the run sees such a test fail, another conversation repairs the work.
+
     Run it again after editing FILE to add and drop tasks. Nothing is repeated, and omitted options keep their values.
     After you have merged, it starts a new run with the rest. A new run takes --setup, --check, --teardown, --with,
-    --model, --read, --write and --cwd from the last one in this folder and on that host; an empty value turns one off.
+    --verify, --model, --read, --write and --cwd from the last one in this folder and on that host; an empty value turns
+    one off.
 
     Claude Code, Codex, opencode, set-up and checks may run anything. They can write only to their checkout, temporary
     folders and package caches, and cannot read credentials such as ~/.ssh. The network stays open.
     """
     if name and name != run_name(name):
         raise click.UsageError(f"--name must be fit for a branch name, such as {run_name(name)}")
+    if extra["verifier"] and not extra["verify"]:
+        raise click.UsageError("--verify and --no-verify conflict")
     extra["allow"] = [*filter(None, extra["allow"])]
     check_allowed(extra["allow"])
     for option in ("read", "write"):
@@ -254,6 +269,7 @@ def run(
     )
     context = click.get_current_context()
     omitted = [name for name in context.params if context.get_parameter_source(name) is ParameterSource.DEFAULT]
+    omitted = [name for name in omitted if not (name == "verify" and extra["verifier"])]
     plan = RunPlan(
         name=name or (place.plan_name if is_plan else place.list_name),
         tasks=tasks,

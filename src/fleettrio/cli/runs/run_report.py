@@ -16,6 +16,7 @@ from fleettrio.runs.laptop.branch_updates import Position
 from fleettrio.runs.wording.decisions import Decision, lists_of
 from fleettrio.runs.wording.remarks import diff_size, matters_of, remarks_of
 from fleettrio.runs.wording.status import counted, ranges, status_of, task_list, verdict_of
+from fleettrio.runs.wording.verification import coverage_of
 from fleettrio.schema.runs import RunTask, RunView
 
 __all__ = ("print_run",)
@@ -118,6 +119,8 @@ def _print_combined(view: RunView, to_read: list[Decision], option: tuple[str, .
             print("no task changed anything; if denied requests were the cause, see --allow and --skip-permissions")
         return
     echo(f"{run.combined.branch or run.combined.proposed or 'the combined branch'} {verdict_of(view)}", indent="  ")
+    for line in coverage_of(view):
+        echo(line, indent="  ")
     if position.needs_update:
         echo(_describe_position(position), indent="  ")
     if position.is_merged and position.rest:

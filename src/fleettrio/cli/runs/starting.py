@@ -160,7 +160,7 @@ def _describe(
 ) -> Iterator[str]:
     """Say what has started, what it may do, and which machine it needs."""
     host = prepared.host
-    agents = Counter(agent.profile for agent in view.agents if agent.state != "left-out")
+    agents = Counter(agent.profile for agent in view.agents if agent.state != "left-out" and not agent.only_verifies)
     if started.is_new:
         team = ", ".join(name + f":{count}" * (count > 1) for name, count in agents.items())
         yield f"run {started.name} has started on {host}: {counted(len(view.tasks), 'task')} for {team}"
@@ -194,6 +194,8 @@ def _describe_options(view: RunView) -> Iterator[str]:
         yield f"set-up and checks run in {view.shell}"
     if not view.options.check:
         yield "without --check, nothing verifies the agents' work"
+    if view.verifiers:
+        yield f"at the end, {' or '.join(view.verifiers)} verifies the work against the tasks' texts"
     if view.extra.reserve:
         yield f"a client starts no task once it reports {100 - view.extra.reserve}% of a subscription's window as used"
     if view.extra.overage:

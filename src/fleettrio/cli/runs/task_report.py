@@ -10,10 +10,10 @@ from fleettrio.cli.common.display import clean_unframed, one_line
 from fleettrio.cli.common.output import echo, format_time
 from fleettrio.cli.runs.view import conversation_of, print_quoted
 from fleettrio.runs.laptop.diffs import origin_of
-from fleettrio.runs.reading.task_file import CONTEXT
 from fleettrio.runs.wording.remarks import conflict_of, diff_size, doubts_of, matters_of
 from fleettrio.runs.wording.status import counted, task_list
 from fleettrio.runs.wording.usage import describe_usage
+from fleettrio.runs.wording.verification import describe_verification
 from fleettrio.schema.runs import RunTask, RunView, TaskDetail
 from fleettrio.transports.text.sanitise import spelled_out
 
@@ -26,7 +26,6 @@ _COMBINED = {
     "contains-dropped": "it is left out with a task that it contains; --again starts it afresh",
     "dropped": "it was dropped",
 }
-_TEXT_LINES = 12
 _PASSING_LINES = 2
 _FAILING_LINES = 40
 _COLOURS = {"+": "green", "-": "red", "@": "cyan", "d": "yellow"}
@@ -40,16 +39,9 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
     echo("; ".join(filter(None, (f"task {task.n}: {outcome}", combined))), indent="  ")
     _print_decision(task)
     _print_relations(task, view)
-    lines = detail.text.partition(CONTEXT)[0].split("\n")[:_TEXT_LINES]
-    print_quoted("text" + _extent("first", len(lines), detail.text.split("\n")), "\n".join(lines))
     for heading, text in conversation_of(detail):
         print_quoted(heading, text)
-    for attempt in detail.history:
-        result = ": ".join(filter(None, (attempt.outcome or "unfinished", one_line(attempt.detail, 600))))
-        kind = "settlement" if attempt.is_settlement else "attempt"
-        suffix = " (not counted)" * (not attempt.is_counted and not attempt.is_settlement)
-        suffix += f", with {counted(len(attempt.problems), 'repair')}" * bool(attempt.problems)
-        echo(f"{kind} at {format_time(attempt.started_at)} by {attempt.agent}{suffix}: {result}", indent="  ")
+    _print_attempts(detail)
     if task.usage:
         echo(describe_usage(task.usage), indent="  ")
     print_quoted("answer of the settlement", detail.settlement)
@@ -63,6 +55,8 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
         print_quoted("the changed lines", detail.changed_lines)
     if task.original_check == "passed" and doubts:
         print("the check also passes with the tests as the task found them")
+    if "tests-miss-change" in task.notes:
+        print("its new tests also pass without its other changes, which is right only for a refactoring")
     if "flaky" in task.notes:
         print("the check failed once, and passed when it was repeated")
     if task.stale_files:
@@ -78,15 +72,23 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
     _print_diff(diff, has_colour=has_colour)
 
 
+def _print_attempts(detail: TaskDetail) -> None:
+    for attempt in detail.history:
+        result = ": ".join(filter(None, (attempt.outcome or "unfinished", one_line(attempt.detail, 600))))
+        result += "; the next attempt took its work over" * attempt.is_taken_over
+        kind = "settlement" if attempt.is_settlement else "attempt"
+        suffix = " (not counted)" * (not attempt.is_counted and not attempt.is_settlement)
+        suffix += f", with {counted(len(attempt.problems), 'repair')}" * bool(attempt.problems)
+        echo(f"{kind} at {format_time(attempt.started_at)} by {attempt.agent}{suffix}: {result}", indent="  ")
+
+
 def _print_decision(task: RunTask) -> None:
     for matter in matters_of(task) or ["you have accepted it"] * (task.decision == "accepted"):
         echo(matter, indent="  ")
+    if (verification := describe_verification(task)) and "gap" not in task.to_decide:
+        echo(verification, indent="  ")
     if task.saved_in:
         echo(f"merging it overwrites your ignored {name_list(task.overwrites)}; copies are in {task.saved_in}")
-
-
-def _extent(end: str, count: int, lines: list[str]) -> str:
-    return f" (the {end} {count} of {len(lines)} lines; --json has all)" * (len(lines) > count)
 
 
 def _print_output(detail: TaskDetail) -> None:
@@ -95,7 +97,8 @@ def _print_output(detail: TaskDetail) -> None:
     has_passed = task.state in ("passed", "no-change") and task.combined != "breaks-check"
     count = _PASSING_LINES if has_passed else _FAILING_LINES
     heading = "set-up output" if task.reason == "setup-error" else "check output"
-    print_quoted(heading + _extent("last", count, lines), "\n".join(lines[-count:]))
+    heading += f" (the last {count} of {len(lines)} lines; --json has all)" * (len(lines) > count)
+    print_quoted(heading, "\n".join(lines[-count:]))
 
 
 def _print_diff(diff: str, *, has_colour: bool) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from fleettrio.cli.agents.peek_view import quote
+from fleettrio.runs.reading.task_file import CONTEXT
 from fleettrio.runs.wording.usage import total_usage
 from fleettrio.schema.runs import RunView, TaskDetail
 
@@ -25,10 +26,18 @@ def changed_lines(patch: str) -> list[str]:
 
 
 def conversation_of(detail: TaskDetail) -> Iterator[tuple[str, str]]:
-    """Yield a heading and the text of each answer and follow-up, in order."""
+    """Yield a heading and the text of the task, of each answer and follow-up, and of its verification."""
+    yield "text", detail.text.partition(CONTEXT)[0]
     for request, answer in itertools.zip_longest(["", *detail.follow_ups], detail.answers, fillvalue=""):
         yield "follow-up", request
         yield "answer", answer
+    if verification := detail.task.verification:
+        yield "answer of the verifier", verification.lines
+        yield "answer of the repair", detail.repair_answer
+        yield (
+            "the repair, with the verifier's tests" if verification.repair else "the verifier's tests",
+            detail.verification_changes,
+        )
 
 
 def as_document(view: RunView, detail: TaskDetail | None = None) -> dict[str, Any]:

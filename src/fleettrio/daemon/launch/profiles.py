@@ -71,7 +71,7 @@ class Profiles:
             return profile
         raise LaunchError("no-such-profile", f"there is no longer a profile or an installed client {name}")
 
-    def for_run(self, names: Sequence[str]) -> list[RunProfile]:
+    def for_run(self, names: Sequence[str], verifier: str = "") -> list[RunProfile]:
         """Return the profile of each agent of a run, by default from the installed clients. Raises `FleetTrioError`."""
         self.refresh()
         if self._problem:
@@ -89,7 +89,8 @@ class Profiles:
                 text = f"the host's {unchosen[0]} has neither a login nor a configured model, and would use a free one"
                 hint = f"log in to {unchosen[0]} there, or install another client"
             raise RunError("no-such-profile", text, hint)
-        for name in names:
+        further = [verifier] if verifier and verifier not in names else []
+        for name in (*names, *further):
             if name not in known:
                 raise RunError("no-such-profile", f"the host has no profile or installed client {name!r}", hint)
             if name not in usable:
@@ -97,12 +98,13 @@ class Profiles:
                 raise RunError("not-authorised", text, "on that host, add `runs = true` to the profile")
             if names.count(name) > (limit := self.get(name).max):
                 raise RunError("max", f"the profile {name} allows {limit} agents", "ask for fewer, or raise its `max`")
-        return [self._run_profile(self.get(name)) for name in names]
+        return [self._run_profile(self.get(name), only_verifies=name in further) for name in (*names, *further)]
 
-    def _run_profile(self, profile: Profile) -> RunProfile:
+    def _run_profile(self, profile: Profile, *, only_verifies: bool) -> RunProfile:
         is_builtin = self.is_builtin(profile.name)
         is_headless = is_builtin and profile.name in HEADLESS_SINCE
-        return RunProfile(profile.name, is_builtin, bool(profile.sandbox), profile.runtime == "process", is_headless)
+        is_stateless = profile.runtime == "process"
+        return RunProfile(profile.name, is_builtin, bool(profile.sandbox), is_stateless, is_headless, only_verifies)
 
     def is_builtin(self, name: str) -> bool:
         return name in self._builtin

@@ -79,7 +79,7 @@ const taskRow = (task, isPlan, lookFirst) =>
     h("td", { class: "task" }, taskLink(task.n, name(task.title || "Untitled")), h("div", { class: "remarks" }, name(task.remarks)), h("div", { class: "hint" }, worker(task))),
     h("td", { class: "number" }, diffSize(task.changes)));
 
-function overview({ summary: run, status, verdict, tokens, quota, lists, options, agents, detail, tasks, warnings, look_first: lookFirst }) {
+function overview({ summary: run, status, verdict, coverage, tokens, quota, lists, options, agents, detail, tasks, warnings, look_first: lookFirst }) {
   const { branch, proposed, commit, check } = run.combined;
   const isPlan = tasks.some((task) => task.after.length);
   return [
@@ -87,6 +87,7 @@ function overview({ summary: run, status, verdict, tokens, quota, lists, options
       facts({
         State: h("span", { class: "run-status" }, name(status)),
         Combined: run.state === "finished" && (commit ? h("span", { class: check === "failed" ? "verdict removed" : "verdict" }, code(branch || proposed), ` ${verdict}`) : "none"),
+        Verification: coverage.length && coverage.map((line) => h("div", { class: "coverage" }, name(line))),
         Project: [name(run.project_name), " on ", name(run.host), ", from ", code(run.base.slice(0, 8))],
         Agents: agents.length && agents.map((one) => h("div", {}, agentLink(`${one.name}@${run.host}`, one.name), " ", one.state !== "ready" && [badge(one.state), " ", name(one.detail)])),
         "Set-up": options.setup && code(options.setup),
@@ -128,11 +129,12 @@ function exchange({ follow_ups: followUps, answers }) {
   return [card("answer", "Answer", verbatim(answers[0])), followUps.map(ofFollowUp)];
 }
 
-const taskDetails = ({ task, text, follow_ups, answers, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges }) => [
+const taskDetails = ({ task, text, follow_ups, answers, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges, repair_answer: repairAnswer, verification_changes: verificationChanges }) => [
   h("article", { class: "card", "data-key": "summary" }, facts({
     State: [taskBadge(task), " ", h("span", { class: "remarks" }, name(task.remarks)),
       Object.values(state.run.lists).flat().filter((one) => one.tasks.includes(task.n)).map(cause)],
     Agent: worker(task),
+    Verification: task.finding && h("span", { class: "finding" }, name(task.finding)),
     "Builds on": taskLinks(task.after),
     "Blocked by": taskLinks(task.blocked_by),
     "Conflicts with": taskLinks(task.conflicts_with),
@@ -149,6 +151,9 @@ const taskDetails = ({ task, text, follow_ups, answers, history, output, files, 
   card("tests", "Changes to the tests and the check", changedLines ? coloured(changedLines) : verbatim(task.tests_changed.join("\n"))),
   card("text", "Task", verbatim(text)),
   exchange({ follow_ups, answers }),
+  card("verifier", "Answer of the verifier", verbatim(task.verification?.lines)),
+  card("repair", "Answer of the repair", verbatim(repairAnswer)),
+  card("evidence", task.verification?.repair ? "The repair, with the verifier's tests" : "The verifier's tests", verificationChanges && coloured(verificationChanges)),
   card("conflicts", "Files that conflict", verbatim(task.conflicts.join("\n"))),
   card("settlement", "Answer of the settlement", verbatim(settlement)),
   card("resolved", "Files whose conflicts the agent resolved", verbatim(task.resolved.join("\n"))),

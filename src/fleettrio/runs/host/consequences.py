@@ -6,7 +6,9 @@ import contextlib
 from collections.abc import Callable, Iterator
 
 from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.host.verdicts import end_verifying
 from fleettrio.runs.model import follow_ups
+from fleettrio.runs.model.decisions import undecided
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Earlier, Run
 
 __all__ = ("changing_tasks", "shed")
@@ -14,7 +16,7 @@ __all__ = ("changing_tasks", "shed")
 
 @contextlib.contextmanager
 def changing_tasks(store: RunStore) -> Iterator[Run]:
-    """Edit a run and its tasks. The same transaction then ends and undoes settlements, and blocks or frees tasks."""
+    """Edit a run and its tasks. The same transaction ends settlements and verifiers, and blocks or frees tasks."""
     with store.editing_run() as run:
         yield run
         graph = store.graph()
@@ -22,6 +24,11 @@ def changing_tasks(store: RunStore) -> Iterator[Run]:
             with store.editing(n) as task:
                 follow_ups.end_settlement(task)
             graph = store.graph()
+        for n in [node.n for node in graph if node.is_verifying and node.state not in UNFINISHED]:
+            with store.editing(n) as task:
+                end_verifying(store, task)
+            if task.repairs and run.combined_revision == run.revision:
+                run.undecided = undecided(store.tasks())
         succeeded = (node for node in graph if node.state in SUCCEEDED and not node.dropped_by)
         spoiled = [node.n for node in succeeded if graph.has_unwanted_work(node.contains)]
         for n in spoiled:

@@ -14,6 +14,7 @@ from fleettrio.errors import USAGE
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.losses import describe_losses, standing_of
 from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.host.verdicts import prepare_follow_up
 from fleettrio.runs.model import follow_ups
 from fleettrio.runs.model.decisions import has_rest, open_matters, undecided
 from fleettrio.runs.model.graph import Graph, Node
@@ -24,6 +25,7 @@ from fleettrio.states import ERASED_TEXT
 __all__ = (
     "NEW_RUN",
     "accept",
+    "cancel",
     "change",
     "drop",
     "erase",
@@ -43,14 +45,17 @@ def change(store: RunStore, request: ChangeTask) -> str:
     """Change all of the tasks, or none. Say what has changed."""
     numbers = [request.n, *request.others]
     with store.transaction(commits=not request.dry_run):
+        if request.action == "accept" and not request.n:
+            return accept(store, [])
+        tasks = [store.task(n, MAX_TASKS) for n in numbers]
         if request.action == "accept":
-            return accept(store, numbers if request.n else [])
+            return accept(store, numbers)
         if request.action == "drop":
             before = standing_of(store)
             for n in numbers:
                 drop(store, n)
             return describe_losses(numbers, before, standing_of(store))
-        for task in map(store.task, numbers):  # continuing its blocker would hide that
+        for task in tasks:  # continuing its blocker would hide that
             _require_unblocked(task.n, task)
         keys = (request.key and request.key + f"-{n}" * (n != request.n) for n in numbers)
         return "\n".join([follow_up(store, n, request.text, key) for n, key in zip(numbers, keys, strict=True)])
@@ -101,14 +106,19 @@ def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: 
         problem = f"a follow-up needs a text, and those of a task can have {MAX_TEXT} characters in all"
         raise RunError("usage", problem, "say briefly what to change", USAGE)
     store.forget_verdicts()
+    told, verification = prepare_follow_up(store, task)
     if successors := graph.builders(task.n):
         task = _later_task(store, graph, task, successors, key)
+        told *= bool(verification)  # it starts from a repair
     else:
         follow_ups.shed_unwanted_work(task, graph.has_unwanted_work)
         if task.sent and not task.earlier:  # to which a drop of another task returns it
             task.earlier.append(task.result())
         follow_ups.resume(task, graph)
         task.settled_for = []
+        task.verifier, task.verified = 0, None
+    task.earlier_problem = "\n\n".join(filter(None, (task.earlier_problem, told)))
+    task.gets_tests_of = verification
     task.follow_ups[key] = text
     store.put(task)
     return task.n
@@ -138,7 +148,7 @@ def _later_task(store: RunStore, graph: Graph, step: Task, successors: list[Node
 
 def next_number(store: RunStore, count: int) -> int:
     """Return the first number for `count` new tasks."""
-    if (used := len(store.numbers())) + count > MAX_TASKS:
+    if (used := sum(n <= MAX_TASKS for n in store.numbers())) + count > MAX_TASKS:
         raise RunError("too-many", f"a run can have {MAX_TASKS} tasks, including the dropped ones", NEW_RUN, USAGE)
     return used + 1
 
@@ -175,25 +185,27 @@ def stop(store: RunStore) -> int:
         numbers = store.numbers(*UNFINISHED)
         for n in numbers:
             with store.editing(n) as task:
-                _cancel(task)
-    return len(numbers)
+                cancel(task)
+    return sum(n <= MAX_TASKS for n in numbers)
 
 
 def erase(store: RunStore, n: int) -> None:
     """Remove a task's texts, without which it cannot continue."""
-    with changing_tasks(store) as run, store.editing(n) as task:
+    with changing_tasks(store) as run:
         run.combined_output = run.combined_output and ERASED_TEXT
-        run.left_before.pop(task.key, None)
         store.forget_verdicts()  # their output may quote it
-        task.is_erased = True
-        _cancel(task)
+        for task in (store.task(n), *(each for each in store.verifications() if n in each.verifies)):
+            run.left_before.pop(task.key, None)
+            task.is_erased = True
+            cancel(task)
+            store.put(task)
 
 
 def is_being_cancelled(task: Task) -> bool:
     return task.is_cancelled and task.state in UNFINISHED
 
 
-def _cancel(task: Task) -> None:
+def cancel(task: Task) -> None:
     task.is_cancelled = task.state in UNFINISHED
     if task.state in UNSTARTED:
         task.state = "cancelled"
@@ -201,12 +213,16 @@ def _cancel(task: Task) -> None:
 
 
 def leave_out(store: RunStore, run: Run, task: Task) -> None:
-    _cancel(task)
+    cancel(task)
     task.combined = "dropped"
     store.put(task)
     if task.commit:  # the combined branch may have it
         run.combined = Combined()
         run.undecided = {}
+    for repair in store.verifications():
+        if repair.repairs and not repair.dropped_by and task.n in (*repair.contains, *repair.repairs):
+            repair.dropped_by = task.dropped_by
+            leave_out(store, run, repair)
 
 
 @contextlib.contextmanager

@@ -25,17 +25,23 @@ class Standing(NamedTuple):
     """Their work is in the combined branch, or may get there."""
     restarting: set[int]
     """They are at work on a merge of unwanted work, and start again afterwards."""
+    repaired: set[int]
+    """A repair has closed their gaps, or may do so."""
 
 
 def standing_of(store: RunStore) -> Standing:
     graph = store.graph()
     found = Standing(*(set() for _ in Standing._fields))
     for task in store.tasks():
+        if task.verifies:
+            is_usable = task.combined == "yes" or task.state in (*UNFINISHED, "verified")
+            found.repaired.update(task.repairs * (is_usable and not task.dropped_by))
+            continue
         is_unfinished = task.state in UNFINISHED
         is_spoiled = graph.has_unwanted_work(task.contains)
         may_be_combined = is_unfinished or (task.state in SUCCEEDED and task.combined not in LEFT_OUT)
         if may_be_combined and not (is_spoiled or task.dropped_by):
-            found.wanted.update((task.n, *task.contains))
+            found.wanted.update(n for n in (task.n, *task.contains) if not graph[n].verifies)
         for numbers, applies in (
             (found.dropped, task.dropped_by),
             (found.cancelled, task.is_cancelled or task.state == "cancelled"),
@@ -59,6 +65,7 @@ def describe_losses(numbers: Collection[int], before: Standing, after: Standing)
         "left out of the combined branch too": before.wanted - after.wanted - after.dropped - redone - blocked,
         "blocked": blocked,
         "no longer settled": before.settled - after.settled - after.dropped - redone,
+        "no longer repaired": before.repaired - after.repaired - after.dropped,
         "done again by an agent, without the dropped work": redone,
     }
     return "\n".join(f"{task_list(ns)} {'are' if len(ns) > 1 else 'is'} {kind}" for kind, ns in kinds.items() if ns)

@@ -8,12 +8,15 @@ from collections.abc import Iterator
 import msgspec
 
 from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.host.verdicts import open_gaps
 from fleettrio.runs.host.views import summary
 from fleettrio.runs.model import states
 from fleettrio.runs.model.decisions import open_matters
 from fleettrio.runs.model.graph import Graph
 from fleettrio.runs.model.prompts import REST
 from fleettrio.runs.model.records import SUCCEEDED, Run, Task
+from fleettrio.runs.model.verification import gaps_of
+from fleettrio.runs.model.verification_prompts import describe_gaps
 from fleettrio.runs.reading.equal_items import context_of
 from fleettrio.schema.runs import Part, RunResults
 
@@ -36,7 +39,7 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunResults:
             cwd=run.cwd,
             format=run.format,
             in_order=run.in_order,
-            profiles=[] if run.has_default_agents else [agent.profile for agent in run.agents],
+            profiles=[] if run.has_default_agents else run.team,
             options=run.options,
             extra=run.extra,
             head=next((graph[n].sent for n in reversed(run.updates) if graph[n].combined == "yes"), run.base),
@@ -57,15 +60,27 @@ def _parts(store: RunStore, run: Run, graph: Graph) -> Iterator[Part]:
     last: dict[int, int] = {}
     positions = itertools.count()
     for task in (store.task(node.n) for node in graph):
-        if task.sent and (task.dropped_by or not task.follow_ups):
+        if task.verifies or (task.sent and (task.dropped_by or not task.follow_ups)):
             continue
         key = "" if task.sent else graph[graph.family(task.n)[0]].key
         added = run.left_before.get(key, "")
-        for part in _parts_of(task, key):
+        parts = _parts_of(task, key)
+        parts[-1].left = "\n".join(filter(None, (parts[-1].left, open_gaps(store, task))))
+        if task.verified == "repaired" and not task.dropped_by:  # HEAD may get the task without its repair
+            repair = store.task(task.verifier)
+            gaps = [describe_gaps(gaps_of(repair, [task.n]))]
+            parts.append(
+                Part(n=task.n, key=key, state="succeeded", origin=repair.origin, commit=repair.commit, follow_ups=gaps)
+            )
+        for part in parts:
             part.context = context_of(task.text.removesuffix(added))
             part.is_rest = added.startswith(REST)
             part.after = [last[n] for n in ([task.n] if task.n in last else task.after)]
-            part.final = (task.combined == "yes" and run.combined.commit) or task.commit or part.commit
+            part.final = (
+                ((task.combined == "yes" or task.verified == "repaired") and run.combined.commit)
+                or task.commit
+                or part.commit
+            )
             part.follow_ups *= not task.is_erased
             last[task.n] = next(positions)
             yield part
@@ -100,4 +115,5 @@ def _parts_of(task: Task, key: str) -> list[Part]:
         parts.append(Part(n=task.n, key=key, state="open", follow_ups=texts[answered:]))
         parts[-1].state = "no-change" if task.state == "no-change" else "open"
     parts[-1].left = task.left * ("unfinished" in matters)
+    parts[-1].failure = task.last_failure
     return parts

@@ -63,6 +63,8 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
     names = (request.name + f"-{number}" * (number > 1) for number in itertools.count(1))
     run_id = secrets.token_hex(8)
     extra = extra_options(ExtraOptions(), request)
+    team = [each for each in profiles if not each.only_verifies]
+    verifiers = [extra.verifier] if extra.verifier else sorted({each.name for each in team if each.is_builtin})
     run = Run(
         id=run_id,
         name=next(name for name in names if name.casefold() not in taken),
@@ -72,11 +74,15 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         base=request.base,
         operator_host=host,
         options=request.options,
-        agents=[RunAgent(f"{each.name[:20]}-{run_id[:6]}-{n}", each.name) for n, each in enumerate(profiles, 1)],
-        check_profile=max(profiles, key=lambda each: each.has_sandbox).name,
+        agents=[
+            RunAgent(f"{each.name[:20]}-{run_id[:6]}-{n}", each.name, only_verifies=each.only_verifies)
+            for n, each in enumerate(profiles, 1)
+        ],
+        check_profile=max(team, key=lambda each: each.has_sandbox).name,
         stateless=[each.name for each in profiles if each.is_stateless],
         builtin=sorted({each.name for each in profiles if each.is_builtin}),
         headless=sorted({each.name for each in profiles if each.is_headless and not extra.terminal}),
+        verifiers=verifiers if request.options.check else [],
         folder=request.folder,
         extra=extra,
         source=request.source,
@@ -133,7 +139,7 @@ def _runs_of(runs_dir: Path, project: str) -> list[Run]:
 
 def _other_origin(store: RunStore, request: RunRequest, host: str) -> str:
     run = store.run()
-    nodes = (node for node in store.graph() if not (node.dropped_by or node.sent or node.continues))
+    nodes = (node for node in store.graph() if not (node.dropped_by or node.sent or node.continues or node.verifies))
     stored = Listing(run.source, run.folder, {node.key for node in nodes})
     given = Listing(request.source, request.folder, {*request.ticked, *(task.key for task in request.tasks)})
     return other_origin(stored, given, is_known=host == run.operator_host and run.name in request.taken)

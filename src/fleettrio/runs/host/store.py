@@ -20,6 +20,7 @@ import msgspec
 from fleettrio._util.files import SQLITE_DURABILITY, list_names
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import Run, RunError, Task
+from fleettrio.schema.runs import MAX_TASKS
 
 __all__ = ("DATABASE", "MIN_FREE_BYTES", "RunStore", "free_bytes", "is_disk_full", "run_folders", "stored_runs")
 
@@ -107,9 +108,10 @@ class RunStore:
         with self.transaction(writes=False):
             return msgspec.json.decode(self._query("SELECT record FROM run")[0][0], type=Run)
 
-    def task(self, n: int) -> Task:
+    def task(self, n: int, last: int = 2**31) -> Task:
+        """Give `MAX_TASKS` as `last` for a number from the operator, who cannot name a verification."""
         with self.transaction(writes=False):
-            if not (rows := self._query("SELECT record FROM tasks WHERE n = ?", n) if 0 < n < 2**31 else []):
+            if not (rows := self._query("SELECT record FROM tasks WHERE n = ?", n) if 0 < n <= last else []):
                 raise RunError("no-such-task", f"the run has no task {n}", "`fleettrio review` lists its tasks")
             return msgspec.json.decode(rows[0][0], type=Task)
 
@@ -127,8 +129,13 @@ class RunStore:
             return Graph([msgspec.json.decode(record, type=Node) for (record,) in rows])
 
     def tally(self) -> list[tuple[str, str | None, int]]:
-        """Count the tasks for each pair of `state` and `combined`."""
-        return self._query("SELECT state, combined, count(*) FROM tasks GROUP BY state, combined")
+        """Count the tasks for each pair of `state` and `combined`, without the verifications."""
+        return self._query(
+            "SELECT state, combined, count(*) FROM tasks WHERE n <= ? GROUP BY state, combined", MAX_TASKS
+        )
+
+    def verifications(self) -> Iterator[Task]:
+        return (self.task(n) for (n,) in self._query("SELECT n FROM tasks WHERE n > ? ORDER BY n", MAX_TASKS))
 
     def put_run(self, run: Run) -> None:
         with self.transaction():

@@ -11,6 +11,7 @@ from fleettrio.runs.host.continuing import carry_over
 from fleettrio.runs.host.edits import NEW_RUN, is_being_cancelled, leave_out, reopen
 from fleettrio.runs.host.linking import add_tasks, has_used_order
 from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.host.verdicts import renew
 from fleettrio.runs.model import states
 from fleettrio.runs.model.decisions import is_fruitless, open_matters
 from fleettrio.runs.model.graph import Graph, Node
@@ -42,7 +43,8 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         "--setup": (request.options.setup, run.options.setup),
         "--check": (request.options.check, run.options.check),
         "--terminal": (request.extra.get("terminal"), not run.headless),
-        "--with": (sorted(request.profiles), sorted(agent.profile for agent in run.agents)),
+        "--with": (sorted(request.profiles), sorted(run.team)),
+        "--verify": (request.extra.get("verifier"), run.extra.verifier),
     }
     emptied = {f"--{name}" for name in ("setup", "check") if name not in request.omitted}
     if differing := [name for name, (given, stored) in fixed.items() if (given or name in emptied) and given != stored]:
@@ -65,7 +67,8 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         if not (result.added or result.dropped or result.repeated):  # a new order alone may have freed them
             result.added = sorted(set(blocked).intersection(store.numbers(*UNFINISHED)))
         may_settle = run.extra.settle and (not settled or (run.is_stopped and request.rerun_failed))
-        if result.added or result.dropped or result.repeated or may_settle:
+        may_verify = request.rerun_failed and run.extra.verify and renew(store)
+        if result.added or result.dropped or result.repeated or may_settle or may_verify:
             reopen(store, run)
         elif any(not store.task(n).dropped_by for n in result.cancelled):
             raise _nothing_to_do(run.name)
@@ -89,7 +92,7 @@ def _update_tasks(store: RunStore, run: Run, request: RunRequest, result: Starte
             is_carried = task.is_left_failing and any(node.state != "no-change" for node in graph.builders(task.n))
             _update_task(task, texts[task.key], result, rerun_failed=request.rerun_failed and not is_carried)
             store.put(task)
-        elif task.key not in listed and not (task.dropped_by or task.sent):
+        elif task.key not in listed and not (task.dropped_by or task.sent or task.verifies):
             _check_removal(graph, task, listed)
             task.dropped_by = "file"
             leave_out(store, run, task)

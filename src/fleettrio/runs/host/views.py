@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 import shlex
 from collections import Counter
@@ -13,13 +14,14 @@ from fleettrio.errors import FAILED, WAITING
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.git.secrets import PRIVATE
 from fleettrio.runs.host.store import DATABASE, RunStore, is_disk_full
+from fleettrio.runs.host.verdicts import verification_of
 from fleettrio.runs.model import states
 from fleettrio.runs.model.answers import answers_of, last_answer
 from fleettrio.runs.model.decisions import decision_of, is_fruitless, open_matters, undecided
 from fleettrio.runs.model.excerpts import NOT_DONE, caveat_in, failure_in, marked
 from fleettrio.runs.model.follow_ups import LEFT_OUT
-from fleettrio.runs.model.records import SUCCEEDED, UNSTARTED, Run, Task
-from fleettrio.schema.runs import AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, Task
+from fleettrio.schema.runs import MAX_TASKS, AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail, Usage
 
 __all__ = ("UNREADABLE", "bounded", "combined_branch", "detail", "is_cut", "page", "refs", "summary", "unreadable")
 
@@ -64,7 +66,9 @@ def _branch(run: Run, task: Task) -> str:
 
 
 def _is_listed(run: Run, task: Task) -> bool:
-    """An update is not, while there is nothing to read or decide about it."""
+    """A verification is not, nor is an update while there is nothing to read or decide about it."""
+    if task.verifies:
+        return False
     has_news = task.history or task.state not in SUCCEEDED or task.combined in LEFT_OUT
     may_have_undone = "undone" in (run.undecided or {}).values()
     return not task.sent or bool((has_news or may_have_undone) and task.dropped_by != "file")
@@ -86,8 +90,10 @@ def refs(store: RunStore) -> dict[str, str]:
         run = store.run()
         combined = _combined(store, run)
         found = {f"refs/heads/{combined.branch or combined.proposed}": combined.commit} if combined.commit else {}
-        for task in store.tasks():
+        for task in (task for task in store.tasks() if not task.verifies):
             found |= _kept(run, task)
+            if task.verified == "gap" and (shown := verification_of(store, run, task)) and shown.tests:
+                found[f"refs/heads/{shown.tests.branch}"] = shown.tests.commit
             if task.commit and task.origin == task.unresolved:  # no branch leads to it
                 found[f"refs/fleettrio/runs/{run.name}/{task.n}/origin-{task.origin[:8]}"] = task.origin
             if task.commit and _is_listed(run, task):
@@ -102,13 +108,16 @@ def summary(store: RunStore, host: str) -> RunSummary:
         is_refused = run.state == "finished" and not run.combined.commit and _was_denied(store)
         is_decided = not _undecided(store, run)
         combined = _combined(store, run)
-        counts = Counter(map(_shown, store.tasks("no-change")))
+        counts = Counter(_shown(task) for task in store.tasks("no-change") if not task.verifies)
+        verifying = next((store.task(n) for n in store.numbers(*UNFINISHED) if n > MAX_TASKS), None)
         counts.subtract(_shown(store.task(n)) for n in run.updates)
     for state, _, count in tally:
         if state != "no-change":
             counts["queued" if state == "waiting" else state] += count
     is_settled = all(state == "no-change" or part in ("yes", "dropped") for state, part, _ in tally)
     is_success = run.state == "finished" and is_settled and is_decided and combined.check != "failed" and not is_refused
+    if run.state == "running" and verifying:
+        run.reason = "verifying" if verifying.is_verifying else "repairing"
     if run.state == "running" and is_disk_full(store.folder):  # which the runner may be unable to record
         run.state = "stalled"
         run.reason = "disk-full"
@@ -179,6 +188,8 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
             warnings=run.warnings,
             look_first=_worst_blocker(store),
             quota=run.quota,
+            verifiers=run.verifiers * run.extra.verify,
+            verification_usage=_verification_usage(store),
         )
         room -= len(msgspec.msgpack.encode(view)) + 16
         tasks = (store.task(n) for n in store.numbers() if 0 < first <= n)
@@ -193,6 +204,11 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
     return view
 
 
+def _verification_usage(store: RunStore) -> Usage | None:
+    usages = [each.usage for each in store.verifications() if each.usage]
+    return functools.reduce(Usage.plus, usages) if usages else None
+
+
 def _worst_blocker(store: RunStore) -> int:
     counts = Counter(n for node in store.graph() for n in node.blocked_by) if store.numbers("blocked") else {}
     return max(sorted(counts), key=counts.__getitem__, default=0)
@@ -200,7 +216,7 @@ def _worst_blocker(store: RunStore) -> int:
 
 def detail(store: RunStore, n: int, room: int = MAX_BODY_BYTES) -> TaskDetail:
     """Return a task. Its answers share what its other fields leave of `room` bytes."""
-    task = store.task(n)
+    task = store.task(n, MAX_TASKS)
     has_merge = (task.is_settled or task.resolved) and task.commit and task.unresolved
     found = TaskDetail(
         task=_row(store, store.run(), task),
@@ -213,6 +229,12 @@ def detail(store: RunStore, n: int, room: int = MAX_BODY_BYTES) -> TaskDetail:
         settlement=shorten(task.settlement, _LISTED_ANSWER) if task.is_settled or task.combined in LEFT_OUT else "",
         merge_changes=Repository(store.folder).diff(task.unresolved, task.commit, _MERGE_BYTES) if has_merge else "",
     )
+    if (shown := found.task.verification) and shown.lines:
+        verification = store.task(task.verifier)
+        found.repair_answer = shorten(last_answer(verification), _LISTED_ANSWER) * bool(shown.repaired_by)
+        patches = dict.fromkeys(claim.patch for claim in verification.claims if claim.n == n)
+        repair = shown.repair and Repository(store.folder).diff(shown.repair.origin, shown.repair.commit, _MERGE_BYTES)
+        found.verification_changes = repair or shorten("".join(patches), _MERGE_BYTES)
     answers = [answer.encode() for answer in answers_of(task)]
     share = max(_MIN_ANSWER_BYTES, (room - len(msgspec.msgpack.encode(found))) // len(answers) - 16)
     for answer in answers:
@@ -245,6 +267,7 @@ def _reason(run: Run, task: Task) -> str:
 
 def _row(store: RunStore, run: Run, task: Task) -> RunTask:
     matters = open_matters(task)
+    is_outdated = "gap" in task.taken_over or task.dropped_by
     return RunTask(
         n=task.n,
         title=task.title,
@@ -283,6 +306,9 @@ def _row(store: RunStore, run: Run, task: Task) -> RunTask:
         changed_lines=shorten(task.findings.lines, _HELD_LINES) if "tests" in matters else "",
         undone_by=task.undone_by if task.combined == "yes" and "undone" not in task.taken_over else 0,
         is_update=bool(task.sent),
+        taken_over_from=[each.agent for each in task.history[:-1] if each.is_taken_over],
+        verified=None if is_outdated else task.verified,
+        verification=None if is_outdated else verification_of(store, run, task),
     )
 
 
@@ -301,6 +327,7 @@ def _notes(task: Task) -> list[str]:
         "needs-own-tests": needs_own_tests,
         "check-changed": findings.check,
         "tests-changed": set(task.tests_changed).difference(findings.check) and not needs_own_tests,
+        "tests-miss-change": findings.misses_change,
         "flaky": findings.is_flaky,
         "left-failing": task.is_left_failing,
     }

@@ -111,7 +111,7 @@ def continuation(repo: ScratchRepository, plan: RunPlan) -> Continuation:
         if item.state == "merged" or (item.is_done and named):
             earlier.done.append(key)
             earlier.dropped += [key] * (item.state == "dropped")
-        elif text := rest_prompt(item.left, item.follow_ups, is_begun=item.state == "begun"):
+        elif text := rest_prompt(item.left, item.follow_ups, item.failure, is_begun=item.state == "begun"):
             earlier.left[key] = text
     if not (updated or remaining(tasks.tasks, earlier)):
         has_others = any(progress.items[key].state != "merged" for key in keys)

@@ -28,6 +28,7 @@ from fleettrio.runs.laptop.results import fetch_results, local_name
 from fleettrio.runs.laptop.saved_reviews import save_review
 from fleettrio.schema.base import Commit
 from fleettrio.schema.runs import (
+    Addition,
     Combined,
     DownloadRun,
     PackedRun,
@@ -140,11 +141,12 @@ def _fetch(
     return Review(view, warnings)
 
 
-def _branches(view: RunView) -> list[tuple[RunTask | Combined, str, str]]:
+def _branches(view: RunView) -> list[tuple[RunTask | Addition | Combined, str, str]]:
     """Return each result that has a branch, with the field that names it, and that name."""
     combined = view.summary.combined
-    fields: list[tuple[RunTask | Combined, str]] = [
+    fields: list[tuple[RunTask | Addition | Combined, str]] = [
         *((task, "branch") for task in view.tasks),
+        *((task.verification.tests, "branch") for task in view.tasks if task.verification and task.verification.tests),
         (combined, "branch"),
         (combined, "proposed"),
     ]

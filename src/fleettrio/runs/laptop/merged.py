@@ -37,7 +37,9 @@ def is_on_own_branch(repo: ScratchRepository, name: str = "") -> bool:
     """Return whether HEAD is a branch, and not one of the run `name` or, by default, of any run."""
     head = repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,))
     run = re.escape(name) or r"[\w-]+"
-    return bool(repo.head and head) and not re.match(rf"refs/heads/run[/-]{run}[/-](?:all\b|proposed\b|\d)", head)
+    return bool(repo.head and head) and not re.match(
+        rf"refs/heads/run[/-]{run}[/-](?:all\b|proposed\b|(?:gap-)?\d)", head
+    )
 
 
 def standings(repo: ScratchRepository, results: RunResults) -> list[Standing]:

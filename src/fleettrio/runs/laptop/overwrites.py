@@ -31,9 +31,10 @@ def hold_overwriting(repo: ScratchRepository, view: RunView, accepted: Collectio
         return False
     is_held = False
     for task in view.tasks:
-        if task.combined != "yes" or not task.commit:
-            continue
-        if files := sorted(at_risk & _overwritten(repo, origin_of(view.summary, task), task.commit)):
+        spans = [(origin_of(view.summary, task), task.commit)] if task.combined == "yes" and task.commit else []
+        if repair := task.verification and task.verification.repair:
+            spans.append((repair.origin, repair.commit))
+        if files := sorted(at_risk.intersection(name for span in spans for name in _overwritten(repo, *span))):
             copy = _copy_of(repo, view.summary.name, files)
             if task.n in accepted and not copy.exists():
                 _save(repo.tree, files, copy)

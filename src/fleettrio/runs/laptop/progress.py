@@ -24,6 +24,7 @@ class Item:
     state: Literal["open", "begun", "merged", "no-change", "dropped"] = "open"
     left: list[str] = dataclasses.field(default_factory=list)
     follow_ups: list[str] = dataclasses.field(default_factory=list)
+    failure: str = ""
 
     @property
     def is_done(self) -> bool:
@@ -94,11 +95,12 @@ def _after(item: Item, parts: list[Judged]) -> Item:
     is_begun = item.state in ("begun", "merged")
     if standing != "merged" or (first.is_rest and not is_begun):
         asked = [*item.follow_ups, *(text for part, _ in wanted for text in part.follow_ups)]
-        return item if item.state == "merged" else Item("begun" if is_begun else "open", item.left, asked)
+        failure = wanted[-1].part.failure or item.failure * (not first.commit)
+        return item if item.state == "merged" else Item("begun" if is_begun else "open", item.left, asked, failure)
     left = [part.left for part, standing in wanted if standing == "merged" and part.left]
     asked = [text for part, standing in wanted if standing != "merged" for text in part.follow_ups]
     if left or asked:
-        return Item("begun", left, asked)
+        return Item("begun", left, asked, wanted[-1].part.failure)
     return Item("merged" if is_begun or any(part.commit for part, _ in wanted) else "no-change")
 
 

@@ -70,8 +70,12 @@ def inherit(repo: ScratchRepository, plan: RunPlan) -> list[str]:
     if "profiles" in plan.omitted and last.profiles:
         plan.profiles = last.profiles
         words += ["--with", ",".join(name + f":{n}" * (n > 1) for name, n in Counter(last.profiles).items())]
+    if "verifier" in plan.omitted and last.extra.verifier and plan.options.check and plan.extra.get("verify", True):
+        plan.extra["verifier"] = last.extra.verifier
+        words += ["--verify", last.extra.verifier]
     if "models" in plan.omitted:
-        models = {name: model for name, model in last.extra.models.items() if name in (plan.profiles or [name])}
+        used = [*plan.profiles, plan.extra.get("verifier")] if plan.profiles else last.extra.models
+        models = {name: model for name, model in last.extra.models.items() if name in used}
         plan.extra |= {"models": models} if models else {}
         words += (word for name, model in models.items() for word in ("--model", f"{name}={model}"))
     if "cwd" in plan.omitted and last.cwd:

@@ -47,7 +47,8 @@ def send_run(
     for line in (*continued.notes, *(() if continued.updated else inherit(repo, plan))):
         note(line)
     profiles = plan.profiles or (continued.updated.profiles if continued.updated else [])
-    prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(host, profiles))
+    prepare = PrepareRun(host, profiles, str(plan.extra.get("verifier", "")))
+    prepared: PreparedRun = persist(call, "run.prepare", prepare)
     dirty = [] if plan.allow_dirty else uncommitted(repo, plan.file)
     if plan.new or not (continued.updated or namesakes(repo, plan.name)):  # otherwise the host decides
         check_committed(dirty)
@@ -97,7 +98,7 @@ def send_run(
     if missing:
         upload(call, "project.upload", host, offered.transfer, offered.piece, pack, progress)
         persist(call, "project.import", ImportProject(host, offered.transfer, missing[0]))
-        prepared = persist(call, "run.prepare", PrepareRun(host, profiles))  # the first may have expired
+        prepared = persist(call, "run.prepare", prepare)  # the first may have expired
     upload(call, "run.upload", host, prepared.transfer, prepared.piece, encoded, progress)
     return prepared
 

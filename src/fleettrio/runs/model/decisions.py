@@ -20,7 +20,7 @@ __all__ = (
     "undecided",
 )
 
-_DECISIONS = {"tests": "held", "undone": "undone", "unfinished": "unfinished"}
+_DECISIONS = {"tests": "held", "undone": "undone", "unfinished": "unfinished", "gap": "gap"}
 
 
 def has_doubtful_tests(task: Task) -> bool:
@@ -65,11 +65,13 @@ def _test_lines(task: Task) -> str:
 
 
 def _matters(task: Task) -> dict[str, str]:
-    if task.combined == "dropped" or not (task.state in (*SUCCEEDED, "no-change") or task.is_left_failing):
+    has_result = task.state in (*SUCCEEDED, "no-change") or task.is_left_failing
+    if task.combined == "dropped" or task.verifies or not has_result:
         return {}
     keys = {
         "tests": has_doubtful_tests(task) and _test_lines(task),
         "undone": task.combined == "yes" and task.undone_by,
         "unfinished": task.left and hashlib.sha256(task.left.encode()).hexdigest(),
+        "gap": task.verified == "gap" and task.verifier,
     }
     return {kind: f"{kind}:{key}" for kind, key in keys.items() if key and kind not in task.taken_over}

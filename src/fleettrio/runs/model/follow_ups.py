@@ -22,6 +22,8 @@ def resume(task: Task, graph: Graph) -> None:
     """Queue a task again, to continue from its commit."""
     task.earlier_answer = task.answer or task.earlier_answer
     task.earlier_problem = problem_of(task)
+    task.last_failure = ""
+    states.end_takeover(task)
     task.start = task.commit
     if task.combined in LEFT_OUT:
         task.needs_merge = task.combined
@@ -37,6 +39,7 @@ def forget_unwanted_start(task: Task, graph: Graph) -> None:
     """Have a task start afresh if its commit has work that was dropped or undone."""
     if any(graph[n].dropped_by or not graph[n].commit for n in task.contains):
         task.start = ""
+        task.own_start = None
 
 
 def begin_settlement(task: Task, graph: Graph) -> None:
@@ -56,7 +59,7 @@ def end_settlement(task: Task) -> None:
         task.is_settled = True
         task.answer = earlier.answer
         return
-    if task.state == "cancelled":  # it has not had its chance
+    if task.state == "cancelled" and not task.repairs:  # it has not had its chance
         del task.settled_for[-1:]
     task.restore("settlement")
     task.combined = "dropped" if task.dropped_by else earlier.combined

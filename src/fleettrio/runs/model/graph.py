@@ -33,6 +33,10 @@ class Node(msgspec.Struct, kw_only=True):
     is_left_failing: bool = False
     is_settling: bool = False
     settled_for: list[str] = []
+    verifier: int = 0
+    verifies: list[int] = []
+    is_verifying: bool = False
+    repairs: list[int] = []
 
 
 class Graph:

@@ -9,13 +9,16 @@ from fleettrio._util.answers import fit_answer, shorten
 from fleettrio.runs.model.excerpts import NEEDS_PERSON, NOT_DONE
 from fleettrio.runs.model.records import Run, Task
 from fleettrio.runs.model.rights import is_confined
+from fleettrio.schema.runs import MAX_TASKS
 
 __all__ = (
     "CONTINUE",
+    "MISSED_CHANGE",
     "NO_CHANGE",
     "REST",
     "Briefing",
     "Predecessor",
+    "failure_of",
     "finish_prompt",
     "first_prompt",
     "lost_prompt",
@@ -28,6 +31,7 @@ __all__ = (
 _MAX_NAMES = 60
 _MAX_TITLE = 100
 _MAX_ANSWERS = 8_000
+_MIN_ANSWER = 100
 _MAX_OUTPUT = 4_000
 CONTINUE = (
     "Nobody can approve a request or answer a question. Continue the task without that: decide for yourself, and "
@@ -39,6 +43,11 @@ NO_CHANGE = (
     "You have changed no file. If you asked a question, nobody can answer it: decide for yourself, and do the task. "
     f"If you could not do the task, {_FAILURE}; a failure in plain words counts as a success. "
     "If the task really needs no change, just confirm that."
+)
+MISSED_CHANGE = (
+    "The check passes, but it also passes with your new tests and without your other changes, so no test notices your "
+    "work. Add a test that fails without it, and fix whatever that shows. If your change is not meant to alter any "
+    "behaviour, say so and change nothing. Then give your answer for the whole task again."
 )
 _MARKS = (
     f"If you leave a part of your task undone, name it in a line of your answer that starts with `{NOT_DONE}`. "
@@ -69,6 +78,11 @@ _SETTLE = (
     "This task is finished, but it could not be combined with the other tasks. Its work is in your files, so do not "
     "do it again. Only make it work together with theirs, keep all that either side does, and weaken no test."
 )
+_TAKE_OVER = (
+    "You take this task over from another agent, whose work is in your files. Find the cause of its failure, and keep "
+    "or replace that work as you see fit. Weaken no test."
+)
+_RETRY = "An earlier attempt at this task has failed. None of its work is in your files."
 _REPAIR = "Fix the cause without weakening the tests, or say why you cannot."
 _MAY_STAY = (
     " If this step is meant to leave that failing, as when it adds tests that a later step makes pass, say so and "
@@ -78,6 +92,7 @@ _PROBLEMS = {
     "check-failed": "The check failed in a separate checkout of your work, which lacks the ignored files that you made",
     "check-error": "The check did not finish in a separate checkout of your work",
     "setup-error": "Set-up failed in a separate checkout of your work",
+    "weakened-tests": "The check passes only with your changes to the earlier tests or to the check",
     "unclean": "Your work cannot be saved as one commit",
 }
 
@@ -96,6 +111,7 @@ class Briefing(NamedTuple):
 
     titles: Mapping[int, str] = {}
     predecessors: Sequence[Predecessor] = ()
+    """Nearest first."""
     merged: Sequence[int] = ()
     """The other tasks that a follow-up or a settlement gets."""
     conflicts: Sequence[str] | None = None
@@ -105,13 +121,17 @@ class Briefing(NamedTuple):
 
 
 def first_prompt(task: Task, run: Run, briefing: Briefing) -> str:
+    boundary = _BOUNDARY.format("".join(f"{path}, " for path in run.extra.write)) * is_confined(
+        run, task.attempt.profile
+    )
+    if task.is_verifying:
+        return "\n\n".join(filter(None, (task.text, boundary, f"The check is:\n{run.options.check}")))
     parts = [task.text, *_neighbours(task, briefing), *_history(task)]
+    parts.append(_quoted(_RETRY if task.own_start is None else _TAKE_OVER, task.last_failure))
     if briefing.conflicts is not None:
         parts.append(_MERGE + _listed(" These files conflict:", briefing.conflicts))
     parts += [_STEP] * briefing.is_step
-    parts.append(_RULES)
-    if is_confined(run, task.attempt.profile):
-        parts.append(_BOUNDARY.format("".join(f"{path}, " for path in run.extra.write)))
+    parts += [_RULES, boundary]
     if run.done_before:
         parts.append("The file also has tasks that are not listed here, because they are done or were dropped.")
     if run.base_lacks_setup:
@@ -128,13 +148,19 @@ def _neighbours(task: Task, briefing: Briefing) -> Iterator[str]:
     def title(n: int) -> str:
         return shorten(briefing.titles[n], _MAX_TITLE)
 
-    nearest = sorted(briefing.titles.keys() - {task.n, task.continues}, key=lambda n: abs(n - task.n))
+    nearest = sorted(
+        (n for n in briefing.titles if n not in (task.n, task.continues) and n <= MAX_TASKS),
+        key=lambda n: abs(n - task.n),
+    )
     others = [f"- {title(n)}" for n in (*sorted(nearest[:_MAX_NAMES]), *nearest[_MAX_NAMES:])]
     yield _listed("Do only your own task, which is the one above. These are the other tasks:", others)
     yield _listed("Your files have the work of these tasks:", [f"- {title(n)}" for n in briefing.merged])
-    predecessors = briefing.predecessors[:_MAX_NAMES]
-    for each in predecessors:
-        answer = _end(each.answer, _MAX_ANSWERS // max(len(predecessors), 4)) or "(none)"
+    room = _MAX_ANSWERS
+    for at, each in enumerate(briefing.predecessors):
+        share = room // min(max(len(briefing.predecessors) - at, 4), 6)
+        answer = _end(each.answer, max(share, _MIN_ANSWER)) or "(none)"
+        if (room := room - min(len(each.answer), max(share, _MIN_ANSWER))) < 0:
+            break
         yield f"Your task builds on this one, whose work is in your files: {title(each.n)}\nIts answer was:\n{answer}"
         if each.failing_output is not None:
             yield f"That task has left the check failing, with this output:\n{_end(each.failing_output, _MAX_OUTPUT)}"
@@ -168,6 +194,16 @@ def problem_of(task: Task) -> str:
     return "\n".join((f"It failed, for the reason `{task.reason}`.", *details))
 
 
+def failure_of(task: Task) -> str:
+    """Tell the next model what went wrong in the attempt that has just ended."""
+    parts = (
+        f"It ended with `{task.attempt.outcome}`. {task.attempt.detail}".strip(),
+        _quoted("The output of the check or of set-up was:", _end(task.output, _MAX_OUTPUT)),
+        _quoted("Its last answer was:", _end(task.answer or "", _MAX_ANSWERS // 4)),
+    )
+    return "\n".join(filter(None, parts))
+
+
 def _quoted(heading: str, text: str) -> str:
     return f"{heading}\n{text}" if text else ""
 
@@ -181,10 +217,11 @@ def _end(text: str, limit: int) -> str:
     return text if len(text) <= limit else f"[the start was cut] …{text[-limit:]}"
 
 
-def rest_prompt(left: Sequence[str], follow_ups: Sequence[str], *, is_begun: bool) -> str:
+def rest_prompt(left: Sequence[str], follow_ups: Sequence[str], failure: str, *, is_begun: bool) -> str:
     """Return what a later run adds to an item's text."""
     asked = (f"The operator has also asked for this:\n{text}" for text in follow_ups)
-    return "\n".join((*[REST] * is_begun, *(f"It has left this undone:\n{text}" for text in left), *asked))
+    undone = (f"It has left this undone:\n{text}" for text in left)
+    return "\n".join(filter(None, (REST * is_begun, *undone, *asked, _quoted(_RETRY, failure))))
 
 
 def finish_prompt(left: str) -> str:

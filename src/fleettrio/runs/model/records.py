@@ -16,8 +16,10 @@ __all__ = (
     "UNFINISHED",
     "UNSTARTED",
     "Attempt",
+    "Claim",
     "Earlier",
     "Findings",
+    "Passed",
     "Result",
     "Run",
     "RunError",
@@ -70,6 +72,35 @@ class Findings(msgspec.Struct, kw_only=True):
     fails_combined: bool = False
     """Whether the combined work fails the check with those tests."""
     stale: list[str] = []
+    misses_change: bool = False
+    """Whether the check also passes with its new tests, but without its other changes."""
+    withdrawn: list[str] = []
+    """The verifier's tests that a repair has removed or changed, and that would still fail."""
+
+
+class Claim(msgspec.Struct):
+    """A verifier's line about task `n`."""
+
+    n: int
+    gap: str
+    """What follows `gap:`. Empty for `done`."""
+    test: str
+    is_shown: bool = False
+    """Whether the runner has seen that test fail."""
+    patch: str = ""
+    """The files that have it."""
+
+    @property
+    def line(self) -> str:
+        return f"Task {self.n}: " + (f"gap: {self.gap}" if self.gap else "done")
+
+
+class Passed(msgspec.Struct):
+    """The result to which an attempt returns if a further request spoils it."""
+
+    findings: Findings
+    answer: str | None
+    output: str
 
 
 class Attempt(AttemptView, kw_only=True):
@@ -90,7 +121,8 @@ class Attempt(AttemptView, kw_only=True):
     findings: Findings = msgspec.field(default_factory=Findings)
     """Of the last commit that was checked. The task takes them over at the end."""
     noticed: list[str] = msgspec.field(default_factory=list)
-    """Which of `no-change`, `unfinished`, `lost-work`, `stale-files` and `late-work` have had their further step."""
+    """The subjects that have had their one reminder or further step, such as `no-change` or `late-work`."""
+    passed: Passed | None = None
     left: str = ""
     """What its answers have marked as not done."""
     is_finishing: bool = False
@@ -184,6 +216,10 @@ class Task(Result, kw_only=True):
     history: list[Attempt] = []
     failures: list[str] = []
     """The profile of each attempt that has failed since the operator last queued the task."""
+    last_failure: str = ""
+    """Tells the model why the last of those has failed."""
+    own_start: str | None = None
+    """Its `start`, while that is replaced by the failing work that another agent takes over."""
     excused: int = 0
     """The number of attempts since then that did not count, although the task may have been their cause."""
     turns: int = 0
@@ -220,6 +256,26 @@ class Task(Result, kw_only=True):
     taken_over: list[str] = []
     """The kinds of its matters that a later task, which is its follow-up, now answers for."""
     usage: Usage | None = None
+    verifier: int = 0
+    """The number of its verification."""
+    verified: str | None = None
+    gets_tests_of: int = 0
+    """The verification whose failing tests its follow-up starts with."""
+    verifies: list[int] = []
+    """Its tasks, if it is a *verification* (`model.verification`). Those are numbered beyond `MAX_TASKS`."""
+    is_verifying: bool = False
+    """Whether the verifier's part has yet to be concluded."""
+    verified_commit: str = ""
+    tests_commit: str = ""
+    """The combined work that the verifier got, and its child with the verifier's tests."""
+    claims: list[Claim] = []
+    verified_by: str = ""
+    unverified: str = ""
+    """Why the verifier's part has ended without claims."""
+    repairs: list[int] = []
+    """The tasks whose gaps a test has shown."""
+    costs: dict[str, int] = {}
+    """The profiles that may do it, of which the lowest is preferred. Empty means all that do not only verify."""
 
     def __post_init__(self) -> None:
         if self.answer and self.history and not any(each.answers for each in self.history):  # as stored by 0.5.0
@@ -256,10 +312,12 @@ class Task(Result, kw_only=True):
         self.follow_ups = dict.fromkeys(self.follow_ups, ERASED_TEXT)
         self.earlier_answer = ""
         self.earlier_problem = ""
+        self.last_failure = ""
         self.settlement = ""
         self.needs_person = self.needs_person and ERASED_TEXT
         self.denied = [ERASED_TEXT] * len(self.denied)
         self.questions = [ERASED_TEXT] * len(self.questions)
+        self.claims = [Claim(each.n, each.gap and ERASED_TEXT, each.test, each.is_shown) for each in self.claims]
         for result in (self, *self.earlier):
             result.answer = result.answer and ERASED_TEXT
             result.left = result.left and ERASED_TEXT
@@ -268,6 +326,7 @@ class Task(Result, kw_only=True):
         for attempt in self.history:
             attempt.findings.lines = ""
             attempt.first_answer = None
+            attempt.passed = None
             attempt.left = attempt.left and ERASED_TEXT
             attempt.answers = []
             attempt.prompt = ""
@@ -295,6 +354,8 @@ class Run(msgspec.Struct, kw_only=True):
     builtin: list[str] = []
     headless: list[str] = []
     """The built-in profiles, and those of them that work without a terminal. A run from 0.5.0 names none."""
+    verifiers: list[str] = []
+    """The profiles that may verify its work. A run from 0.6.0 names none."""
     quota: list[Window] = []
     folder: str = ""
     extra: ExtraOptions = msgspec.field(default_factory=ExtraOptions)
@@ -358,6 +419,11 @@ class Run(msgspec.Struct, kw_only=True):
     def closed_tasks(self) -> set[int]:
         """The tasks that the operator is known to have merged, or to have finished in a later run."""
         return set(self.closed) if self.closed_revision == self.revision else set()
+
+    @property
+    def team(self) -> list[str]:
+        """The profile of each agent that works on tasks."""
+        return [agent.profile for agent in self.agents if not agent.only_verifies]
 
     @property
     def runner_name(self) -> str:

@@ -54,6 +54,8 @@ def check_rights(run: Run, given: Mapping[str, object]) -> None:
         text = f"--model names {unknown[0][:100]!r}, which is not a built-in profile of this run"
         hint = f"choose from: {', '.join(run.builtin)}" if run.builtin else "set the model in the profile's command"
         raise RunError("usage", text, hint, USAGE)
+    if given.get("verifier") and not run.options.check:
+        raise RunError("usage", "--verify needs a check, which runs the verifier's tests", "add --check", USAGE)
     profiles = {"allow": run.builtin, "reserve": run.headless, "overage": run.headless}
     if option := next((name for name in profiles if given.get(name) and not profiles[name]), ""):
         text = f"--{option} applies to none of this run's agents"

@@ -10,12 +10,24 @@ alone frees the agent and gives the task its next state. Work that appears after
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import NamedTuple
 
 from fleettrio._util.answers import shorten
 from fleettrio.runs.model.excerpts import NEEDS_PERSON, NOT_DONE, marked
-from fleettrio.runs.model.prompts import CONTINUE, NO_CHANGE, finish_prompt, lost_prompt, repair_prompt, stale_prompt
-from fleettrio.runs.model.records import Attempt, Findings, Step, Task
+from fleettrio.runs.model.prompts import (
+    CONTINUE,
+    MISSED_CHANGE,
+    NO_CHANGE,
+    failure_of,
+    finish_prompt,
+    lost_prompt,
+    repair_prompt,
+    stale_prompt,
+)
+from fleettrio.runs.model.records import Attempt, Findings, Passed, Step, Task
+from fleettrio.runs.model.verification import claims_in
+from fleettrio.runs.model.verification_prompts import verdicts_prompt
 from fleettrio.schema.runs import MAX_TEXT
 
 __all__ = (
@@ -28,12 +40,14 @@ __all__ = (
     "close",
     "conclude",
     "end",
+    "end_takeover",
     "enter",
     "has_result",
     "heard",
     "may_have_late_work",
     "reason_of",
     "replaces_result",
+    "reported",
     "requeue",
     "revise",
     "take_late_work",
@@ -90,6 +104,8 @@ _OUTCOMES = {
     "check-failed": _Rule("check-failed", has_result=True, is_repairable=True),
     "left-failing": _Rule("check-failed", has_result=True),
     "check-error": _Rule("failed", has_result=True, is_repairable=True),
+    "weakened-tests": _Rule("failed", has_result=True, is_repairable=True),
+    "verified": _Rule("verified"),
     "setup-error": _Rule("failed", is_repairable=True, is_retried=True),
     "unclean": _Rule("failed", is_repairable=True),
     "worker-failed": _Rule("failed", is_retried=True, despite=("reboot",)),
@@ -169,6 +185,10 @@ def answered(
     if attempt.first_answer is not None and commit == attempt.commit:
         task.answer = attempt.first_answer
     attempt.first_answer = None
+    if task.repairs and not (has_changes or unclean):  # it has removed the verifier's tests
+        attempt.commit = commit
+        end(task, "no-change", "")
+        return
     must_check = has_check and attempt.is_unproven
     if attempt.problems and not (has_changes or unclean or (must_check and commit == attempt.commit)):
         end(task, attempt.problems[-1], "it undid its work when it was asked to repair it")
@@ -196,6 +216,22 @@ def answered(
         end(task, "no-change", "")
 
 
+def reported(task: Task, tests: str, edited: list[str], unclean: str, *, remembers: bool) -> None:
+    """Take the step that follows a verifier's answer. `done` does not count if it has `edited` the program."""
+    claims = claims_in(task.answer or "", task.verifies)
+    is_complete = {claim.n for claim in claims} == set(task.verifies) and not edited
+    task.claims = [claim for claim in claims if claim.gap or not edited]
+    task.tests_commit = tests
+    if unclean:
+        _continue_or_end(task, "unclean", unclean)
+    elif not is_complete and remembers and _remind(task, "verdicts", verdicts_prompt(task.verifies, edited)):
+        pass
+    elif any(claim.gap for claim in task.claims):
+        enter(task, "check")
+    else:
+        end(task, "verified" if task.claims else "edited-source" if edited else "no-verdict", "")
+
+
 def checked(task: Task, findings: Findings) -> None:
     """Take the step that follows a check."""
     attempt = task.attempt
@@ -207,7 +243,11 @@ def checked(task: Task, findings: Findings) -> None:
         end(task, "left-failing", "")
     elif findings.outcome == "passed" and not attempt.has_changes:
         end(task, "no-change", "")
-    elif not (findings.stale and _remind(task, "stale-files", stale_prompt(findings.stale))):
+    elif findings.stale and _remind(task, "stale-files", stale_prompt(findings.stale)):
+        pass
+    elif findings.misses_change and not task.is_settling and _remind(task, "tests-miss-change", MISSED_CHANGE):
+        attempt.passed = Passed(findings, task.answer, task.output)
+    else:
         conclude(task, findings.outcome)
 
 
@@ -268,18 +308,29 @@ def end(task: Task, outcome: str, detail: str) -> None:
     enter(task, "end")
 
 
-def revise(attempt: Attempt, last_commit: str, *, lacked_space: bool) -> None:
+def revise(task: Task, last_commit: str, *, lacked_space: bool) -> None:
     """Correct an outcome once the agent has ended. `last_commit` has the files that it left."""
+    attempt = task.attempt
     rule = _rule(attempt.outcome)
     if lacked_space and "disk-full" not in rule.despite:
         attempt.outcome = "disk-full"
     elif rule.state in _WHOLE and last_commit != attempt.commit:
         attempt.outcome = "unclean"
         attempt.detail = "it kept changing files after its answer"
+    if attempt.passed and attempt.outcome not in ("passed", "cancelled"):
+        attempt.findings, task.answer, task.output = (
+            attempt.passed.findings,
+            attempt.passed.answer,
+            attempt.passed.output,
+        )
+        attempt.commit = attempt.findings.commit
+        attempt.detail = f"the request for a better test ended with `{attempt.outcome}`, so the earlier work stands"
+        attempt.outcome = "passed"
+    attempt.passed = None
 
 
-def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool) -> None:
-    """Give the task its next state, once its agent has ended and its work is saved."""
+def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool, team: Collection[str] = ()) -> None:
+    """Give the task its next state, once its agent has ended and its work is saved. `team` has the run's profiles."""
     attempt = task.attempt
     rule = _rule(attempt.outcome)
     if rule.is_bounded and not (attempt.outcome == "agent-start" and has_other_profile):
@@ -294,12 +345,23 @@ def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool) -
     task.is_left_failing = attempt.outcome == "left-failing"
     attempt.is_counted = rule.state != "queued"
     task.state = rule.state
-    if rule.is_retried:
+    if attempt.is_counted:
+        has_failed = rule.state in ("failed", "check-failed") and not (task.is_left_failing or task.is_settling)
+        task.last_failure = failure_of(task) * has_failed
+    others = {*team} - {*task.failures, attempt.profile}
+    may_go_on = len(task.failures) + 1 < max_attempts and not task.is_settling
+    attempt.is_taken_over = may_go_on and _has_failed_check(attempt) and bool(others) and not task.verifies
+    if rule.is_retried or attempt.is_taken_over:
         task.failures.append(attempt.profile)
-        if len(task.failures) < max_attempts and not task.is_settling:
-            task.state = "queued"
+        task.state = "queued" if may_go_on else task.state
+    if attempt.is_taken_over:
+        task.own_start = task.start if task.own_start is None else task.own_start
+        task.start = attempt.commit
+        task.earlier_failure = "check-failed"
     if rule.state == "cancelled" or task.state == "queued":  # the operator may have changed their mind meanwhile
         task.state = "cancelled" if task.is_cancelled else "queued"
+    if task.state != "queued":
+        end_takeover(task)
     task.reason = (rule.reason or attempt.outcome) if task.state == "failed" else ""
     if not attempt.is_counted:  # a long outage must not fill the record
         same = (attempt.agent, attempt.outcome)
@@ -307,8 +369,20 @@ def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool) -
         task.history = [*earlier, attempt]
 
 
+def _has_failed_check(attempt: Attempt) -> bool:
+    """The prompt asks a step that cannot make the check pass to report a failure."""
+    has_given_up = attempt.outcome == "worker-failed" and attempt.problems[-1:] == ["check-failed"]
+    return attempt.outcome == "check-failed" or has_given_up
+
+
+def end_takeover(task: Task) -> None:
+    if task.own_start is not None:
+        task.start, task.own_start = task.own_start, None
+
+
 def requeue(task: Task) -> None:
     """Give a finished task all its attempts again."""
+    end_takeover(task)
     task.state = "queued"
     task.reason = ""
     task.failures = []

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from fleettrio._util.answers import shorten
 from fleettrio._util.processes import boot_id
@@ -16,6 +17,7 @@ from fleettrio.config.boundary import require_boundary
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses.confinement import settings_digests
+from fleettrio.runs.audit.new_tests import split_off_tests
 from fleettrio.runs.git.checkout import Snapshot
 from fleettrio.runs.git.comparison import changed_files, compare
 from fleettrio.runs.git.repository import Repository
@@ -29,13 +31,14 @@ from fleettrio.runs.model.records import Attempt, Findings, RunError, Step, Task
 from fleettrio.runs.model.rights import is_confined, permit_of, reserved_window
 from fleettrio.runs.runner.agents import Agent, AgentError, Progress
 from fleettrio.runs.runner.availability import Availability, Obstacle
+from fleettrio.runs.runner.evidence import reproduce
 from fleettrio.runs.runner.journals import collect, journal_of
-from fleettrio.runs.runner.judging import audit, judge
+from fleettrio.runs.runner.judging import audit, examine_in, judge
 from fleettrio.runs.runner.lost_work import lost_in_merge
 from fleettrio.runs.runner.starts import Start, find_start
 from fleettrio.runs.runner.turns import Turn
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
-from fleettrio.schema.runs import RunAgent
+from fleettrio.schema.runs import MAX_TASKS, RunAgent
 
 __all__ = ("Slot",)
 
@@ -69,8 +72,8 @@ class Slot:
         steps: dict[Step, Callable[[Task], None]] = {
             "prepare": self._prepare,
             "work": lambda task: self._work(task, availability),
-            "snapshot": self._snapshot,
-            "check": self._check,
+            "snapshot": self._take_report if task.is_verifying else self._snapshot,
+            "check": self._reproduce if task.is_verifying else self._check,
             "end": lambda task: self._end(task, availability),
         }
         if task.attempt.step != "prepare" and (detail := self._shed(task)):
@@ -137,13 +140,18 @@ class Slot:
 
     def _take(self, availability: Availability) -> Task | None:
         availability.hold(self.profile, self._reserve())
-        if not (availability.is_usable(self.profile) and self._store.numbers("queued")):
+        first = 1 if self.profile in availability.team else MAX_TASKS + 1
+
+        def suitable() -> Iterator[Task]:
+            tasks = (self._store.task(n) for n in self._store.numbers("queued") if n >= first)
+            return (task for task in tasks if availability.suits(self.profile, task.failures, task.costs))
+
+        if not (availability.is_usable(self.profile) and max(self._store.numbers("queued"), default=0) >= first):
             return None
         with self._store.transaction():
             # Second attempts come last, since the cause of a failure may pass.
-            untried = (task for task in self._store.tasks("queued") if not (task.failures or task.excused))
-            others = (task for task in self._store.tasks("queued") if availability.suits(self.profile, task.failures))
-            if task := next(untried, None) or next(others, None):
+            untried = (task for task in suitable() if not (task.failures or task.excused))
+            if task := next(untried, None) or next(suitable(), None):
                 availability.report(self.name)
                 self._lacked_space = False
                 if task.start and not task.is_settling:  # what it contains may have changed while it waited
@@ -289,6 +297,23 @@ class Slot:
                 remembers=self.profile not in self._run.stateless,
             )
 
+    def _take_report(self, task: Task) -> None:
+        self._store.spare_reserve()
+        snapshot = self.worktree.checkout.snapshot(task.title)
+        objects = self._repository.objects
+        span = task.verified_commit, snapshot.commit
+        tests, edited = split_off_tests(objects, *span, examine_in(self._run, objects, *span))
+        edited = bounded([path for path in edited if path not in (self._run.base_modified or ())])
+        with self._store.editing(task.n) as stored:
+            states.reported(stored, tests, edited, snapshot.unclean, remembers=self.profile not in self._run.stateless)
+
+    def _reproduce(self, task: Task) -> None:
+        self.agent.end()
+        reproduce(self._repository, task, functools.partial(self.checker.verify, watch=self._watch(task)))
+        with self._store.editing(task.n) as stored:
+            stored.claims, stored.tests_commit, stored.output = task.claims, task.tests_commit, task.output
+            states.conclude(stored, "verified")
+
     def _check(self, task: Task) -> None:
         attempt = task.attempt
         findings = attempt.findings
@@ -312,18 +337,20 @@ class Slot:
             collect(self._store, task, checkout.mask)
         self._journal.unlink(missing_ok=True)
         self._store.spare_reserve()
-        work = {}
+        work = {"answered": attempt.commit}
         last_commit = attempt.commit
-        if attempt.boot and not checkout.path.exists():
-            work = {"answered": attempt.commit}
-        elif attempt.boot:  # before that, the worktree may still be another task's
+        if attempt.boot and checkout.path.exists():  # before the boot, the worktree may still be another task's
             last = checkout.snapshot(task.title)
             if states.may_have_late_work(attempt) and self._takes_late_work(task, last, has_agent=False):
                 return
             last_commit = last.commit
-            work = {"answered": attempt.commit, "unfinished": last.commit, **last.side}
-            work |= checkout.save_ignored(task.n, last.commit)
-        states.revise(attempt, last_commit, lacked_space=self._lacked_space)
+            work |= {"unfinished": last.commit, **last.side, **checkout.save_ignored(task.n, last.commit)}
+        states.revise(task, last_commit, lacked_space=self._lacked_space)
+        self._close(task, work, availability)
+
+    def _close(self, task: Task, work: dict[str, str], availability: Availability) -> None:
+        """Store the attempt's result, and its other commits by label."""
+        attempt = task.attempt
         origin = task.measured_from(self._run.base)
         has_result = states.has_result(attempt)
         commit = attempt.commit if has_result else origin
@@ -336,6 +363,7 @@ class Slot:
         changed = dict(attempt.settings.items() - settings_digests(self.profile, os.environ).items())
         with changing_tasks(self._store) as run, self._store.editing(task.n) as stored:
             stored.history[-1] = attempt
+            stored.answer, stored.output = task.answer, task.output
             stored.changed_settings = sorted({*stored.changed_settings, *changed})
             if states.replaces_result(attempt):
                 if not has_result or task.commit != task.start:
@@ -351,10 +379,12 @@ class Slot:
             for label, other in work.items():
                 if other not in (run.base, stored.merge, stored.start, stored.commit):
                     stored.keep(label, other)
-            states.close(stored, run.options.attempts, now_ms(), has_other_profile=availability.has_other(self.profile))
-            run.revision += stored.state != "queued"
+            has_other = availability.has_other(self.profile)
+            states.close(stored, run.options.attempts, now_ms(), has_other_profile=has_other, team=availability.team)
+            run.revision += stored.state != "queued" and not stored.is_verifying
             outcome = Obstacle(attempt.outcome, attempt.detail, self._reset_at)
-            availability.ended(self.profile, outcome, has_failed=stored.failures != task.failures)
+            has_failed = stored.failures != task.failures and not attempt.is_taken_over
+            availability.ended(self.profile, outcome, has_failed=has_failed)
         availability.report(self.name)
 
     def _takes_late_work(self, task: Task, snapshot: Snapshot | None = None, *, has_agent: bool) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from fleettrio.runs.model.states import OUTAGES
@@ -30,9 +30,11 @@ class Obstacle(NamedTuple):
 class Availability:
     """A profile *rests* after an outage, since its agents share a login, and after several failures in a row."""
 
-    def __init__(self, profiles: dict[str, str]) -> None:
+    def __init__(self, profiles: dict[str, str], team: Collection[str] = ()) -> None:
         self._profiles = profiles
         """By agent."""
+        self.team = set(profiles.values()).intersection(team or profiles.values())
+        """The profiles that do not only verify."""
         self._rests: dict[str, Obstacle] = {}
         self._holds: dict[str, Obstacle | None] = {}
         self._failures = Counter[str]()
@@ -68,14 +70,16 @@ class Availability:
 
     def has_other(self, profile: str) -> bool:
         """Return whether another profile is usable."""
-        return bool(self._usable() - {profile})
+        return bool(self._usable() & self.team - {profile})
 
-    def suits(self, profile: str, failed: Collection[str]) -> bool:
-        """Return whether a profile should take a task, which prefers one that has not `failed` it."""
-        return profile not in failed or self._usable() <= set(failed)
+    def suits(self, profile: str, failed: Collection[str], costs: Mapping[str, int]) -> bool:
+        """Return whether a profile should take a task, which prefers one that has not `failed` it, and then `costs`."""
+        ranks = {each: (each in failed, costs.get(each, 0)) for each in self._usable().intersection(costs or self.team)}
+        return profile in ranks and ranks[profile] == min(ranks.values())
 
     def has_free_agent(self) -> bool:
-        return any(self._is_idle[agent] and self.is_usable(profile) for agent, profile in self._profiles.items())
+        usable = self._usable() & self.team
+        return any(self._is_idle[agent] and profile in usable for agent, profile in self._profiles.items())
 
     def stall(self) -> Obstacle | None:
         """Return what is in the way, if no agent is working."""

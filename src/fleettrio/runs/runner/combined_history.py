@@ -64,5 +64,6 @@ class CombinedHistory:
         title = whole_title(task.text)
         is_cut = task.title.endswith("…") and title.startswith(task.title[:-1])
         trailer = f"Fleettrio-Task: {self._run.name}/{n}"  # git takes no trailer from an earlier paragraph
+        trailer = "\n".join(f"Fleettrio-Repair: {self._run.name}/{each}" for each in task.repairs) or trailer
         paragraphs = (title if is_cut else task.title, commit_body(task).expandtabs(4), trailer)
         return _DIVIDER.sub("  ", self._mask("\n\n".join(filter(None, paragraphs))))

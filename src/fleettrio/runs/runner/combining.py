@@ -6,6 +6,7 @@ import bisect
 
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.host.verdicts import apply_verdicts
 from fleettrio.runs.host.views import combined_branch
 from fleettrio.runs.model.decisions import undecided
 from fleettrio.runs.model.graph import Graph, Node
@@ -57,6 +58,9 @@ def combine(store: RunStore, repository: Repository, workspace: Workspace, *, is
         for task in (task for task in store.tasks("check-failed") if task.is_left_failing and not task.dropped_by):
             task.combined = "yes" if (task.n, task.commit) in contained else None
             store.put(task)
+        for verification in store.verifications():
+            if verification.repairs:
+                apply_verdicts(store, verification)
         _hand_over(store)
         stored.undecided = undecided(store.tasks())
         check = None if verdict is None else "passed" if verdict.is_pass else "failed"
@@ -75,6 +79,7 @@ def _hand_over(store: RunStore) -> None:
             applies = {
                 "tests": any(task.n in each.findings.covers for each in combined),
                 "undone": any(each.restores and each.continues == task.n for each in combined),
+                "gap": combined,
                 "unfinished": combined or any(each.state == "no-change" and not each.dropped_by for each in tasks[at:]),
             }
             task.taken_over = [kind for kind, is_true in applies.items() if is_true]

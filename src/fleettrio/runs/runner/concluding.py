@@ -29,8 +29,9 @@ def conclude(store: RunStore, repository: Repository, workspace: Workspace) -> N
     removers = {}
     for task in tasks:
         later = [each for each in tasks if task.n in each.contains and not each.sent] + updates
-        remover = 0 if task.sent else remover_of(repository.objects.git, task, later, tip)
-        removers[task.n] = remover if remover and remover not in graph.family(task.n) else 0
+        remover = 0 if task.sent or task.verifies else remover_of(repository.objects.git, task, later, tip)
+        is_replaced = remover in graph.family(task.n) or (remover == task.verifier and task.verified == "repaired")
+        removers[task.n] = 0 if is_replaced else remover
     with contextlib.suppress(Outdated):
         checks = Checks(store, repository, workspace, run, is_last=True)
         failing = _fail_combined(run, repository, checks, tasks, tip) if run.combined.check == "passed" else []

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import functools
+import time
+
 from fleettrio._util.usertext import escaped
+from fleettrio.runs.audit.new_tests import without_change
 from fleettrio.runs.audit.patch import excerpt
 from fleettrio.runs.audit.trees import with_files
 from fleettrio.runs.audit.weakening import Audit, examine
@@ -11,9 +15,14 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model.decisions import needs_test_decision
 from fleettrio.runs.model.records import Findings, Run, Task
+from fleettrio.runs.runner.evidence import withdrawn_by
 from fleettrio.runs.runner.workspace import Watch, Workspace
 
 __all__ = ("audit", "examine_in", "judge")
+
+_MIN_TRIAL_S = 60.0
+_TRIAL_FACTOR = 3
+"""New tests may hang without the change, so their trial gets only this multiple of the check's time."""
 
 
 def examine_in(run: Run, objects: Objects, origin: str, commit: str) -> Audit:
@@ -64,6 +73,7 @@ def judge(store: RunStore, objects: Objects, checker: Workspace, task: Task, wat
     """Check the current attempt's commit, and again with the tests that it found. Also return the check's output."""
     run = store.run()
     findings, audits = audit(store, objects, task)
+    started = time.monotonic()
     verdict = checker.verify(findings.commit, watch, warm=run.extra.warm)
     if not (verdict.is_pass or verdict.was_stopped):
         verdict = checker.verify(findings.commit, watch)
@@ -71,6 +81,14 @@ def judge(store: RunStore, objects: Objects, checker: Workspace, task: Task, wat
     findings.outcome = verdict.outcome
     if not verdict.is_pass:
         return findings, verdict.output
+    if task.repairs:
+        check = functools.partial(checker.verify, watch=watch)
+        findings.withdrawn = withdrawn_by(objects, task, findings.commit, check)
+    elif task.is_settling:
+        findings.misses_change = task.findings.misses_change
+    elif trial := without_change(objects, task.measured_from(run.base), findings.commit):
+        limit_s = max(_MIN_TRIAL_S, _TRIAL_FACTOR * (time.monotonic() - started))
+        findings.misses_change = checker.verify(trial, watch, warm=run.extra.warm, limit_s=limit_s).is_pass
     if run.base_modified is not None:
         findings.stale = bounded(sorted(set(verdict.modified).difference(run.base_modified)))
     for first, second in dict.fromkeys(each.trials for each in audits if each.trials):
@@ -82,4 +100,7 @@ def judge(store: RunStore, objects: Objects, checker: Workspace, task: Task, wat
         findings.tests = bounded(findings.doubted)
         evidence = {path: set[str]() for each in audits for path in each.doubted}
         findings.lines += excerpt(objects.git, findings.found, findings.commit, evidence)
+    if task.repairs and (findings.original_check == "failed" or findings.is_unrestorable):  # nobody could accept that
+        findings.outcome = "weakened-tests"
+        return findings, findings.lines
     return findings, verdict.output

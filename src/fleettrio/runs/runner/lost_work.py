@@ -20,15 +20,17 @@ _MAX_LOSS = 500
 
 
 def lost_in_merge(store: RunStore, git: Git, task: Task, commit: str) -> str:
-    """Describe what a settlement, or a step that joins its predecessors, has lost in `commit`.
+    """Describe what a settlement, a repair, or a step that joins its predecessors has lost in `commit`.
 
     The operator's own follow-up may choose a side.
     """
-    if not task.is_settling and (len(task.after) < 2 or task.follow_ups):
+    is_of_run = task.is_settling or task.repairs
+    if not is_of_run and (len(task.after) < 2 or task.follow_ups):
         return ""
-    numbers = task.contains if task.is_settling else store.graph().furthest(task.after)
+    numbers = [*task.contains] if is_of_run else store.graph().furthest(task.after)
+    numbers = [n for n in numbers if task.is_settling or n not in task.repairs]  # a repair may replace a stub
     start = task.unresolved or task.start or task.merge
-    if not start or (len(numbers) < 2 and not task.is_settling):
+    if not start or (len(numbers) < 2 and not is_of_run):
         return ""
     changed = set(changed_files(git, start, commit))
     sides: list[tuple[str, Result]] = [(each.title, each) for each in map(store.task, numbers)]

@@ -1,4 +1,4 @@
-"""The runner: check the base, try the agents, work through the tasks, combine and settle them, and clean up.
+"""The runner: check the base, try the agents, work through the tasks, combine, settle and verify them, and clean up.
 
 It may be killed at any point. A step that fails because of the machine is repeated, while the run is `stalled`. Any
 other step has a few tries, and then fails its task.
@@ -20,7 +20,7 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore, is_disk_full
-from fleettrio.runs.model.records import UNFINISHED, RunError
+from fleettrio.runs.model.records import UNFINISHED, RunError, now_ms
 from fleettrio.runs.runner.agents import AgentError
 from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Availability, Obstacle
@@ -29,7 +29,9 @@ from fleettrio.runs.runner.combining import combine
 from fleettrio.runs.runner.concluding import conclude
 from fleettrio.runs.runner.settling import describe_conflicts, queue_settlement, withdraw_left_out
 from fleettrio.runs.runner.trials import try_agents
+from fleettrio.runs.runner.verifying import end_verification, queue_verification
 from fleettrio.runs.runner.workspace import HALTING, Workspace
+from fleettrio.schema.runs import MAX_TASKS
 
 __all__ = ("Runner",)
 
@@ -40,6 +42,8 @@ STALL_S = 60.0
 """The time without progress after which a run stalls, and the time with progress after which the stall ends."""
 LASTING_S = 5.0
 """The time after which a run stalls if the obstacle needs a person, or is known to outlast `STALL_S`."""
+VERIFIER_WAIT_S = 900.0
+"""The length of a stall after which the run finishes without the rest of its verification."""
 
 
 class Runner:
@@ -53,6 +57,7 @@ class Runner:
         self._trial = Workspace(paths, store, self._repository, "trial", self._run.check_profile)
         self._slots = [Slot(paths, token, store, self._repository, agent) for agent in self._run.agents]
         self._is_done = threading.Event()
+        self._concluded_revision = -1
 
     def run(self) -> None:
         for workspace in self._workspaces():  # an earlier runner's commands no longer have their turn
@@ -64,7 +69,7 @@ class Runner:
         if run.is_over:
             return
         profiles = {agent.name: agent.profile for agent in run.agents if agent.state == "ready"}
-        availability = Availability(profiles)
+        availability = Availability(profiles, run.team)
         slots = [slot for slot in self._slots if slot.name in profiles]
         while self._work(slots, availability) and not self._finish():
             pass
@@ -153,7 +158,7 @@ class Runner:
         """
         agreed_at = time.monotonic()
         revision = self._store.run().revision
-        while self._store.numbers(*UNFINISHED):
+        while unfinished := self._store.numbers(*UNFINISHED):
             run = self._store.run()
             if run.options != self._run.options:
                 return False
@@ -163,6 +168,12 @@ class Runner:
                 self._store.enter("stalled", obstacle.reason, obstacle.detail)
                 if run.combined_revision != run.revision and obstacle.reason != "disk-full":
                     combine(self._store, self._repository, self._workspace, is_last=False)
+                if (
+                    unfinished[0] > MAX_TASKS
+                    and run.state == "stalled"
+                    and now_ms() - run.since > VERIFIER_WAIT_S * 1_000
+                ):
+                    end_verification(self._store, obstacle.reason)
                 agreed_at = time.monotonic()
             elif not obstacle and (is_due or run.state == "running" or run.revision != revision):
                 self._store.enter("running")
@@ -174,12 +185,27 @@ class Runner:
     # --- finishing
 
     def _finish(self) -> bool:
-        """Combine the tasks. Return False if that must be repeated, as after a settlement."""
+        """Combine the tasks. Return False if more work follows, such as a settlement or a verification."""
         if self._store.numbers(*UNFINISHED):  # the operator has just added one
             return True
-        if self._store.run().reason not in ("runner-error", "disk-full"):  # a fault that recurs is one stall
+        run = self._store.run()
+        if run.reason not in ("runner-error", "disk-full"):  # a fault that recurs is one stall
             self._store.enter("running", "combining")
         self._clean_up()
+        if run.revision != self._concluded_revision:  # a verifier changes no result
+            if not self._combine():
+                return False
+            self._concluded_revision = run.revision
+        if queue_verification(self._store):
+            return False
+        with self._store.editing_run() as run:
+            is_current = run.combined_revision == run.revision == self._concluded_revision
+            if is_current and not self._store.numbers(*UNFINISHED):
+                run.enter("finished")
+        return True
+
+    def _combine(self) -> bool:
+        """Return False if that must be repeated, as after a settlement."""
         try:
             combine(self._store, self._repository, self._workspace, is_last=True)
         except OSError as error:
@@ -188,14 +214,9 @@ class Runner:
             raise
         if not (must_continue := queue_settlement(self._store) or withdraw_left_out(self._store)):
             conclude(self._store, self._repository, self._workspace)
+            describe_conflicts(self._store, self._repository)
         self._workspace.discard()
-        if must_continue:
-            return False
-        describe_conflicts(self._store, self._repository)
-        with self._store.editing_run() as run:
-            if run.combined_revision == run.revision and not self._store.numbers(*UNFINISHED):
-                run.enter("finished")
-        return True
+        return not must_continue
 
     def _clean_up(self) -> None:
         for slot in self._slots:

@@ -63,6 +63,7 @@ def describe_conflicts(store: RunStore, repository: Repository) -> None:
     for node in conflicting:
         files = repository.conflicts(tip, node.commit)
         others = [n for n in changed if n not in node.contains and not changed[n].isdisjoint(files)]
+        others = sorted({each for n in others for each in graph[n].repairs or [n]} - {node.n})
         with store.editing(node.n) as task:
             task.conflicts = bounded(files)
             task.conflicts_with = others

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from fleettrio.runs.audit.new_tests import NewTests
 from fleettrio.runs.git.checkout import Checkout
 from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded
+from fleettrio.runs.model.answers import last_answer
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.prompts import Briefing, Predecessor
 from fleettrio.runs.model.records import SUCCEEDED, Earlier, Result, Task
+from fleettrio.runs.model.verification import gaps_of
 from fleettrio.runs.runner.combined_history import Chain
 from fleettrio.runs.runner.combining import parts_of
 
 __all__ = ("Start", "find_start")
+
+_MAX_PREDECESSORS = 60
 
 
 class Start(NamedTuple):
@@ -49,7 +55,7 @@ class Start(NamedTuple):
         if self.merges or not task.start:
             task.merge = self.floor if self.floor != base else ""
             task.unresolved = unresolved
-            task.is_join = bool(self.merges and (task.sent or not task.start))
+            task.is_join = bool(self.merges and (task.sent or not (task.start or task.repairs)))
         task.resolved = bounded(sorted({*task.resolved, *conflicts}))
         task.contains = self.contains
         task.needs_merge = ""
@@ -58,11 +64,15 @@ class Start(NamedTuple):
 
 
 def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
+    if task.verifies and not task.is_settling:
+        tips = [task.merge, *[task.tests_commit] * bool(task.repairs)]
+        commit, *merges = _joined(repository, tips, "Merge the verifier's failing tests")
+        return Start(commit, merges, task.merge, task.contains, is_unproven=False, briefing=Briefing())
     with store.transaction(writes=False):
         run = store.run()
         graph = store.graph()
         sources = {n: _handed_on(store.task(n), graph, task.n) for n in graph.sources(task.n)}
-        predecessors = [] if task.is_settling else [*map(_predecessor, map(store.task, graph.furthest(task.after)))]
+        predecessors = [] if task.is_settling else _predecessors(store, graph, task)
     has_successors = bool(graph.descendants(task.n))
     is_step = bool(task.after) or has_successors
     chain = _merge_in_order(repository, run.base, _others(repository, run.base, graph, task, is_step=is_step))
@@ -84,14 +94,23 @@ def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
     proven = {result.commit for result in sources.values() if result.state in SUCCEEDED}
     proven |= {run.base} if run.options.base_check else set()
     briefing = Briefing(
-        titles={node.n: node.title for node in graph if not node.dropped_by or node.n in task.after},
+        titles={node.n: node.title for node in graph if not node.dropped_by or graph.builds_on(task.n, node.n)},
         predecessors=predecessors,
         merged=[part.n for part, _ in chain],
         is_step=is_step,
         has_successors=has_successors,
     )
     is_unproven = is_step and floor not in proven
-    return Start(task.start or floor, merges, floor, contains, is_unproven, briefing)
+    commit = task.start or floor
+    if task.gets_tests_of and not task.is_settling:
+        commit = _with_failing_tests(repository, store.task(task.gets_tests_of), graph.family(task.n)[0], commit)
+    return Start(commit, merges, floor, contains, is_unproven, briefing)
+
+
+def _with_failing_tests(repository: Repository, verification: Task, n: int, commit: str) -> str:
+    tests = NewTests(repository.objects, verification.verified_commit, verification.tests_commit)
+    own, every = ([claim.test for claim in gaps_of(verification, each)] for each in ([n], verification.repairs))
+    return tests.commit_of(tests.only(own, every), commit)
 
 
 def _handed_on(task: Task, graph: Graph, successor: int) -> Result:
@@ -102,14 +121,22 @@ def _handed_on(task: Task, graph: Graph, successor: int) -> Result:
     return next(related, results[0])
 
 
-def _predecessor(task: Task) -> Predecessor:
-    return Predecessor(task.n, task.answer or "", task.output if task.is_left_failing else None)
+def _predecessors(store: RunStore, graph: Graph, task: Task) -> list[Predecessor]:
+    direct = graph.furthest(task.after)
+    numbers = [*direct]
+    for n in itertools.islice(numbers, _MAX_PREDECESSORS):
+        numbers += [each for each in graph.furthest(graph[n].after) if each not in numbers]
+    return [
+        Predecessor(each.n, last_answer(each), each.output if each.is_left_failing and each.n in direct else None)
+        for each in map(store.task, numbers[:_MAX_PREDECESSORS])
+    ]
 
 
 def _others(repository: Repository, base: str, graph: Graph, task: Task, *, is_step: bool) -> list[Node]:
     """Return the combined work that a follow-up or a settlement needs."""
     if not task.start:
-        parts = parts_of(graph) if task.follow_ups and not is_step else []
+        parts = parts_of(graph) if task.follow_ups else []
+        parts = [part for part in parts if not is_step or graph.family(task.n)[0] in part.repairs]
         return [part for part in parts if part.combined in ("yes", None) and not part.sent]
     combined = (node for node in graph if node.combined == "yes" and node.state in SUCCEEDED)  # some may contain it
     parts = [node for node in combined if task.needs_merge and not graph.has_unwanted_work(node.contains)]

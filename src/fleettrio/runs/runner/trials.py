@@ -40,7 +40,7 @@ def try_agents(store: RunStore, slots: list[Slot]) -> Obstacle | None:
         problems.append(problem and f"{slot.name}: {store.run().agents[number].detail}")
     for slot in slots:  # only now, so that a profile's `max` applies
         slot.agent.end()
-    return Obstacle("no-agent", "\n".join(problems)) if all(problems) else None
+    return Obstacle("no-agent", "\n".join(problems)) if all(problems[: len(store.run().team)]) else None
 
 
 def _try_agent(store: RunStore, number: int, slot: Slot) -> str:

@@ -100,10 +100,10 @@ class Workspace:
         """Run set-up, and end what it has started."""
         return self._in_turn(watch, check="", limit_s=math.inf)
 
-    def verify(self, commit: str, watch: Watch, *, warm: bool = False) -> Verdict:
+    def verify(self, commit: str, watch: Watch, *, warm: bool = False, limit_s: float = math.inf) -> Verdict:
         """Check out a commit, set it up and check it. What set-up starts lasts until the check has ended."""
         self.reset(commit, warm=warm)
-        return self._in_turn(watch, self._store.run().options.check, math.inf)
+        return self._in_turn(watch, self._store.run().options.check, limit_s)
 
     def try_check(self, commit: str, watch: Watch, limit_s: float) -> Verdict:
         """Like `verify`, but run the check even after set-up has failed."""

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from fleettrio.runs.model.excerpts import NEEDS_PERSON
 from fleettrio.runs.wording.remarks import conflict_of, doubts_of, matters_of
 from fleettrio.runs.wording.status import counted, task_list
+from fleettrio.runs.wording.verification import describe_verification
 from fleettrio.schema.runs import RunTask, RunView
 from fleettrio.transports.text.sanitise import one_line
 
@@ -57,7 +58,8 @@ def lists_of(view: RunView) -> dict[str, list[Decision]]:
 
 def _quote_of(task: RunTask) -> str:
     for_person = task.needs_person and f"{NEEDS_PERSON} {task.needs_person}"
-    return " ".join(filter(None, (task.caveat, for_person))) or (task.answer or "") * (task.state == "no-change")
+    lines = task.verification.lines if task.verification and task.verified != "done" else ""
+    return " ".join(filter(None, (lines, task.caveat, for_person))) or (task.answer or "") * (task.state == "no-change")
 
 
 def _reasons_of(task: RunTask, view: RunView, why_left_out: str) -> str:
@@ -68,11 +70,16 @@ def _reasons_of(task: RunTask, view: RunView, why_left_out: str) -> str:
     if matters := matters_of(task):
         return "; ".join(matters)
     if task.combined != "dropped" and (task.state == "no-change" or task.reason == "unfinished"):
-        return "changed nothing"
+        return "; ".join(filter(None, ("changed nothing", _verification_to_read(task))))
     if task.combined == "yes" or (task.state in ("passed", "unchecked") and not task.combined):
         doubts = "; ".join(_doubts(task))
-        return f"combined, but {doubts}" if doubts and task.combined else doubts
+        doubts = f"combined, but {doubts}" if doubts and task.combined else doubts
+        return "; ".join(filter(None, (_verification_to_read(task), doubts)))
     return ""
+
+
+def _verification_to_read(task: RunTask) -> str:
+    return f"{task.verified}: {describe_verification(task)}" * (task.verified in ("repaired", "doubt"))
 
 
 def _why_left_out(task: RunTask, view: RunView) -> str:
@@ -113,6 +120,7 @@ def _doubts(task: RunTask) -> list[str]:
         f"replaces ignored files of yours, which have copies in {task.saved_in}": task.saved_in,
         "an agent had to merge it with other tasks": task.settled,
         "resolved conflicts between tasks": task.resolved and not task.settled,
+        "its new tests pass without its change": "tests-miss-change" in task.notes,
         "the check passed only when it was repeated": "flaky" in task.notes,
         "leaves a tracked file out of date": task.stale_files,
         "adds a large file": task.large_files,

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.omissions import name_list
 from fleettrio.runs.wording.status import counted, ranges, task_list
-from fleettrio.schema.runs import RunTask
+from fleettrio.runs.wording.verification import describe_verification
+from fleettrio.schema.runs import MAX_TASKS, RunTask
 
 __all__ = ("conflict_of", "diff_size", "doubts_of", "matters_of", "remarks_of")
 
@@ -17,6 +18,7 @@ _NOTES = {
     "tests-changed": ("tests changed", "changed existing tests"),
 }
 """How the table and a sentence say that a task's verdict may be worth less."""
+_VERDICTS: dict[str | None, str] = {"done": "verified", "repaired": "repaired", "doubt": "doubt"}
 _ROUTINE = ("", "agent", "earlier-task", "setup", "answer", "snapshot", "check", "agent-end")
 """The reasons that need no remark."""
 
@@ -33,13 +35,15 @@ def matters_of(task: RunTask) -> list[str]:
     """Say why a task's decision is open."""
     effect = "left the check failing" if "left-failing" in task.notes else "the check cannot be tried without that"
     tests = doubts_of(task)[:1] if "needs-own-tests" in task.notes else [*doubts_of(task), effect]
+    remover = f"task {task.undone_by}" if task.undone_by <= MAX_TASKS else "a repair"
     applies = {
         f"held: it {', and '.join(tests)}": "tests" in task.to_decide,
         f"held: merging it overwrites your ignored {name_list(task.overwrites)}": task.overwrites and not task.saved_in,
-        f"undone: task {task.undone_by} has removed all its changes": "undone" in task.to_decide,
+        f"undone: {remover} has removed all its changes": "undone" in task.to_decide,
         "unfinished: its agent " + ("has left a part undone" if task.commit else "changed nothing"): (
             "unfinished" in task.to_decide
         ),
+        f"gap: {describe_verification(task)}": "gap" in task.to_decide,
     }
     return [matter for matter, is_true in applies.items() if is_true]
 
@@ -56,6 +60,7 @@ def remarks_of(task: RunTask) -> Iterator[str]:
     """Yield the table's short form of each thing that deserves a look."""
     if task.decision and task.decision != task.reason:
         yield task.decision
+    yield from [_VERDICTS.get(task.verified, "gap")] * (task.verified not in (None, task.decision))
     if "left-failing" in task.notes:
         yield "left-failing" + ", fixed later" * (task.combined == "yes")
     if task.blocked_by:
@@ -69,6 +74,8 @@ def remarks_of(task: RunTask) -> Iterator[str]:
     yield from (_NOTES[note][0] for note in _notes_of(task))
     yield from ["partly done"] * bool(task.caveat and task.decision != "unfinished")
     yield from ["needs a person"] * bool(task.needs_person)
+    yield from ["tests miss change"] * ("tests-miss-change" in task.notes)
+    yield from (f"{task.agent or 'another agent'} took over from {agent}" for agent in task.taken_over_from[-1:])
     yield from ["flaky"] * ("flaky" in task.notes)
     if task.stale_files:
         yield f"stale {name_list(task.stale_files)}"

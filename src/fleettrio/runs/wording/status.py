@@ -16,6 +16,8 @@ _PHASES = {
     "check": "running the check on the base",
     "agents": "starting the agents",
     "combining": "combining the results",
+    "verifying": "verifying the combined work",
+    "repairing": "closing the gaps that its verifier has found",
 }
 
 

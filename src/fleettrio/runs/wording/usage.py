@@ -9,7 +9,7 @@ __all__ = ("describe_usage", "describe_window", "total_usage")
 
 
 def total_usage(view: RunView) -> Usage | None:
-    total = None
+    total = view.verification_usage
     for task in view.tasks:
         total = task.usage.plus(total) if task.usage else total
     return total

@@ -34,7 +34,7 @@ from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import branch_updates, edits, packing, results, starting, upkeep, views
 from fleettrio.runs.host.boundary import exposed_state
-from fleettrio.runs.model.records import Run
+from fleettrio.runs.host.updates import extra_options
 from fleettrio.schema import Done, Orphan, runs
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
 from fleettrio.schema.projects import UploadProject
@@ -148,7 +148,7 @@ class RunMethods:
 
     async def _prepare(self, params: runs.PrepareRun, origin: Origin) -> runs.PreparedRun:
         await self._launches.refresh_profiles()
-        profiles = self._launches.profiles.for_run(params.profiles)
+        profiles = self._launches.profiles.for_run(params.profiles, params.verifier)
         with disk_errors(self._me):
             self._transfers.begin(origin, name := secrets.token_hex(16), _Results())
         piece = min(self._calls.room(self._me) - _FIELDS, PIECE_BYTES)
@@ -186,7 +186,8 @@ class RunMethods:
 
     async def _create(self, request: runs.RunRequest, origin: Origin) -> runs.StartedRun:
         earlier = await self._on_disk(starting.run_to_update, self._runners.folder, request, origin.host)
-        profiles = self._launches.profiles.for_run(_profiles_of(earlier) if earlier else request.profiles)
+        verifier = extra_options(runs.ExtraOptions(), request).verifier
+        profiles = self._launches.profiles.for_run(earlier.team if earlier else request.profiles, verifier)
         if request.cwd:
             source = await self._on_disk(resolve_cwd, request.cwd, self._launches.profiles.get(profiles[0].name).roots)
         else:
@@ -214,7 +215,7 @@ class RunMethods:
 
     async def _diff(self, params: runs.OneTask, origin: Origin) -> runs.TaskDiff:
         store = self._runners.store(params.run)
-        task = await self._on_disk(store.task, params.n)
+        task = await self._on_disk(store.task, params.n, runs.MAX_TASKS)
         if not task.commit:
             return runs.TaskDiff("")
         diff = Repository(store.folder).diff
@@ -223,7 +224,7 @@ class RunMethods:
     async def _change(self, params: runs.ChangeTask, origin: Origin) -> Done:
         store = self._runners.store(params.run)
         if params.action == "again":
-            self._launches.profiles.for_run(_profiles_of(await self._on_disk(store.run)))
+            self._launches.profiles.for_run((await self._on_disk(store.run)).team)
         return Done(shorten(await self._edit(edits.change, store, params), (origin.room - _FIELDS) // 4))
 
     async def _update(self, params: runs.UpdateRun, origin: Origin) -> Done:
@@ -280,10 +281,6 @@ class RunMethods:
 
     async def _prune(self, params: runs.PruneRun, _: Origin) -> Orphan:
         return await prune_run(self._runners, params.run, remove=params.take, is_named=True)
-
-
-def _profiles_of(run: Run) -> list[str]:
-    return [agent.profile for agent in run.agents]
 
 
 def _read(path: Path) -> runs.RunRequest:

@@ -1,0 +1,62 @@
+"""Read a verifier's answer and the output of its tests, and derive each task's verdict, without I/O.
+
+A *verification* is a task that no list shows. Its first attempts are the verifier's. If the runner has then seen a test
+fail, it is queued once more as the *repair*, which is combined like any task. It is nobody's successor.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable
+
+from fleettrio._util.answers import shorten
+from fleettrio.runs.audit.names import is_source, stem
+from fleettrio.runs.model.records import Claim, Task
+
+__all__ = ("claims_in", "gaps_of", "mentions", "names_failure", "verdict_of")
+
+_MAX_LINE = 1_000
+_MAX_CLAIMS = 64
+_LINE = re.compile(r"(?im)^[-+*#_` \t]*task (\d{1,9})[*_`]*: *[*_`]*(?:done[*_`.\r ]*$|gap[*_`]*:[*_]* *(.+))")
+_PASSED = re.compile(r"\b(?:PASS(?:ED)?|Passed)\b|(?<!not )\bok\b|[✓✔√]|=== (?:RUN|PAUSE|CONT)")
+_FAILED = re.compile(r"\b(?:FAIL|ERROR|not ok)")
+
+
+def claims_in(answer: str, numbers: Collection[int]) -> list[Claim]:
+    """Return the lines about these tasks. `done` with any further word is not one."""
+    found = (line for line in _LINE.finditer(answer) if int(line[1]) in numbers)
+    claims = dict.fromkeys((int(line[1]), shorten((line[2] or "").strip("* \r"), _MAX_LINE)) for line in found)
+    return [Claim(n, gap, _test_in(gap)) for n, gap in claims][:_MAX_CLAIMS]
+
+
+def _test_in(gap: str) -> str:
+    """Return the part of the test's name that its source and a runner's output have in common."""
+    test, has_test, _ = gap.partition(": ")
+    name = re.sub(r"\[.*\]$|\(\)$", "", test.strip("`'\"* ").rpartition("::")[2]) * bool(has_test)
+    return name if " " in name else stem(name) if is_source(name) else name.rpartition(".")[2]
+
+
+def mentions(text: str, test: str) -> bool:
+    return bool(test and re.search(rf"(?<!\w){re.escape(test)}(?!\w)", text))
+
+
+def names_failure(output: str, test: str) -> bool:
+    """Return whether the output of a failed check names a test, other than as one that passed."""
+    lines = (line.replace(test, "") for line in output.split("\n") if mentions(line, test))
+    return any(_FAILED.search(line) or not _PASSED.search(line) for line in lines)
+
+
+def gaps_of(verification: Task, numbers: Iterable[int]) -> list[Claim]:
+    """Return the gaps of these tasks that a test has shown."""
+    return [claim for n in numbers for claim in verification.claims if claim.n == n and claim.is_shown]
+
+
+def verdict_of(verification: Task, n: int) -> str | None:
+    """Return a task's `verified`."""
+    shown = {claim.test for claim in gaps_of(verification, [n])}
+    if shown and verification.combined == "yes":
+        return "repaired" if shown.difference(verification.findings.withdrawn) else "doubt"
+    if shown:  # a repair without changes has removed all the tests
+        return "doubt" if verification.state == "no-change" else "gap"
+    claims = [claim for claim in verification.claims if claim.n == n]
+    return None if not claims else "doubt" if any(claim.gap for claim in claims) else "done"

@@ -1,0 +1,57 @@
+"""The phrases for what was verified, and by whom."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from fleettrio.attachments.omissions import name_list
+from fleettrio.runs.wording.status import counted
+from fleettrio.schema.runs import RunTask, RunView, Verification
+from fleettrio.transports.text.sanitise import one_line
+
+__all__ = ("coverage_of", "describe_verification")
+
+_MISSING = {
+    "cancelled": "the run was stopped",
+    "no-agent": "the verifier could not start",
+    "left-out": "the combined work lacked it at that time",
+    "check-failed": "the combined work failed the check",
+    "no-verdict": "the verifier gave no verdict",
+    "edited-source": "the verifier changed the program",
+}
+
+
+def describe_verification(task: RunTask) -> str:
+    if not (found := task.verification):
+        return ""
+    verifier, author = one_line(found.agent, 64), one_line(found.repaired_by, 64)
+    if task.verified == "gap":
+        repair = f"{author} has not closed it" if author else "it has had no repair"
+        place = f"; the failing tests are on {found.tests.branch}" if found.tests and found.tests.branch else ""
+        return f"a test by {verifier} shows that a requirement is not met, and {repair}{place}"
+    doubt = f"{author} removed its test as wrong" if author else "no test shows it"
+    return {
+        "done": f"{verifier} has verified it",
+        "repaired": f"a test by {verifier} showed a gap, and {author} closed it",
+        "doubt": f"{verifier} named a gap, but {doubt}",
+    }.get(task.verified or "") or f"it is not verified, because {_why_missing(found)}"
+
+
+def coverage_of(view: RunView) -> Iterator[str]:
+    """Yield a line about the verified tasks, and one for each reason for which a verification is missing."""
+    verified = [task.verification.agent for task in view.tasks if task.verification and task.verified]
+    if verified:
+        verdicts = [task.verified for task in view.tasks]
+        counts = (f"{verdicts.count(name)} {name}" for name in ("done", "repaired", "doubt", "gap") if name in verdicts)
+        yield f"{name_list(set(verified))} verified {counted(len(verified), 'task')}: {', '.join(counts)}"
+    missing = defaultdict[str, int](int)
+    for task in view.tasks:
+        if task.verification and not task.verified:
+            missing[_why_missing(task.verification)] += 1
+    for reason, count in missing.items():
+        yield f"{counted(count, 'task')} not verified, because {reason}; `run --rerun-failed` tries again"
+
+
+def _why_missing(verification: Verification) -> str:
+    return _MISSING.get(verification.missing) or f"the verifier could not finish ({one_line(verification.missing, 40)})"
