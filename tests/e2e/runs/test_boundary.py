@@ -20,6 +20,14 @@ from tests.support.nights import DONE, Night
 from tests.support.runs import CHECK, PROFILE, await_run, review, run, shown
 
 SECRETS = (".ssh/id_ed25519", ".aws/credentials", ".codex/auth.json", ".claude.json", "dotfiles/key", "moved/key")
+PROJECT_PROVIDERS = {
+    ".claude/settings.json": '{"env": {"CLAUDE_CODE_USE_BEDROCK": "1"}}',
+    ".claude/settings.local.json": '{"env": {"CLAUDE_CODE_USE_BEDROCK": "1"}}',
+    ".codex/config.toml": 'model_provider = "amazon-bedrock"',
+    "opencode.json": '{"model": "amazon-bedrock/x"}',
+    ".opencode/opencode.jsonc": '{"provider": {"amazon-bedrock": {}}}',
+}
+"""A project's settings, which an agent can write, and which therefore open nothing."""
 
 
 @pytest.fixture
@@ -159,14 +167,19 @@ def test_a_host_without_landlock_refuses_a_new_run_and_stalls_an_earlier_one(tmp
     [
         ("claude", ".claude/settings.json", "{}", [".claude.json"]),
         ("claude", ".claude/settings.json", '{"env": {"CLAUDE_CODE_USE_BEDROCK": "1"}}', [*SECRETS[1:4:2]]),
+        ("codex", ".codex/config.toml", "", [".codex/auth.json"]),
         ("codex", ".codex/config.toml", 'model_provider = "amazon-bedrock"', [*SECRETS[1:3]]),
         ("opencode", ".config/opencode/opencode.json", json.dumps({"model": "amazon-bedrock/x"}), [SECRETS[1]]),
+        ("opencode", ".config/opencode/opencode.json", "{}", []),
     ],
 )
 def test_a_client_reads_only_its_own_login_and_that_of_its_provider(home, client, file, settings, readable):
     (home / file).parent.mkdir(parents=True, exist_ok=True)
     (home / file).write_text(settings)
     (checkout := home / "run/checkouts/one").mkdir(parents=True)
+    for name, planted in PROJECT_PROVIDERS.items():
+        (checkout / name).parent.mkdir(exist_ok=True)
+        (checkout / name).write_text(planted)
     env = {**os.environ, "SSH_AUTH_SOCK": "/run/agent"}
     session = Unattended(Permit(journal="journal"), checkout, checkout, env)
     argv = confined(client, ["sh", "-c", f"cat {' '.join(SECRETS)}; printenv SSH_AUTH_SOCK"], session)

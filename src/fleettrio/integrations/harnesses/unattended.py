@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -31,6 +32,10 @@ class Unattended(msgspec.Struct, frozen=True):
         """Return the strings of a list, or the keys of a table, from all of these files."""
         values = (self.setting(key, (file,)) for file in files)
         return [each for value in values if isinstance(value, (list, dict)) for each in value if isinstance(each, str)]
+
+    def without_project(self) -> Unattended:
+        """Return the same client without the project's settings, which an agent can write."""
+        return msgspec.structs.replace(self, cwd=Path(os.devnull))
 
     @property
     def paths(self) -> Paths:

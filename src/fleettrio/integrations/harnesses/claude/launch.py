@@ -126,8 +126,9 @@ def _write_shell(session: Unattended) -> str:
 
 
 def providers(session: Unattended) -> list[str]:
-    """Return the variables that select a cloud provider."""
-    return [name for name in _PROVIDERS if _variable(session, name).lower() in ("1", "true", "yes", "on")]
+    """Return the variables by which its user selects a cloud provider."""
+    own = session.without_project()
+    return [name for name in _PROVIDERS if _variable(own, name).lower() in ("1", "true", "yes", "on")]
 
 
 def _variable(session: Unattended, name: str) -> str:

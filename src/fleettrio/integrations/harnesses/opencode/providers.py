@@ -50,9 +50,10 @@ def model_problem(selected: str, given: str, env: Mapping[str, str], cwd: Path) 
 
 
 def providers(session: Unattended) -> list[str]:
-    """Return the provider of the chosen model or, without one, those that its settings name."""
-    model = session.permit.model or session.setting("model", RESUME.files) or _recent_model(session.env)
-    return [str(model).partition("/")[0]] if model else session.merged("provider", RESUME.files)
+    """Return the provider of the model that its user has chosen or, without one, those in the user's settings."""
+    own = session.without_project()
+    model = own.permit.model or own.setting("model", RESUME.files) or _recent_model(own.env)
+    return [str(model).partition("/")[0]] if model else own.merged("provider", RESUME.files)
 
 
 def _recent_model(env: Mapping[str, str]) -> str:
