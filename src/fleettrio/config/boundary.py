@@ -24,10 +24,12 @@ from fleettrio.errors import ConfigError
 
 __all__ = (
     "ABI_VARIABLE",
+    "CLAUDE_LOGIN",
     "REMEDY",
     "Boundary",
     "boundary_of",
     "checkout_of",
+    "cloud_paths",
     "create",
     "located",
     "missing_boundary",
@@ -78,16 +80,25 @@ _CACHES = {
 """The writable paths, by the program for which they are created if they are missing. A folder ends with a slash."""
 _SYSTEM = """/tmp /var/tmp /dev/shm /dev/mqueue /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty
     /dev/ptmx /dev/pts /dev/dri /dev/dxg /dev/kfd /dev/kvm"""  # noqa: S108
-_HIDDEN = """$XDG_CONFIG_HOME/fleettrio $XDG_STATE_HOME/fleettrio
+CLAUDE_LOGIN = """$HOME/.claude.json $HOME/.claude.json.backup $CLAUDE_CONFIG_DIR/.claude.json
+    $CLAUDE_CONFIG_DIR/.claude.json.backup $CLAUDE_CONFIG_DIR/.credentials.json $CLAUDE_CONFIG_DIR/backups"""
+_HIDDEN = f"""$XDG_CONFIG_HOME/fleettrio $XDG_STATE_HOME/fleettrio
     $HOME/.ssh $HOME/.gnupg $GNUPGHOME $HOME/.password-store $PASSWORD_STORE_DIR $XDG_DATA_HOME/keyrings
     $HOME/.git-credentials $XDG_CONFIG_HOME/git/credentials $XDG_CONFIG_HOME/gh $GH_CONFIG_DIR $HOME/.pypirc
     $HOME/.aws $AWS_SHARED_CREDENTIALS_FILE $AZURE_CONFIG_DIR $CLOUDSDK_CONFIG $HOME/.kube $KUBECONFIG
     $DOCKER_CONFIG/config.json
-    $HOME/.claude.json $HOME/.claude.json.backup $CLAUDE_CONFIG_DIR/.claude.json $CLAUDE_CONFIG_DIR/.credentials.json
-    $CLAUDE_CONFIG_DIR/backups $CODEX_HOME/auth.json $XDG_DATA_HOME/opencode/auth.json
+    {CLAUDE_LOGIN} $CODEX_HOME/auth.json $XDG_DATA_HOME/opencode/auth.json
     $HOME/.copilot/config.json $HOME/.qwen/oauth_creds.json $HOME/.pi/agent/auth.json"""
 _PUBLIC = """$HOME/.ssh/config $HOME/.ssh/config.d $HOME/.ssh/conf.d $HOME/.ssh/known_hosts
     $HOME/.local/state/fleettrio/launchers"""
+_AZURE = ("", "$AZURE_CONFIG_DIR")
+_CLOUDS = {
+    "bedrock": ("$HOME/.aws $AWS_SHARED_CREDENTIALS_FILE", "$HOME/.aws/sso $HOME/.aws/cli $HOME/.aws/login"),
+    "vertex": ("$CLOUDSDK_CONFIG", ""),
+    "azure": _AZURE,
+    "foundry": _AZURE,
+}
+"""The credentials and the token caches, by a part of the provider's name."""
 
 
 class Boundary(msgspec.Struct, frozen=True):
@@ -146,6 +157,13 @@ def _variables(env: Mapping[str, str]) -> tuple[str, ...]:
             settings = Path(located("$DOCKER_CONFIG/config.json", env)[0])
             added["DOCKER_CONTEXT"] = json.loads(settings.read_bytes())["currentContext"]
     return (*(f"{name}={value}" for name, value in added.items() if not env.get(name)),)
+
+
+def cloud_paths(providers: Iterable[str], env: Mapping[str, str]) -> tuple[list[str], list[str]]:
+    """Return the paths that a client of these model providers must read, and those that it must write."""
+    chosen = " ".join(providers).lower()
+    clouds = [paths for name, paths in _CLOUDS.items() if name in chosen]
+    return located(" ".join(read for read, _ in clouds), env), located(" ".join(write for _, write in clouds), env)
 
 
 def checkout_of(cwd: Path, paths: Paths) -> Path | None:

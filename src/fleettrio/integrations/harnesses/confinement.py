@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from fleettrio.config.boundary import create, located
+from fleettrio.config.boundary import cloud_paths, create, located
 from fleettrio.integrations.harnesses.claude import launch as claude
 from fleettrio.integrations.harnesses.codex import launch as codex
 from fleettrio.integrations.harnesses.opencode import providers as opencode
@@ -24,14 +24,6 @@ _FOLDERS = {
 CONFINED = frozenset(_FOLDERS)
 """The clients whose folders are known."""
 _CHOSEN_PROVIDERS = {"claude": claude.providers, "codex": codex.providers, "opencode": opencode.providers}
-_AZURE = ("", "$AZURE_CONFIG_DIR")
-_CLOUDS = {
-    "bedrock": ("$HOME/.aws $AWS_SHARED_CREDENTIALS_FILE", "$HOME/.aws/sso $HOME/.aws/cli $HOME/.aws/login"),
-    "vertex": ("$CLOUDSDK_CONFIG", ""),
-    "azure": _AZURE,
-    "foundry": _AZURE,
-}
-"""The credentials and the token caches, by a part of the provider's name."""
 _CODEX_SETTINGS = "$CODEX_HOME/config.toml $CODEX_HOME/hooks.json"
 _CODEX_STATE = ("notice", "projects", "tui")
 """The tables that Codex writes by itself."""
@@ -43,18 +35,15 @@ def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[
         return argv
     env = session.env
     has_terminal = not session.permit.journal
-    create(write := located(_FOLDERS[client], env))
-    read = []
+    create(folders := located(_FOLDERS[client], env))
+    read, write = cloud_paths(_CHOSEN_PROVIDERS[client](session), env)
+    write += folders
     if client == "opencode":  # it does not start without this folder
         create(located("$XDG_CONFIG_HOME/opencode/", env))
     if client == "claude":
         read.append(str(session.shell_script))
         # It would write this file without its lock, which is outside. Only its terminal has to.
         (write if has_terminal else read).extend(located("$HOME/.claude.json", env))
-    chosen = " ".join(_CHOSEN_PROVIDERS[client](session)).lower()
-    for credentials, caches in (paths for name, paths in _CLOUDS.items() if name in chosen):
-        read += located(credentials, env)
-        write += located(caches, env)
     write += [str(session.paths.run_dir / "hooks")] * has_terminal
     outlets = ("SSH_AUTH_SOCK", "DBUS_SESSION_BUS_ADDRESS", *["TMUX"] * (not has_terminal))
     boundary = session.boundary().opening(write=write, read=read)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
 import uuid
 from collections.abc import Mapping
+from pathlib import Path
 
-from fleettrio.config.boundary import located
+from fleettrio.config.boundary import CLAUDE_LOGIN, Boundary, cloud_paths, located
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.claude.sessions import is_saved
@@ -98,19 +100,26 @@ def permit(plan: Launch, session: Unattended) -> Launch:
     if not session.permit.everything:
         env["IS_SANDBOX"] = "1"  # or it would refuse that mode to root
         settings |= {"sandbox": {"enabled": False}, "autoMemoryEnabled": False}  # neither can work in the boundary
-        settings["env"] = {_SHELL_PREFIX: _write_shell(session)}
-        settings["permissions"]["deny"] = [
-            *(f"Edit(/{path})" for path in located("$CLAUDE_CONFIG_DIR/** $HOME/.claude.json", session.env)),
-            *(f"Read(/{path})" for path in located("$CLAUDE_CONFIG_DIR/.credentials.json", session.env)),
-        ]
+        boundary = session.boundary()
+        settings["env"] = {_SHELL_PREFIX: _write_shell(session, boundary)}
+        settings["permissions"]["deny"] = _denied(session, boundary)
     arguments[position] = json.dumps(settings)
     mode = "--permission-mode=acceptEdits" if session.permit.journal else "--dangerously-skip-permissions"
     return Launch((*arguments, mode, *session.add_dir), env, plan.session)
 
 
-def _write_shell(session: Unattended) -> str:
+def _denied(session: Unattended, boundary: Boundary) -> list[str]:
+    """Return the rules that keep its file tools, which have the client's own rights, from what only it may use."""
+    read, write = cloud_paths(providers(session), session.env)
+    private = [*located(CLAUDE_LOGIN, session.env), *(path for path in (*read, *write) if boundary.hides(Path(path)))]
+    paths = dict.fromkeys((*private, *map(os.path.realpath, private)))
+    rules = [f"{tool}(/{path})" for tool in ("Read", "Edit") for path in paths]
+    return [*rules, *(f"Edit(/{path})" for path in located("$CLAUDE_CONFIG_DIR/**", session.env))]
+
+
+def _write_shell(session: Unattended, boundary: Boundary) -> str:
     """Write the program through which it runs commands. It gives them the narrower boundary of a check."""
-    inside = shlex.join(session.boundary().command(()))
+    inside = shlex.join(boundary.command(()))
     shell = shlex.quote(own) if (own := _variable(session, _SHELL_PREFIX)) else '"$shell" -c'
     choice = (
         "case $SHELL in */bash | */zsh) shell=$SHELL ;; *) shell=/bin/sh ;; esac\n"
