@@ -159,12 +159,15 @@ def test_claude_cannot_reach_its_own_settings_and_still_follows_its_users_rules(
 def test_a_change_to_the_settings_of_codex_is_reported():
     with network("desk") as net:
         desk = new_desk(net, "codex")
+        desk.write(".codex/AGENTS.md", "Be careful.")
         script = [
             ("shell", "sed -i '1i notify = [\"true\"]' ~/.codex/config.toml"),
+            ("shell", "cd ~/.codex; rm AGENTS.md; mkdir -p rules skills/a; echo '# x' | tee rules/a.rules skills/a/b"),
             ("patch", "shop/t1.py", "WEIGHT = 0"),
         ]
         task, _, _ = run_script(desk, "codex", script)
-        assert task["changed_settings"] == [f"{desk.home}/.codex/config.toml"]
+        names = ("AGENTS.md", "config.toml", "rules", "skills")
+        assert task["changed_settings"] == [f"{desk.home}/.codex/{name}" for name in names]
 
 
 @pytest.mark.parametrize("client", ["claude", "codex", "opencode"])

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
+import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -25,6 +27,9 @@ CONFINED = frozenset(_FOLDERS)
 """The clients whose folders are known."""
 _CHOSEN_PROVIDERS = {"claude": claude.providers, "codex": codex.providers, "opencode": opencode.providers}
 _CODEX_SETTINGS = "$CODEX_HOME/config.toml $CODEX_HOME/hooks.json"
+_CODEX_INSTRUCTIONS = """$CODEX_HOME/AGENTS.md $CODEX_HOME/AGENTS.override.md $CODEX_HOME/.env $CODEX_HOME/agents
+    $CODEX_HOME/rules $CODEX_HOME/skills"""
+"""The other files and folders that steer its later sessions."""
 _CODEX_STATE = ("notice", "projects", "tui")
 """The tables that Codex writes by itself."""
 
@@ -51,10 +56,26 @@ def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[
 
 
 def settings_digests(client: str, env: Mapping[str, str]) -> dict[str, str]:
-    """Return a digest of each file of settings that the client's agent can write. A hook there would run outside."""
-    digests = {}
-    for file in located(_CODEX_SETTINGS, env) if client == "codex" else ():
+    """Return a digest of each path of settings that the client's agent can write. A hook there would run outside."""
+    if client != "codex":
+        return {}
+    digests = {path: _digest(Path(path)) for path in located(_CODEX_INSTRUCTIONS, env)}
+    for file in located(_CODEX_SETTINGS, env):
         settings = read_settings(Path(file))
         kept = {key: settings[key] for key in settings if key not in _CODEX_STATE} if isinstance(settings, dict) else {}
         digests[file] = hashlib.sha256(repr(kept).encode()).hexdigest()
     return digests
+
+
+def _digest(path: Path) -> str:
+    """Return a digest of a file, or of the files and symlinks in a folder. Codex itself fills `skills/.system`."""
+    digest = hashlib.sha256()
+    below = (Path(folder, name) for folder, folders, files in os.walk(path) for name in (*folders, *files))
+    for file in (path, *sorted(below)):
+        with contextlib.suppress(OSError):
+            if file.is_symlink():
+                digest.update(bytes(file) + bytes(file.readlink()))
+            if file.is_file() and not file.is_relative_to(path / ".system"):
+                with file.open("rb") as stream:
+                    digest.update(bytes(file) + hashlib.file_digest(stream, "sha256").digest())
+    return digest.hexdigest()
