@@ -49,7 +49,8 @@ def run_script(desk, client, script, options=""):
     """Return the task, the report, and the result of each step."""
     desk.write("script.json", json.dumps(script))
     with project_terminal(desk, [item(1, "script")], desk) as terminal:
-        print(terminal.run(f"{RUN} --with {client} {options}"))
+        print(started := terminal.run(f"{RUN} --with {client} {options}"))
+        assert (f"except the model credentials of {client}" in " ".join(started.split())) == (client != "claude")
         wait_finished(desk, 120)
         print(terminal.run("fleettrio review; fleettrio review 1"))
         code, report = review(desk)

@@ -15,7 +15,7 @@ from fleettrio.integrations.harnesses.opencode import providers as opencode
 from fleettrio.integrations.harnesses.requirements import read_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("CONFINED", "confined", "settings_digests")
+__all__ = ("CONFINED", "SHARING_LOGIN", "confined", "settings_digests")
 
 _FOLDERS = {
     "claude": "$CLAUDE_CONFIG_DIR/",
@@ -25,6 +25,8 @@ _FOLDERS = {
 """Each saves a refreshed login by a rename there, so no part of it can be protected."""
 CONFINED = frozenset(_FOLDERS)
 """The clients whose folders are known."""
+SHARING_LOGIN = CONFINED - {"claude"}
+"""Those whose commands have the client's own rights, and so can read its credentials."""
 _CHOSEN_PROVIDERS = {"claude": claude.providers, "codex": codex.providers, "opencode": opencode.providers}
 _CODEX_SETTINGS = "$CODEX_HOME/config.toml $CODEX_HOME/hooks.json"
 _CODEX_INSTRUCTIONS = """$CODEX_HOME/AGENTS.md $CODEX_HOME/AGENTS.override.md $CODEX_HOME/.env $CODEX_HOME/agents

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fleettrio.integrations.harnesses.confinement import CONFINED
+from fleettrio.integrations.harnesses.confinement import CONFINED, SHARING_LOGIN
 from fleettrio.schema.runs import PreparedRun, RunView
 
 __all__ = ("describe_rights",)
@@ -22,7 +22,9 @@ def describe_rights(view: RunView, prepared: PreparedRun) -> str:
     else:
         writable = ", ".join(("their checkout", *view.extra.write, "/tmp"))  # noqa: S108
         opened = ", ".join(dict.fromkeys((*view.extra.read, *view.extra.write)))
-        readable = f", except any in {opened}" * bool(opened)
+        sharing = " and ".join(sorted(ours & SHARING_LOGIN))
+        exceptions = [f"the model credentials of {sharing}"] * bool(sharing) + [f"any in {opened}"] * bool(opened)
+        readable = f", except {', and '.join(exceptions)}" * bool(exceptions)
         rights = f"may run anything, but write only to {writable} and caches; your keys are hidden{readable}"
     parts = {
         f"{' and '.join(subjects)} {rights}": subjects,
