@@ -10,9 +10,9 @@ def read(text, path="", **options):
     return read_plan(text.encode(), path, **options)
 
 
-def read_tasks(data, **limits):
+def read_tasks(data):
     """Read a file as a flat list."""
-    return read_list(decode_file(data), **limits)
+    return read_list(decode_file(data))
 
 
 def order(found):

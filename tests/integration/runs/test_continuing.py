@@ -35,7 +35,7 @@ class Project:
         fields = {"name": "tasks", "source": "clone/file", "format": "sections", "list_name": "tasks"} | fields
         asked = {name: value for name, value in fields.items() if name in RunPlan.__struct_fields__}
         plan = RunPlan(
-            tasks=TaskFile(tasks, [*ticked], [], fields["format"] or "list"),
+            tasks=TaskFile(tasks, [*ticked], fields["format"] or "list"),
             options=RunOptions(),
             directory=self.repo.folder,
             **asked,

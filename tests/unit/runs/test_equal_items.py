@@ -7,12 +7,11 @@ from fleettrio.runs.reading.plans import read_plan
 from fleettrio.runs.reading.task_file import TaskFileError
 
 
-def read(sections, **options):
+def read(sections, below="", **options):
     """A section is its heading, with `x` after it if its item is ticked."""
     parts = (section.partition(" ") for section in sections)
-    return read_plan(
-        "".join(f"## {name}\n\n- [{tick or ' '}] Add logging.\n\n" for name, _, tick in parts).encode(), **options
-    )
+    text = "".join(f"## {name}\n\n- [{tick or ' '}] Add logging.\n\n" for name, _, tick in parts)
+    return read_plan((text + below).encode(), **options)
 
 
 @pytest.mark.parametrize("in_order", [False, True])
@@ -33,7 +32,7 @@ def read(sections, **options):
 )
 def test_an_item_is_known_by_the_text_above_it(before, after, numbers, in_order):
     stored = {task.key: context_of(task.text) for task in read(before.split(","), in_order=in_order).tasks}
-    file = read(after.split(","), in_order=in_order)
+    file = read(after.split(","), "## Rules\nKeep the API.", in_order=in_order)
     if numbers is None:
         with pytest.raises(TaskFileError):
             with_stored_keys(file, stored, must_know=True)

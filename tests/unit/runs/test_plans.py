@@ -5,7 +5,7 @@ import re
 import pytest
 
 from fleettrio.runs.reading.plans import read_plan
-from fleettrio.runs.reading.task_file import TaskFileError
+from fleettrio.runs.reading.task_file import CONTEXT, TaskFileError
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT
 from tests.support.plan_files import keys, order, read, read_tasks, refusal
 
@@ -73,7 +73,7 @@ CHAIN = {"Phase 1: Setup": [], "Phase 2: Writer": [1], "Final Phase: Polish": [2
 )
 def test_each_task_of_a_plan_follows_the_one_before(text, expected, titles):
     found = read(text, "plan.md")
-    assert (found.format, found.warnings, found.unused) == (expected, (), [])
+    assert (found.format, found.warnings) == (expected, ())
     assert order(found) == {title: [n] if n else [] for n, title in enumerate(titles)}
 
 
@@ -109,13 +109,41 @@ def test_any_file_can_be_read_as_a_list(text):
 def test_a_task_has_its_own_text_and_then_its_context():
     _, writer, polish = read(PHASES, "specs/export/tasks.md").tasks
     assert writer.text.startswith("## Phase 2: Writer\n\n### Tests\n\n- [ ] T003 Test the writer\n\nContext")
-    assert writer.text.endswith("specs/export/tasks.md.\n\n# Tasks: Export\n\nKeep the API stable.")
-    assert "parallel work" not in polish.text
-    assert read(PHASES).unused == [20, 22]
+    below = "\n\nFurther down in the file:\n## Notes\n\n- [P] marks parallel work"
+    assert writer.text.endswith(f"specs/export/tasks.md.\n\n# Tasks: Export\n\nKeep the API stable.{below}")
+    assert polish.text.partition(CONTEXT)[2] == writer.text.partition(CONTEXT)[2]
+    assert all(task.text.endswith("Starred items are optional.") for task in read(STEPS).tasks)
+
+
+def test_text_between_and_below_steps_goes_to_the_steps_of_its_section():
+    text = """# Plan
+## Chunk 1
+### Task 1
+### Task 2
+### Hints
+P1
+## Between
+P2
+## Gate
+- [ ] P3
+## Chunk 2
+P4
+### Task 3
+P5
+## Checklist
+- [x] P6
+  P7
+<!-- P8 -->
+- [ ] P9
+"""
+    found = read(text)
+    shared = [re.findall(r"P(\d)", task.text.partition(CONTEXT)[2]) for task in found.tasks]
+    assert shared == [[*"129"], [*"129"], [*"429"]]
+    assert found.warnings == ("no task has the open checkbox at line 19",)
 
 
 def test_context_is_shortened_before_a_task_is_refused():
-    first, _ = read("word " * MAX_TEXT + "\n" + TWO.format("x" * 30_000), "plan.md").tasks
+    first, _ = read("word " * MAX_TEXT + "\n" + TWO.format("x" * 30_000) + "# Notes\nBelow.", "plan.md").tasks
     assert len(first.text) == MAX_TEXT
     assert re.fullmatch(r"## Task 1: A\s+x{30000}\n.*plan\.md.*word.*omitted\.\]", first.text, re.DOTALL)
 

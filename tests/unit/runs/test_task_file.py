@@ -1,11 +1,12 @@
 """A task file gives exactly the intended tasks, or an error that names the line."""
 
 import json
+import re
 import tracemalloc
 
 import pytest
 
-from fleettrio.runs.reading.task_file import TaskFileError
+from fleettrio.runs.reading.task_file import CONTEXT, OMITTED, TaskFileError
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT
 from tests.support.plan_files import read_tasks
 
@@ -45,9 +46,9 @@ def keys(text):
 
 
 def test_an_item_has_its_own_lines_and_the_context_above_it():
-    (parser, printer), ticked, unused, found_format, warnings = read(SPRINT)
+    (parser, printer), ticked, found_format, warnings = read(SPRINT)
     assert (found_format, warnings) == ("list", ())
-    assert (parser.title, printer.title, len(ticked), unused) == ("Fix the café.", "Fix the printer.", 1, [])
+    assert (parser.title, printer.title, len(ticked)) == ("Fix the café.", "Fix the printer.", 1)
     phrases = ("Sprint", "Keep the API", "in src", "not a task", "Add a test", "Printer", "index", "tonight", "second")
     assert [each for each in phrases if each in parser.text] == list(phrases[:5])
     assert [each for each in phrases if each in printer.text] == ["Sprint", "Keep the API", "Printer"]
@@ -124,8 +125,48 @@ def test_an_unclear_file_is_refused(text, line):
     assert caught.value.line == line
 
 
-def test_prose_that_no_task_gets_is_reported():
-    assert read("# A\n- a\n\nLost.\n# B\nUsed.\n\n- b\n\nLost too.").unused == [4, 10]
+def test_prose_goes_to_the_tasks_of_its_section():
+    text = """# Night
+## A
+- a
+
+P1
+### Inner
+- b
+
+P2
+### Hints
+P3
+## Between
+P4
+## Done
+- [x] P5
+
+P6
+## C
+- c
+
+P7
+<!-- P8 -->
+## Rules
+P9
+## Empty
+"""
+    found = [re.findall(r"P(\d)|Empty", task.text.partition(CONTEXT)[2]) for task in read(text).tasks]
+    assert found == [[*"1349"], [*"12349"], [*"479"]]
+    assert [task.text.partition(CONTEXT)[::2] for task in read("- a\n- b\n\nRun the tests.").tasks] == [
+        (own, "\nFurther down in the file:\nRun the tests.") for own in "ab"
+    ]
+
+
+def test_text_below_is_shortened_and_survives_a_preview():
+    items = f"Above.\n\n- a\n- {'b' * (MAX_TEXT - len(CONTEXT) - len('Above.'))}\n\n"
+    short, full = read(items + "word\n" * MAX_TEXT).tasks
+    assert (len(short.text), short.text.endswith(OMITTED), "Above." in short.text) == (MAX_TEXT, True, True)
+    before, same = read(items).tasks
+    assert (short.key, full) == (before.key, same)
+    (piped,) = read(json.dumps({"text": short.text})).tasks
+    assert (piped.text, [piped.key]) == (short.text, keys(json.dumps({"text": before.text})))
 
 
 def test_a_key_depends_only_on_the_words_of_its_item():

@@ -23,7 +23,15 @@ from fleettrio.cli.messages.batch_summary import name_lines
 from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, read_batches
 from fleettrio.client.line_keys import LineKeys
 from fleettrio.limits import MAX_POLL_S
-from fleettrio.runs.reading.task_file import Item, Layout, TaskFileError, is_record, read_layout, read_line
+from fleettrio.runs.reading.task_file import (
+    Item,
+    Layout,
+    TaskFileError,
+    is_record,
+    read_layout,
+    read_line,
+    without_below,
+)
 
 __all__ = ("KeyedTask", "TaskInput", "Tasks")
 
@@ -156,10 +164,7 @@ class TaskInput:
         self._has_records = all(is_record(item.text) for item in items)
         if self._has_records:
             return Layout(items)
-        layout = read_layout("\n".join(self._lines.get(number, "") for number in range(1, items[-1].line + 1)))
-        if layout.unused:  # `run` can afford a warning, because it has a preview
-            raise TaskFileError(layout.unused[0], "may be a task, but is not an item of the list")
-        return layout
+        return read_layout("\n".join(self._lines.get(number, "") for number in range(1, items[-1].line + 1)))
 
     def _is_task(self, number: int, line: str) -> bool:
         """Judge a line that follows the head. Raises `TaskFileError`."""
@@ -188,23 +193,25 @@ class TaskInput:
             if body != item.body.encode():
                 changed.append(item.line)
         _note_skipped([item.line for item in items if item.is_ticked], "ticked")
-        if any(item.context for item in items):
-            note("each item of the list is a task, with the headings and text above it as its context")
+        if any(item.context or item.below for item in items):
+            note("each item of the list is a task, with the headings and text around it as its context")
         if changed:
             note(f"{name_lines(changed)}: sent before with other context or layout; the new text needs another --key")
         return tasks
 
 
 def _item_keys(items: list[Item], prefix: str, earlier: Mapping[str, bytes]) -> list[str]:
-    """Return a key for each item. Of items with the same words, one whose context is unchanged keeps its key."""
+    """Return a key for each item. Of items with the same words, one with the same text above keeps its key."""
     keys = LineKeys(prefix)
     in_order = [keys.next(item.words.encode()) for item in items]
-    found = [key if earlier.get(key) == item.body.encode() else "" for item, key in zip(items, in_order, strict=True)]
-    moved = collections.defaultdict[bytes, list[str]](list)
-    for key in sorted(earlier.keys() - found, reverse=True):
-        moved[earlier[key]].append(key)
-    for position, item in enumerate(items):
-        if not found[position] and (same := moved[item.body.encode()]):
+    texts = [without_below(item.body) for item in items]
+    sent = {key: without_below(body.decode(errors="replace")) for key, body in earlier.items()}
+    found = [key if sent.get(key) == text else "" for text, key in zip(texts, in_order, strict=True)]
+    moved = collections.defaultdict[str, list[str]](list)
+    for key in sorted(sent.keys() - found, reverse=True):
+        moved[sent[key]].append(key)
+    for position, text in enumerate(texts):
+        if not found[position] and (same := moved[text]):
             found[position] = same.pop()
     taken = {"", *found}
     keys = LineKeys(prefix)

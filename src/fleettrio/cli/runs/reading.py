@@ -47,8 +47,6 @@ def read(file: str, data: bytes, path: str, *, as_list: bool, in_order: bool) ->
         raise TaskFileError(0, f"{label} is a plan with no open task", "add a task, or open a finished one again")
     if not found.tasks:
         raise TaskFileError(0, f"{label} has no {'unticked ' * bool(found.ticked)}task")
-    if found.unused:
-        warn(f"{label}: the text at line {found.unused[0]} is not sent, because no task follows it in its section")
     return found
 
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import bisect
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from fleettrio.runs.reading.graph import Entry, Reading, in_sequence, named, plan_error, plan_item, words_of
 from fleettrio.runs.reading.outline import BOX, MARKER, Box, Outline, read_outline
 from fleettrio.runs.reading.task_file import Item, as_title
+from fleettrio.schema.runs import MAX_TEXT
 
 __all__ = ("read_document",)
 
@@ -67,10 +68,11 @@ def read_document(source: str, path: str) -> Reading | None:
     if not _MAY_BE_PLAN.search(source):
         return None
     outline = read_outline(source)
+    sections = _sections(outline)
     reading = Reading("steps")
     if not (parts := _steps(outline)):
         reading.format = "sections"
-        parts = _task_sections(outline, reading.warnings)
+        parts = _task_sections(outline, sections, reading.warnings)
     if not parts:
         return None
     first = parts[0].start
@@ -81,9 +83,7 @@ def read_document(source: str, path: str) -> Reading | None:
         reading.warnings.append(
             f"line {outline.unclosed + 1} opens a block that never ends, so no task starts below it"
         )
-    if not path:  # otherwise the model can read the rest there
-        reading.unused += [at + 1 for at in range(end, len(outline.lines)) if outline.lines[at]]
-    reading.entries = in_sequence(_entries(outline, parts, path))
+    reading.entries = in_sequence(_entries(outline, sections, parts, path))
     return reading
 
 
@@ -110,8 +110,7 @@ def _steps(outline: Outline) -> list[_Part]:
     return [_Part(step.at, end, _plain(step.text)) for step, end in zip(steps, ends, strict=True)]
 
 
-def _task_sections(outline: Outline, warnings: list[str]) -> list[_Part]:
-    sections = _sections(outline)
+def _task_sections(outline: Outline, sections: list[_Section], warnings: list[str]) -> list[_Part]:
     if not (first := _first_task(outline, sections) or _first_by_boxes(outline, sections)):
         phases = [section for section in sections if section.kind == "phase"]
         if len(phases) > len({section.level for section in phases}):
@@ -192,9 +191,10 @@ def _plain(text: str) -> str:
     return text[start:].rstrip(closer)
 
 
-def _entries(outline: Outline, parts: list[_Part], path: str) -> Iterator[Entry]:
+def _entries(outline: Outline, sections: list[_Section], parts: list[_Part], path: str) -> Iterator[Entry]:
     context = outline.text(0, parts[0].start)
-    for part, end in zip(parts, [*(part.start for part in parts[1:]), parts[-1].end], strict=True):
+    ends = [*(part.start for part in parts[1:]), parts[-1].end]
+    for part, end, below in zip(parts, ends, _shared_texts(outline, sections, parts), strict=True):
         boxes = [outline.boxes[at] for at in _boxes(outline, part.start, end)]
         own_end = min(part.end, end)
         # What stands between two sections would change a key as soon as a task is added below the last one.
@@ -204,7 +204,44 @@ def _entries(outline: Outline, parts: list[_Part], path: str) -> Iterator[Entry]
             yield Entry(Item(part.start + 1, ""), part.title, words, "finished")
         else:
             item = plan_item(part.start + 1, outline.text(part.start, end), context, path)
-            yield Entry(item, _title(outline, part.title, own), words)
+            yield Entry(item._replace(below="\n\n".join(below)), _title(outline, part.title, own), words)
+
+
+def _shared_texts(outline: Outline, sections: list[_Section], parts: list[_Part]) -> list[list[str]]:
+    """Return for each task the texts between and below the tasks that apply to it, from its innermost section outwards.
+
+    The text under a heading applies to the tasks of the nearest section that has any.
+    """
+    starts = [part.start for part in parts]
+    stops = sorted({*starts, *(heading.at for heading in outline.headings), len(outline.lines)})
+    scopes = [range(len(parts))] * 7  # for each level
+    texts = defaultdict[range, list[str]](list)
+    for section in sections:
+        inside = range(bisect.bisect_left(starts, section.start), bisect.bisect_left(starts, section.end))
+        scopes[section.level :] = [inside or scopes[section.level - 1]] * (7 - section.level)
+        count = bisect.bisect(starts, section.start)
+        end = stops[bisect.bisect(stops, section.start)]
+        is_outside = count and section.start >= parts[count - 1].end
+        if is_outside and (count == len(parts) or not _boxes(outline, section.start, end)):  # else the task's own
+            texts[scopes[-1]] += _unticked_lines(outline, section.start, end)
+    shared: list[list[str]] = [[] for _ in parts]
+    for scope in sorted(texts, key=len):
+        if "\n" in (text := "\n".join(texts[scope]).strip()[:MAX_TEXT]):  # more than a heading
+            for at in scope:
+                shared[at].append(text)
+    return shared
+
+
+def _unticked_lines(outline: Outline, start: int, end: int) -> Iterator[str]:
+    """Yield the lines outside comments and ticked items."""
+    boxes = (outline.boxes[at] for at in _boxes(outline, start, end))
+    ticked = {box.at: " " * (box.indent + 1) for box in boxes if not box.is_open}
+    indent = ""  # of the further lines of a ticked item
+    for at, line in enumerate(outline.lines[start:end], start):
+        if line and not (indent and line.expandtabs(4).startswith(indent)):
+            indent = ticked.get(at, "")
+        if line is not None and not indent:
+            yield line
 
 
 def _title(outline: Outline, title: str, own: list[int]) -> str:

@@ -9,14 +9,14 @@ from collections.abc import Mapping
 
 import msgspec
 
-from fleettrio.runs.reading.task_file import CONTEXT, TaskFile, TaskFileError
+from fleettrio.runs.reading.task_file import CONTEXT, TaskFile, TaskFileError, without_below
 
 __all__ = ("context_of", "with_stored_keys")
 
 
 def context_of(text: str) -> str:
-    """Return a digest of the context in a task's text."""
-    return hashlib.sha256("".join(text.partition(CONTEXT)[2].split()).encode()).hexdigest()[:12]
+    """Return a digest of the context above a task, as the records of runs have it."""
+    return hashlib.sha256("".join(without_below(text).partition(CONTEXT)[2].split()).encode()).hexdigest()[:12]
 
 
 def with_stored_keys(file: TaskFile, stored: Mapping[str, str], *, must_know: bool) -> TaskFile:

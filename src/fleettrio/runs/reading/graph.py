@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from fleettrio._util.answers import shorten
-from fleettrio.runs.reading.task_file import Item, Keys, TaskFile, TaskFileError, check_limits
+from fleettrio.runs.reading.task_file import OMITTED, Item, Keys, TaskFile, TaskFileError, check_limits
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
 
 __all__ = (
@@ -47,11 +47,10 @@ class Entry:
 
 @dataclass
 class Reading:
-    """What a reader has found. `entries` may be built on demand, and add to the lists meanwhile."""
+    """What a reader has found. `entries` may be built on demand, and add to `warnings` meanwhile."""
 
     format: str
     entries: Iterable[Entry] = ()
-    unused: list[int] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
 
@@ -69,10 +68,9 @@ def plan_error(line: int, problem: str, remedy: str) -> TaskFileError:
 def plan_item(line: int, text: str, context: str, path: str) -> Item:
     """Return a task of a plan with the plan's path, and with as much of its context as fits."""
     place = f"This task is part of the plan in {path}.\n\n" * bool(path)
-    mark = "\n[The rest of the context is omitted.]"
-    room = MAX_TEXT - len(Item(line, text, place + mark).body)
-    if len(context) > max(room, 0) + len(mark):
-        context = context[: max(room, 0)] + mark
+    room = max(MAX_TEXT - len(Item(line, text, place + OMITTED).body), 0)
+    if len(context) > room + len(OMITTED):
+        context = context[:room] + OMITTED
     return Item(line, text, (place + context).strip())
 
 
@@ -107,7 +105,7 @@ def assemble(reading: Reading, *, in_order: bool) -> TaskFile:
             finished = [at for at in nodes[later].after if nodes[at].entry.state == "finished" and at != earlier]
             nodes[later].after[:] = [*finished, earlier]
     ticked = [node.key for node in nodes if node.entry.state != "open"]
-    return TaskFile(_tasks(nodes, order), ticked, reading.unused, reading.format, tuple(reading.warnings))
+    return TaskFile(_tasks(nodes, order), ticked, reading.format, tuple(reading.warnings))
 
 
 def within_limits(entries: Iterable[Entry]) -> list[Entry]:

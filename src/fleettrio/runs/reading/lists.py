@@ -21,9 +21,7 @@ _ISSUE_FIELDS = ("url", "id", "number")
 
 def read_flat(source: str) -> Reading:
     """Return the items of a file, without any order that it declares."""
-    reading = Reading("list")
-    reading.entries = map(_entry, read_items(source, reading.unused))
-    return reading
+    return Reading("list", map(_entry, read_items(source)))
 
 
 def read_marked_list(source: str) -> Reading | None:
@@ -31,7 +29,7 @@ def read_marked_list(source: str) -> Reading | None:
     if not re.search(r"(?i)after[*_]*:", source):
         return None
     reading = Reading("list")
-    reading.entries = _marked_entries(read_items(source, reading.unused), reading.warnings)
+    reading.entries = _marked_entries(read_items(source), reading.warnings)
     return reading
 
 

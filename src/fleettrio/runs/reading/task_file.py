@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import csv
+import functools
 import hashlib
 import itertools
 import json
@@ -23,6 +24,7 @@ from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
 __all__ = (
     "CONTEXT",
     "JSON_FORM",
+    "OMITTED",
     "Item",
     "Keys",
     "Layout",
@@ -39,12 +41,16 @@ __all__ = (
     "read_line",
     "read_list",
     "whole_title",
+    "without_below",
 )
 
 _LIST_FORM = 'start each task with "- ", as in "- Fix the parser.", and indent its other lines'
 JSON_FORM = 'give each task as {"text": "..."}, or as {"title": "...", "body": "..."}'
 CONTEXT = "\n\nContext from the list of tasks:\n"
 """Separates a task's own text from what it shares with others."""
+OMITTED = "\n[The rest of the context is omitted.]"
+_BELOW = "\n\nFurther down in the file:\n"
+"""Starts the part of the context that does not identify a task."""
 _MAX_TITLE = 200
 _MAX_TITLE_LINES = 8
 _MIN_WRAP_COLUMN = 60
@@ -90,11 +96,10 @@ class TaskFileError(FleetTrioError):
 
 
 class TaskFile(NamedTuple):
-    """The open tasks, the keys of the ticked ones, and the numbers of the lines of prose that no task follows."""
+    """The open tasks, and the keys of the ticked ones."""
 
     tasks: list[NewTask]
     ticked: list[str]
-    unused: list[int]
     format: str = "list"
     warnings: Sequence[str] = ()
     """Complete phrases, without the file's name."""
@@ -121,9 +126,16 @@ class Item(NamedTuple):
     text: str
     context: str = ""
     is_ticked: bool = False
+    below: str = ""
 
     @property
     def body(self) -> str:
+        """The text with its context, and with as much of `below` as fits in a task."""
+        start = f"{self.text}{CONTEXT}{self.context}".rstrip() + _BELOW
+        if self.below and len(start) + len(self.below) <= MAX_TEXT:
+            return start + self.below
+        if self.below and (room := MAX_TEXT - len(start) - len(OMITTED)) >= 0:
+            return start + self.below[:room] + OMITTED
         return self.text + f"{CONTEXT}{self.context}" * bool(self.context)
 
     @property
@@ -133,7 +145,8 @@ class Item(NamedTuple):
     @property
     def words(self) -> str:
         """The text without its layout, which identifies the item."""
-        words = " ".join(_without_marker(line.strip()) for line in self.text.split("\n")).split()
+        lines = without_below(self.text).split("\n")  # JSON from `--dry-run` has the context in its text
+        words = " ".join(_without_marker(line.strip()) for line in lines).split()
         return unicodedata.normalize("NFC", " ".join(words))
 
 
@@ -142,8 +155,6 @@ class Layout(NamedTuple):
 
     items: list[Item]
     is_list: bool = False
-    unused: Sequence[int] = ()
-    """The lines of prose that no item follows."""
 
 
 class Keys:
@@ -164,38 +175,53 @@ class _Section:
     lines: list[str]
     has_items: bool = False
 
+    @functools.cached_property
+    def _joined(self) -> tuple[str, list[int]]:
+        return "\n".join(self.lines), [0, *itertools.accumulate(len(line) + 1 for line in self.lines)]
 
-def read_list(source: str, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_TEXT) -> TaskFile:
+    def after(self, count: int) -> str:
+        """Return as much as a task can hold of what follows `count` lines. The section must have ended."""
+        text, starts = self._joined
+        return text[starts[count] : starts[count] + MAX_TEXT]
+
+
+def read_list(source: str) -> TaskFile:
     """Return the tasks of a decoded file. Raises `TaskFileError`.
 
     A key depends only on the words of its item, and on how many equal items precede it.
     """
-    found = TaskFile([], [], [])
+    found = TaskFile([], [])
     keys = Keys()
-    for item in read_items(source, found.unused):
+    for item in read_items(source):
         if not item.is_ticked:
-            check_limits(item, len(found.tasks), max_tasks=max_tasks, max_text=max_text)
+            check_limits(item, len(found.tasks))
             found.tasks.append(NewTask(item.title, item.body, keys.take(item.words)))
-        elif len(item.text) <= 2 * max_text:  # a longer one was never a task in any layout
+        elif len(item.text) <= 2 * MAX_TEXT:  # a longer one was never a task in any layout
             found.ticked.append(keys.take(item.words))
     return found
 
 
-def read_items(source: str, unused: list[int]) -> Iterator[Item]:
-    """Return the items of a decoded file on demand, and add the lines that no task gets to `unused`."""
-    items = _json_items(source) if is_json(source) else _items(source, unused, has_ticked_context=False)[0]
+def read_items(source: str) -> Iterator[Item]:
+    """Return the items of a decoded file on demand. They may end after the first that `check_limits` refuses."""
+    items = _json_items(source) if is_json(source) else _items(source, is_for_send=False)[0]
     if _COLUMN_NAME.fullmatch(source.strip()):  # for `send`, one word may be a script's input
         raise TaskFileError(next(items).line, "looks like part of a table")
     return items
 
 
-def check_limits(item: Item, earlier: int, *, max_tasks: int = MAX_TASKS, max_text: int = MAX_TEXT) -> None:
+def check_limits(item: Item, earlier: int) -> None:
     """Refuse an open item that is too long, or that is one too many after `earlier` others."""
-    if len(item.body) > max_text:
-        problem = f"starts a task of more than {max_text:,} characters, with its context"
+    if len(item.body) > MAX_TEXT:
+        problem = f"starts a task of more than {MAX_TEXT:,} characters, with its context"
         raise TaskFileError(item.line, problem, "commit the details as a file, and name that in the task")
-    if earlier == max_tasks:
-        raise TaskFileError(0, f"it has more than {max_tasks:,} tasks", "split it into several files")
+    if earlier == MAX_TASKS:
+        raise TaskFileError(0, f"it has more than {MAX_TASKS:,} tasks", "split it into several files")
+
+
+def without_below(body: str) -> str:
+    """Return the body of an item as if it had no text below it."""
+    start, found, _ = body.partition(_BELOW)
+    return start.removesuffix(CONTEXT.rstrip()) if found else body
 
 
 def as_title(text: str) -> str:
@@ -223,19 +249,18 @@ def is_json(source: str) -> bool:
 
 
 def read_layout(text: str) -> Layout:
-    """Return the items of a text that is not JSON. Raises `TaskFileError`."""
-    unused: list[int] = []
-    items, is_list = _items(_normalise(text), unused, has_ticked_context=True)
-    return Layout([*items], is_list, unused)
+    """Return the items of a text that is not JSON, for `send`. Raises `TaskFileError`."""
+    items, is_list = _items(_normalise(text), is_for_send=True)
+    return Layout([*items], is_list)
 
 
-def _items(text: str, unused: list[int], *, has_ticked_context: bool) -> tuple[Iterator[Item], bool]:
+def _items(text: str, *, is_for_send: bool) -> tuple[Iterator[Item], bool]:
     """Return the items, and whether they are a list. Each is built on demand, so a caller can stop at its limits."""
     lines = list(_lines(text))
     if not any(line.marker for line in lines):
         return _plain_items(lines), False
     _check_headings(lines)
-    return _list_items(_blocks(lines), unused, has_ticked_context=has_ticked_context), True
+    return _list_items(_blocks(lines), is_for_send=is_for_send), True
 
 
 def read_line(number: int, text: str, above: str) -> bool:
@@ -308,32 +333,56 @@ def _lines(text: str) -> Iterator[_Line]:
         raise TaskFileError(opened_at, "opens a block that never ends", f"close it with {closer}")
 
 
-def _list_items(blocks: Iterator[list[_Line]], unused: list[int], *, has_ticked_context: bool) -> Iterator[Item]:
+def _list_items(blocks: Iterator[list[_Line]], *, is_for_send: bool) -> Iterator[Item]:
+    for item, places in _placed_items(blocks, is_for_send=is_for_send):
+        if item.is_ticked and not is_for_send:  # `send` tells equal items apart by their context
+            yield item
+        else:
+            above = _join(line for section, count in places for line in section.lines[:count])
+            below = _join(section.after(count) for section, count in reversed(places))
+            yield item._replace(context=above, below=below)
+
+
+def _placed_items(blocks: Iterator[list[_Line]], *, is_for_send: bool) -> list[tuple[Item, list[tuple[_Section, int]]]]:
+    """Return each item with its sections, and the number of their lines above it."""
     sections = [_Section(0, [])]
-    pending: list[int] = []
+    found = []
+    stray = open_items = 0
     for first, *rest in blocks:
         if marker := first.marker:
-            body = textwrap.dedent("\n".join(line.text for line in rest))
-            title = first.text[marker.end() :]
-            struck = re.fullmatch(r"~~(.+)~~", title)
-            is_ticked = bool(struck or (marker[1] or "").strip("[]☐\ufe0f").strip())
             for section in sections:
                 section.has_items = True
-            if text := f"{struck[1] if struck else title}\n{body}".strip():
-                pending.clear()
-                wanted = sections if has_ticked_context or not is_ticked else []
-                context = "\n".join(line for section in wanted for line in section.lines)
-                yield Item(first.number, text, re.sub(r"\n{3,}", "\n\n", context).strip(), is_ticked)
+            if (item := _item(first, marker, rest)).text:
+                found.append((item, [(section, len(section.lines)) for section in sections]))
+                open_items += not item.is_ticked
+                stray = 0
+            if open_items > MAX_TASKS and not is_for_send:
+                break
         elif level := _level(first):
-            if sections[-1].level >= level and sections[-1].has_items:
-                unused += pending
-                pending.clear()
-            _open_section(sections, _Section(level, [first.text]))
+            _end_sections(sections, level)
+            sections.append(_Section(level, [first.text]))
         elif first.is_code or not _RULE.fullmatch(first.text):
             if first.text or sections[-1].lines[-1:] != [""]:
                 sections[-1].lines.append(first.text)
-            pending += [first.number] * bool(first.text)
-    unused += pending
+            if is_for_send and sections[-1].has_items and not first.is_code and _VERB.match(first.text):
+                stray = stray or first.number
+    if stray:  # `run` takes it as context, and has a preview that shows this
+        hint = 'start it with "- " if it is a task, or put a heading above it if it is context'
+        raise TaskFileError(stray, "may be a task, but is not an item of the list", hint)
+    _end_sections(sections, 1)
+    return found
+
+
+def _item(first: _Line, marker: re.Match[str], rest: list[_Line]) -> Item:
+    body = textwrap.dedent("\n".join(line.text for line in rest))
+    title = first.text[marker.end() :]
+    struck = re.fullmatch(r"~~(.+)~~", title)
+    is_ticked = bool(struck or (marker[1] or "").strip("[]☐\ufe0f").strip())
+    return Item(first.number, f"{struck[1] if struck else title}\n{body}".strip(), is_ticked=is_ticked)
+
+
+def _join(lines: Iterator[str]) -> str:
+    return re.sub(r"\n\n\n+", "\n\n", "\n".join(lines)).strip()
 
 
 def _check_headings(lines: list[_Line]) -> None:
@@ -358,13 +407,12 @@ def _level(line: _Line) -> int:
     return len(heading[1]) if (heading := _HEADING.match(line.text)) else 7 * bool(_LABEL.fullmatch(line.text))
 
 
-def _open_section(sections: list[_Section], new: _Section) -> None:
-    """End the sections that `new` follows. One that has only prose, such as a set of rules, stays as context."""
-    while sections[-1].level >= new.level:
+def _end_sections(sections: list[_Section], level: int) -> None:
+    """End the sections at or under `level`. One that has only prose, such as a set of rules, stays as context."""
+    while sections[-1].level >= level:
         ended = sections.pop()
         if not ended.has_items and any(ended.lines[1:]):
             sections[-1].lines += ended.lines
-    sections.append(new)
 
 
 def _blocks(lines: list[_Line]) -> Iterator[list[_Line]]:

@@ -59,7 +59,7 @@ def test_plausible_lines_keep_their_texts_and_keys(read, text):
 @pytest.mark.parametrize(
     "text",
     [
-        "# Sprint 14\n- [x] Drop the old table.\n- [ ] Fix a.\n  And test it.\n- [ ] Fix b.\n---\n",
+        "# Sprint 14\n- [x] Drop the old table.\n- [ ] Fix a.\n  And test it.\n- [ ] Fix b.\n---\n## Rules\nRun ruff.",
         "# for tonight\nFix a.\n# Delete the legacy folder.\n#412 crashes on start.\n",
     ],
 )
@@ -91,7 +91,7 @@ def test_unclear_input_is_refused_unless_it_is_literal(read, text, line):
 
 def test_equal_item_in_a_new_section_is_the_new_task(read):
     (old,) = read("# Parser\n- Add tests.")
-    new, kept = read("# Lexer\n- Add tests.\n# Parser\n- Add tests.", [old])
+    new, kept = read("# Lexer\n- Add tests.\n# Parser\n- Add tests.\n\nKeep the API.", [old])
     assert (kept, new.key != old.key, b"Lexer" in new.body) == (old, True, True)
 
 
