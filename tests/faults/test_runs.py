@@ -4,15 +4,21 @@ import contextlib
 import os
 import random
 import subprocess
+import time
 import typing
 from pathlib import Path
 
 import pytest
 
+from fleettrio.runs.host.store import stored_runs
 from fleettrio.runs.model.records import Step
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import clean_environment
+from fleettrio.testing.waiting import wait_until
+from tests.support import shop_nights as shop
 from tests.support.e2e.teams import new_project
+from tests.support.repositories import Repo
+from tests.support.run_repository import sh
 from tests.support.runs import CHECK, PROFILE, await_run, changed, review, run
 
 SEEDS = range(int(os.environ.get("FLEETTRIO_FAULT_ROUNDS", "1")))
@@ -21,6 +27,11 @@ CASES = [
     ("touch broken c FIX: rm broken", "passed", ["c"]),
     ("touch half; kill -9 $$", "failed", ["half"]),
 ]
+
+
+def crashing(folder, seed):
+    path = f"{Path(__file__).with_name('runner_crashes')}:{clean_environment().get('PYTHONPATH', '')}"
+    return {"PYTHONPATH": path, "CRASHES": str(folder), "CRASH_SEED": str(seed)}
 
 
 def start(host, folder, cases, *, before_answer=":", in_command=":"):
@@ -62,13 +73,47 @@ def check_results(host, repo, folder, cases):
 def test_the_runner_is_killed_at_every_step(tmp_path, seed):
     cases = random.Random(seed).sample(CASES, len(CASES))
     (crashes := tmp_path / "crashes").mkdir()
-    path = f"{Path(__file__).with_name('runner_crashes')}:{clean_environment().get('PYTHONPATH', '')}"
-    env = {"PYTHONPATH": path, "CRASHES": str(crashes), "CRASH_SEED": str(seed)}
-    with Fleet(None, "box", more=PROFILE, env=env) as fleet:
+    with Fleet(None, "box", more=PROFILE, env=crashing(crashes, seed)) as fleet:
         check_results(fleet["box"], start(fleet["box"], tmp_path, cases), tmp_path, cases)
     reached = {tuple(file.name.split("-")[:2]) for file in crashes.iterdir()}
     steps = (*typing.get_args(Step), "starting", "running", "finished")
     assert reached >= {(side, step) for side in ("before", "after") for step in steps}
+
+
+def test_the_daemon_is_killed_at_every_step_of_a_verification(tmp_path):
+    """Three of twelve steps have gaps. The second verifier's repair fails."""
+    repo = Repo.new(tmp_path / "shop", README_md="shop")
+    sh(repo.folder, shop.BASE)
+    repo.commit(-50, "lead")
+    (crashes := tmp_path / "crashes").mkdir()
+    flaws = {2: "omitted", 5: "stub", 11: "uncalled"}
+    tasks = [f"Print {n}." for n in range(1, 13)]
+    profile = shop.profile(flaws, hopeless=11, log=tmp_path / "turns")
+    with Fleet(None, "box", more=profile, env=crashing(crashes, 0) | {"CRASHES_FROM": "1001"}) as fleet:
+        box = fleet["box"]
+        started = run(box, repo, tasks, "--in-order", "--check", shop.CHECK, "--verify", "shop", agents="shop")
+        assert started.code == 0, started.err
+
+        def has_finished():
+            if not box.is_up:
+                box.kill()
+                box.begin()
+            time.sleep(0.1)
+            return stored_runs(box.paths.runs_dir)[0].is_over and box.is_up
+
+        wait_until("the run has finished", has_finished, 900)
+        box.kill()
+        box.up()
+        code, report = review(box, repo)
+    verdicts = {task["n"]: task["verified"] for task in report["tasks"]}
+    assert (code, verdicts) == (3, dict.fromkeys(range(1, 13), "done") | {2: "repaired", 5: "repaired", 11: "gap"})
+    assert changed(repo, "run/tasks/all", "run/tasks/gap-11") == sorted(
+        ("lib/2.sh", "lib/5.sh", *(f"tests/test_gap_{n}.sh" for n in flaws))
+    )
+    assert (tmp_path / "turns").read_text().split().count("Print") == 12
+    reached = {tuple(file.name.split("-")[:3]) for file in crashes.iterdir()}
+    steps = ("none", *typing.get_args(Step))
+    assert reached >= {(side, step, n) for side in ("before", "after") for step in steps for n in ("1001", "1002")}
 
 
 @contextlib.contextmanager

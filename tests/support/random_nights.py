@@ -23,7 +23,7 @@ from fleettrio.runs.model.records import RunError
 from fleettrio.runs.runner import attempts, workspace
 from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
-from fleettrio.schema.runs import NewTask, RunOptions, RunProfile, RunRequest
+from fleettrio.schema.runs import MAX_TASKS, NewTask, RunOptions, RunProfile, RunRequest
 from tests.support.repositories import Repo
 
 __all__ = ("CHECK", "RandomNight", "Turn", "passes")
@@ -82,6 +82,8 @@ class Killed(BaseException):
 class RandomNight:
     """Plays a seed, and tells a checker what the operator and the agents did, and when the store may have changed."""
 
+    VERIFIES = False
+    PROFILES = ("claude", "claude")
     FILES = MappingProxyType({"CHANGES": "first\n"})
     OUTCOMES = MappingProxyType({"pass": 2, "changelog": 6, "clash": 3, "red": 2, "no-change": 2, "fail": 2})
     SETTLEMENTS = MappingProxyType({"pass": 4, "fail": 1, "no-change": 1})
@@ -194,18 +196,18 @@ class RandomNight:
             tasks=open_tasks(plan),
             ticked=[item.key for item in plan if item.is_ticked],
             options=self.options,
-            extra={"parallel_checks": self.agents},
+            extra={"parallel_checks": self.agents, "verify": self.VERIFIES},
             source="clone/plan.md",
             format="sections" if self.shape == "chain" else "list",
             rerun_failed=rerun_failed,
         )
-        profiles = [RunProfile("claude", True, False)] * self.agents
+        profiles = [RunProfile(name, True, False) for name in self.PROFILES[: self.agents]]
         return starting.start(self.paths.runs_dir, self.repo.folder, request, profiles, "box")
 
     def _act(self, action="", n=0):
         """Give one command, by default a random one. Return the reason if it is refused."""
         action = action or self._choose(self.actions)
-        n = n or self.random.choice(self.store.numbers())
+        n = n or self.random.choice([each for each in self.store.numbers() if each <= MAX_TASKS])
         before = self._records()
         try:
             if action == "drop":

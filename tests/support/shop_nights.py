@@ -1,12 +1,14 @@
 """A run whose steps add features to a program, and whose verifier tries them, with real git and checks."""
 
+import json
 import re
+import sys
 
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.runner.agents import Progress
 from tests.support.nights import DONE, Night
 
-__all__ = ("BASE", "CHECK", "FLAWS", "ShopNight", "feature", "gap_test", "report")
+__all__ = ("BASE", "CHECK", "FLAWS", "ShopNight", "feature", "gap_test", "profile", "report")
 
 CHECK = 'bad=0; for t in tests/*.sh; do sh "$t" || { echo "FAIL $t"; bad=1; }; done; exit $bad'
 BASE = """mkdir tests lib; echo 'for f in lib/*.sh; do . "./$f"; done; "run_$1"' > shop.sh
@@ -30,6 +32,27 @@ def gap_test(n, body=""):
 def report(numbers, gaps=()):
     lines = (f"Task {n}: " + (f"gap: test_gap_{n}: it does not print {n}" if n in gaps else "done") for n in numbers)
     return Progress(answer="I have tried them.\n" + "\n".join(lines))
+
+
+def profile(flaws, hopeless, log):
+    """Return a daemon's profile `shop`, which plays all three roles, and logs the first word of each prompt."""
+    work = "".join(f"'Print {n}.'*) {FLAWS[flaw].format(n=n)} ;;\n" for n, flaw in flaws.items())
+    script = f"""prompt=$(sed -n 's/^│ //p'); answer=Done.; echo "${{prompt%% *}}" >> {log}
+implement() {{ echo "run_$1() {{ echo $1; }}" > lib/$1.sh; }}
+numbers() {{ printf '%s\\n' "$prompt" | sed -n "s/$1/\\1/p"; }}
+case $prompt in
+{work}Print*) implement $(numbers '^Print \\([0-9]*\\)\\.$') ;;
+Verify*) for n in $(numbers '^=== Task \\([0-9]*\\) ===$'); do
+    test="test \\"\\$(sh shop.sh $n)\\" = $n"; verdict=done
+    sh -c "$test" || {{ echo "$test" > tests/test_gap_$n.sh; verdict="gap: test_gap_$n: it does not print $n"; }}
+    answer=$(printf '%s\\n' "$answer" "Task $n: $verdict")
+done ;;
+*) for n in $(numbers '^Task \\([0-9]*\\): gap.*'); do test $n = {hopeless} || implement $n; done ;;
+esac
+until {sys.executable} -P -m fleettrio reply "$FLEETTRIO_MSG_ID" "$answer" --key "$FLEETTRIO_MSG_ID"; do sleep 0.2; done
+"""
+    command = json.dumps(["sh", "-c", script], ensure_ascii=False)
+    return f'[[profile]]\nname = "shop"\ncommand = {command}\nruntime = "process"\nroots = ["/"]\n'
 
 
 class ShopNight(Night):

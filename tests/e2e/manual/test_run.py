@@ -18,13 +18,15 @@ UV = """
 [ "$1" = sync ] && exec mkdir -p .venv
 grep -v '^[a-z]*$' *.py && exit 1
 [ -e printer.py ] && grep -q old test_printer.py && exit 1
+[ -e test_empty.py -a ! -e empty.py ] && echo FAILED test_empty.py && exit 1
 [ -e lexer.py ] && echo FAILED lexer.py && exit 1
 [ -e writer.py ] && ! grep -q bucket export.toml && echo FAILED writer.py && exit 1
 test -d .venv -a -f .env
 """
 MODEL = """
-import os, sys
+import os, re, sys
 LATER = {
+    "A verifier has found that": "echo empty > empty.py",
     "- Name the bucket": "sed -i '/^[<=>]/d' export.toml",
     "Describe the cache.": "echo described > cache.py",
     "This task is finished, but": "(echo parser; echo cache) > parser.py",
@@ -42,7 +44,12 @@ WORK = {
     "Add the export command.": "cp writer.py command.py",
     "Export every week.": "cp command.py schedule.py",
 }
-prompt = sys.stdin.read()
+prompt = sys.stdin.read().partition("An earlier attempt at this task")[0]
+if "Verify work that" in prompt:
+    for n, text in re.findall(r"=== Task (\\d+) ===\\n(.*)", prompt):
+        has_gap = "Fix the parser." in text and not os.system("echo test > test_empty.py")
+        print(f"Task {n}:", "gap: test_empty: it still crashes on an empty file" if has_gap else "done")
+    sys.exit()
 own = prompt.partition("Do only your own task")[0]
 commands = [LATER[text] for text in LATER if text in prompt] + [WORK[text] for text in WORK if text in own]
 os.system(commands[0] if commands else "true")
@@ -69,6 +76,7 @@ def test_the_guide_ends_with_merged_work():
         assert "printer.py" in (laptop.home / "body.md").read_text()
         merged = {path.name: path.read_text() for path in laptop.home.glob("shop/*.py")}
         first = {"parser": "parser\ncache", "cache": "described", "printer": "new", "test_printer": "new"}
+        first |= {"empty": "empty", "test_empty": "test"}
         texts = first | dict.fromkeys(("format", "filter", "writer", "command", "schedule"), "format")
         assert merged == {f"{name}.py": f"{text}\n" for name, text in texts.items()}
         assert (laptop.home / "shop/export.toml").read_text() == 'bucket = "exports"\nformat = 1\n'

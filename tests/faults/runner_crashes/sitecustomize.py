@@ -1,15 +1,17 @@
 """Crash a runner before and after it stores each step, and at git commands that a seed selects.
 
 Python imports this at start-up if its folder is on `PYTHONPATH`. `CRASHES` is a folder with one file for each crash.
+With `CRASHES_FROM`, the daemon is killed too, but only at the steps of the tasks from that number on.
 """
 
 import os
 import sys
 
 
-def install(folder, seed):
+def install(folder, seed, first):
     import contextlib
     import random
+    import signal
     import threading
 
     from fleettrio.runs.host.store import RunStore
@@ -20,11 +22,14 @@ def install(folder, seed):
 
     def crash_once(name):
         with contextlib.suppress(FileExistsError), open(f"{folder}/{name}", "x"):
+            if first:
+                os.kill(os.getppid(), signal.SIGKILL)
             os._exit(0)  # as abrupt as a signal, but the daemon starts the next runner at once
 
     def noting(put, describe):
         def noted(store, record):
-            local.steps = [*getattr(local, "steps", ()), describe(record)]
+            if getattr(record, "n", 0) >= first:
+                local.steps = [*getattr(local, "steps", ()), describe(record)]
             put(store, record)
 
         return noted
@@ -41,10 +46,14 @@ def install(folder, seed):
             crash_once(f"after-{step}")
 
     def describe_task(task):
-        return f"{task.attempt.step}-{task.n}-{task.state}-{task.turns}-{len(task.messages)}-{task.combined}"
+        step = task.attempt.step if task.history else "none"
+        if first:  # a turn that a kill has cut short is repeated, and must then get further
+            outcome = task.attempt.outcome if task.history else ""
+            return f"{step}-{task.n}-{task.state}-{task.is_verifying}-{task.turns > len(task.messages)}-{outcome}"
+        return f"{step}-{task.n}-{task.state}-{task.turns}-{len(task.messages)}-{task.combined}"
 
     def on_event(event, _):
-        if event == "subprocess.Popen" and chance.random() < 0.02:
+        if event == "subprocess.Popen" and not first and chance.random() < 0.02:
             crash_once(f"random-{chance.randrange(15)}")
 
     RunStore.put = noting(RunStore.put, describe_task)
@@ -54,4 +63,4 @@ def install(folder, seed):
 
 
 if "fleettrio.runs" in sys.orig_argv:
-    install(os.environ["CRASHES"], os.environ["CRASH_SEED"])
+    install(os.environ["CRASHES"], os.environ["CRASH_SEED"], int(os.environ.get("CRASHES_FROM", "0")))

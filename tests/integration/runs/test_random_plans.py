@@ -15,10 +15,12 @@ from fleettrio.runs.host import views
 from tests.support.careless_nights import CarelessNight, contents
 from tests.support.random_nights import RandomNight, Turn, passes
 from tests.support.repositories import Repo
+from tests.support.verified_nights import VerifiedNight, VerifiedWork
 
 CI_SEEDS = (1, 3, 10, 11, 21, 170)
 CARELESS_SEEDS = (2, 11, 15, 79)
 """Together, they need each kind of decision, and the search for lost work."""
+VERIFIED_SEEDS = (1, 2)
 GOOD = ("passed", "unchecked", "no-change")
 BAD = ("failed", "check-failed", "cancelled")
 ACTIVE = ("working", "checking")
@@ -339,3 +341,10 @@ def test_exit_code_0_means_whole_work_despite_careless_agents(tmp_path, monkeypa
     night = CarelessNight(tmp_path, monkeypatch, seed)
     play(night, checker := WholeChecker(night))
     assert checker.successes
+
+
+@pytest.mark.parametrize("seed", seeds(VERIFIED_SEEDS))
+def test_verdicts_match_the_combined_work_despite_commands_and_kills(tmp_path, monkeypatch, seed):
+    night = VerifiedNight(tmp_path, monkeypatch, seed)
+    play(night, checker := VerifiedWork(night))
+    assert checker.verdicts

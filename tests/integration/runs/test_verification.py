@@ -118,9 +118,11 @@ def test_a_follow_up_that_conflicts_with_the_repair_has_that_settled(night):
 
 def test_a_step_that_changed_nothing_is_verified_too(night):
     run = night({2: "stub"})
-    run.author = lambda n, *_: (feature(n) * (n != 2) or ":", DONE)
+    run.author = lambda *_: (":", DONE)
     assert run.verdicts() == {1: "done", 2: "repaired", 3: "done"}
-    assert run.files() >= WORK
+    assert "lib/2.sh" in run.files()
+    change(run, 2, "drop")
+    assert run.finish().summary.combined.commit is None
 
 
 FLAKY = "test -e {0} || {{ touch {0}; exit 1; }}"

@@ -40,7 +40,7 @@ def print_run(view: RunView, name: str, position: Position, *, is_brief: bool = 
         print(end="\n" * any(lists.values()))
         _print_tasks(view)
         print()
-        for line in describe_use(view):
+        for line in (*describe_use(view), *coverage_of(view)):
             echo(line, indent="  ")
     if run.state == "refused":
         print(f"to remove it: {command_line('stop', f'run:{run.name}')}")
@@ -119,8 +119,6 @@ def _print_combined(view: RunView, to_read: list[Decision], option: tuple[str, .
             print("no task changed anything; if denied requests were the cause, see --allow and --skip-permissions")
         return
     echo(f"{run.combined.branch or run.combined.proposed or 'the combined branch'} {verdict_of(view)}", indent="  ")
-    for line in coverage_of(view):
-        echo(line, indent="  ")
     if position.needs_update:
         echo(_describe_position(position), indent="  ")
     if position.is_merged and position.rest:

@@ -72,7 +72,7 @@ def verification_of(store: RunStore, run: Run, task: Task) -> Verification | Non
     verification = store.task(task.verifier)
     lines = "\n".join(claim.line for claim in verification.claims if claim.n == task.n)
     if verification.is_verifying or not lines:
-        is_present = task.combined == "yes" or (task.state == "no-change" and run.combined.commit)
+        is_present = task.combined == "yes" or task.state == "no-change"
         is_missing = is_present and not verification.is_verifying
         return Verification(missing=verification.unverified or "no-verdict") if is_missing else None
     found = Verification(verification.verified_by, lines)

@@ -114,7 +114,7 @@ _OUTCOMES = {
     "filled-disk": _Rule("failed", reason="disk-full", despite=("reboot", "disk-full")),
     "runner-error": _Rule("failed"),
     **dict.fromkeys((*PROVIDER_OUTAGES, "agent-limit"), _Rule("queued")),
-    **dict.fromkeys(("agent-start", "reboot", "disk-full"), _Rule("queued", is_bounded=True)),
+    **dict.fromkeys(("agent-start", "crashed", "reboot", "disk-full"), _Rule("queued", is_bounded=True)),
 }
 _OTHER = _Rule("failed", is_retried=True)
 """A timeout, or another reason of the bus."""

@@ -20,7 +20,7 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore, is_disk_full
-from fleettrio.runs.model.records import UNFINISHED, RunError, now_ms
+from fleettrio.runs.model.records import UNFINISHED, RunError
 from fleettrio.runs.runner.agents import AgentError
 from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Availability, Obstacle
@@ -43,7 +43,7 @@ STALL_S = 60.0
 LASTING_S = 5.0
 """The time after which a run stalls if the obstacle needs a person, or is known to outlast `STALL_S`."""
 VERIFIER_WAIT_S = 900.0
-"""The length of a stall after which the run finishes without the rest of its verification."""
+"""How long a run stalls, in all, before it finishes without the rest of its verification."""
 
 
 class Runner:
@@ -157,6 +157,7 @@ class Runner:
         Return False if the options have changed.
         """
         agreed_at = time.monotonic()
+        waited_s = 0.0
         revision = self._store.run().revision
         while unfinished := self._store.numbers(*UNFINISHED):
             run = self._store.run()
@@ -168,11 +169,8 @@ class Runner:
                 self._store.enter("stalled", obstacle.reason, obstacle.detail)
                 if run.combined_revision != run.revision and obstacle.reason != "disk-full":
                     combine(self._store, self._repository, self._workspace, is_last=False)
-                if (
-                    unfinished[0] > MAX_TASKS
-                    and run.state == "stalled"
-                    and now_ms() - run.since > VERIFIER_WAIT_S * 1_000
-                ):
+                waited_s += (time.monotonic() - agreed_at) * (unfinished[0] > MAX_TASKS)
+                if waited_s > VERIFIER_WAIT_S:
                     end_verification(self._store, obstacle.reason)
                 agreed_at = time.monotonic()
             elif not obstacle and (is_due or run.state == "running" or run.revision != revision):

@@ -65,9 +65,10 @@ class Start(NamedTuple):
 
 def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
     if task.verifies and not task.is_settling:
-        tips = [task.merge, *[task.tests_commit] * bool(task.repairs)]
+        floor = task.merge or store.run().base
+        tips = [floor, *[task.tests_commit] * bool(task.repairs)]
         commit, *merges = _joined(repository, tips, "Merge the verifier's failing tests")
-        return Start(commit, merges, task.merge, task.contains, is_unproven=False, briefing=Briefing())
+        return Start(commit, merges, floor, task.contains, is_unproven=False, briefing=Briefing())
     with store.transaction(writes=False):
         run = store.run()
         graph = store.graph()

@@ -52,8 +52,7 @@ def _queue_verifiers(store: RunStore, run: Run, graph: Graph) -> None:
     tasks = [task for task in found if _is_due(task)] if run.extra.verify else []
     present = [task for task in tasks if task.combined == "yes" or task.state == "no-change"]
     ready = {agent.profile for agent in run.agents if agent.state == "ready"}.intersection(run.verifiers)
-    obstacles = {"left-out": not run.combined.commit, "check-failed": run.combined.check == "failed"}
-    obstacles |= {"cancelled": run.is_stopped, "no-agent": not ready}
+    obstacles = {"check-failed": run.combined.check == "failed", "cancelled": run.is_stopped, "no-agent": not ready}
     obstacle = next((name for name, applies in obstacles.items() if applies), "")
     count = math.ceil(len(present) / _GROUP)
     groups = [(present[len(present) * at // count : len(present) * (at + 1) // count], obstacle) for at in range(count)]
@@ -71,11 +70,11 @@ def _queue_verifiers(store: RunStore, run: Run, graph: Graph) -> None:
             title=f"Verify {task_list(numbers)}",
             text="" if reason else verifier_prompt(run.base, group, others),
             state="cancelled" if reason else "queued",
-            merge=run.combined.commit or "",
+            merge=run.combined.commit or run.base,
             contains=contains,
             verifies=numbers,
             is_verifying=True,
-            verified_commit=run.combined.commit or "",
+            verified_commit=run.combined.commit or run.base,
             unverified=reason,
             costs={profile: written[profile] for profile in ready},
         )
@@ -95,13 +94,13 @@ def _queue_repair(store: RunStore, run: Run, graph: Graph, repair: Task) -> bool
     """Turn a verification into its repair, or return False if it can have none."""
     tasks = [task for task in map(store.task, repair.repairs) if task.verifier == repair.n]
     is_unwanted = repair.dropped_by or repair.is_erased or graph.has_unwanted_work(repair.contains)
-    if is_unwanted or run.is_stopped or not (tasks and run.combined.commit and run.extra.verify):
+    if is_unwanted or run.is_stopped or not (tasks and run.extra.verify):
         repair.state = "cancelled"
     else:
         states.requeue(repair)
         repair.title = f"Close the gaps in {task_list(repair.repairs)}"
         repair.text = gaps_prompt(tasks, gaps_of(repair, repair.repairs), repair.output)
-        repair.merge = run.combined.commit
+        repair.merge = run.combined.commit or run.base
         repair.contains |= _combined(graph)
         written = _written(tasks)
         repair.costs = {profile: -written[profile] for profile in run.team}
