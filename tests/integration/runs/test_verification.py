@@ -35,13 +35,14 @@ def change(run, n, action, text=""):
     return edits.change(run.store, ChangeTask("box", "", n, action, text))
 
 
-def test_an_honest_plan_costs_one_conversation_by_the_client_that_wrote_less(night):
+def test_an_honest_plan_costs_one_conversation_by_the_client_that_wrote_less(night, tmp_path):
     run = night(tasks=8, chain=True, profiles=("claude", "codex"))
+    run.verifier = lambda numbers, *_: (f"git log --all > {tmp_path}/log; test -e lib/8.sh", report(numbers))
     run.work()
     view = run.finish()
     assert run.turns == [("author", "claude")] * 8 + [("verifier", "codex")]
     assert len(run.prompts) == 9
-    assert "Done." not in run.prompts[-1]
+    assert "Done." not in run.prompts[-1] + (tmp_path / "log").read_text()
     assert (view.summary.exit_code, view.summary.counts) == (0, {"passed": 8})
     assert listed(view) == {"to decide": [], "to read": []}
     assert [*coverage_of(view)] == [f"{view.agents[1].name} verified 8 tasks: 8 done"]

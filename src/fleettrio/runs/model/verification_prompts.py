@@ -12,7 +12,7 @@ __all__ = ("describe_gaps", "gaps_prompt", "repaired_prompt", "verdicts_prompt",
 _MAX_OTHERS = 60
 _OPENING = """\
 Verify work that other agents have done. Your files have all of it, and `git diff {base}` shows it. The check passes, \
-but that proves little: tests may be missing or unable to fail, and commit messages may claim too much.
+but that proves little: tests may be missing or unable to fail, and comments may claim too much.
 
 For each task below:
 

@@ -65,10 +65,7 @@ class Start(NamedTuple):
 
 def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
     if task.verifies and not task.is_settling:
-        floor = task.merge or store.run().base
-        tips = [floor, *[task.tests_commit] * bool(task.repairs)]
-        commit, *merges = _joined(repository, tips, "Merge the verifier's failing tests")
-        return Start(commit, merges, floor, task.contains, is_unproven=False, briefing=Briefing())
+        return _start_of_verification(repository, task, store.run().base)
     with store.transaction(writes=False):
         run = store.run()
         graph = store.graph()
@@ -106,6 +103,16 @@ def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
     if task.gets_tests_of and not task.is_settling:
         commit = _with_failing_tests(repository, store.task(task.gets_tests_of), graph.family(task.n)[0], commit)
     return Start(commit, merges, floor, contains, is_unproven, briefing)
+
+
+def _start_of_verification(repository: Repository, task: Task, base: str) -> Start:
+    """A verifier gets the combined work without its history, whose messages have the authors' answers."""
+    floor = task.merge or base
+    if task.repairs:
+        tips = _joined(repository, [floor, task.tests_commit], "Merge the verifier's failing tests")
+    else:
+        tips = [repository.objects.commit(f"{floor}^{{tree}}", [base], "The work to verify")]
+    return Start(tips[0], tips[1:], floor, task.contains, is_unproven=False, briefing=Briefing())
 
 
 def _with_failing_tests(repository: Repository, verification: Task, n: int, commit: str) -> str:
