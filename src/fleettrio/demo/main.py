@@ -48,7 +48,7 @@ def run_demo(arguments: list[str]) -> int:
     try:
         with stopped_by_signals():
             ensure_programs(_PROGRAMS[name], narrator)
-        narrator.title(f"Starting a fleet with the hosts alpha and beta in {folder}")
+        narrator.plain(f"Starting a fleet with the hosts alpha and beta in {folder}")
         with stopped_by_signals(), scenario(folder, narrator, not options.without_beta) as stories:
             for number, (title, story) in enumerate(zip(titles, stories, strict=True), 1):
                 narrator.title(f"{number}/{len(titles)}  {title}")

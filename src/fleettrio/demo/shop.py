@@ -1,4 +1,4 @@
-"""The project of the demo's run: its code, check and plan, and the scripted agent that works on it."""
+"""The project of the demo's run: its code, check and plan, and the scripted agents that work on it."""
 
 from __future__ import annotations
 
@@ -8,22 +8,25 @@ from pathlib import Path
 from fleettrio.demo.repository import Repository
 from fleettrio.testing.hosts import COMMAND
 
-__all__ = ("ANSWER", "CHECK", "PLAN", "create_shop", "profile")
+__all__ = ("ANSWER", "CHECK", "PLAN", "TAX_ON_BOOKS", "create_shop", "profiles")
 
 ANSWER = "Done. All tests pass."
 CHECK = "sh test.sh"
 PLAN = """- Add a discount of 10%.
-- Add a tax of 20%.
+- Add a tax of 20%, but not on books.
 - Print a receipt with both.
   After: 1, 2
 - Speed up the total.
 """
-_CHECK = """expect() { [ "$2" = "$3" ] || { echo "FAILED: $1 is $2, not $3"; exit 1; }; }
+TAX_ON_BOOKS = ". ./tax.sh; taxed 50 books"
+_CHECK = """expect() { [ "$2" = "$3" ] || { echo "FAILED $file: $1 is $2, not $3"; exit 1; }; }
 for file in test_*.sh; do . "./$file"; done
 """
 _TEST = '. ./total.sh; expect "the total of 3 items at 4" "$(total 3 4)" 12\n'
-_AGENT = f"""while [ -e "$0" ]; do sleep 0.1; done
-case $(grep -E 'Add a|Print a|Speed up' | sed -n 1p) in
+_AUTHOR = f"""while [ -e "$0" ]; do sleep 0.1; done
+case $(grep -E 'Add a|Print a|Speed up|gap: test_books' | sed -n 1p) in
+*'gap: test_books'*)
+  echo 'taxed() {{ if [ "$2" = books ]; then echo "$1"; else echo $(($1 * 120 / 100)); fi; }}' > tax.sh ;;
 *'Add a discount'*)
   echo 'discounted() {{ echo $(($1 * 90 / 100)); }}' > discount.sh
   echo '. ./discount.sh; expect "50 with the discount" "$(discounted 50)" 45' > test_discount.sh ;;
@@ -39,20 +42,38 @@ esac
 exec "$@" reply "$FLEETTRIO_MSG_ID" '{ANSWER}'"""
 """Its task is the first that the prompt names. The receipt passes its test only with the work of both earlier tasks.
 
-The agent breaks the code in the last task, and reports success all the same.
+The agent forgets the books in the second task, breaks the code in the last, and reports success all the same.
 """
-
-
-def profile(hold: Path) -> str:
-    """Return the configuration of the scripted agent, which starts no work while the file `hold` exists."""
-    return f"""
+_VERIFIER = f"""prompt=$(cat)
+try() {{
+  case $prompt in *"=== Task $1 ==="*) ;; *) return ;; esac
+  found=$(sh -c "$4")
+  if [ "$found" = "$5" ]; then echo "Task $1: done"; return; fi
+  echo "expect '$3' \\"\\$($4)\\" $5" > "$2.sh"
+  echo "Task $1: gap: $2: $3 is $found, not $5"
+}}
+{{
+  try 1 test_lower_price '200 with the discount' '. ./discount.sh; discounted 200' 180
+  try 2 test_books '50 for books with tax' '{TAX_ON_BOOKS}' 50
+  try 3 test_two_items 'the receipt for 2 items at 25' 'sh receipt.sh 2 25' 54
+}} | "$@" reply "$FLEETTRIO_MSG_ID" -"""
+"""It runs the program for each of its tasks, and writes a test if the output is wrong."""
+_PROFILE = """
 [[profile]]
-name = "scripted"
-command = {json.dumps(["/bin/sh", "-c", _AGENT, str(hold), *COMMAND])}
+name = "{name}"
+command = {command}
 cwd = "/"
 runtime = "process"
 runs = true
 """
+
+
+def profiles(hold: Path) -> str:
+    """Return the configuration of the scripted agents. No work starts while the file `hold` exists."""
+    return "".join(
+        _PROFILE.format(name=name, command=json.dumps(["/bin/sh", "-c", script, str(hold), *COMMAND]))
+        for name, script in (("author", _AUTHOR), ("qa", _VERIFIER))
+    )
 
 
 def create_shop(folder: Path) -> Repository:

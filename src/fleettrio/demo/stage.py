@@ -94,7 +94,7 @@ class Stage:
                 builder=json.dumps(["/bin/sh", "-c", _BUILD, "sh", *COMMAND]),
                 cwd=json.dumps(str(self.clone.folder)),
             )
-            profile += shop.profile(self.worker.hold_file)
+            profile += shop.profiles(self.worker.hold_file)
             for host, extra in ((self.alpha, ""), (self.beta, profile)):
                 host.write_config(f"amqp://127.0.0.1:{self.broker.port}/{VHOST}", self.passwords[host.name], extra)
             create_fleet(self.alpha, self.beta, self.folder)

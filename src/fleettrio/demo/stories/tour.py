@@ -17,7 +17,7 @@ from fleettrio.demo.stage import WORKER, Stage
 from fleettrio.demo.stories.common import REPLY_TIMEOUT_S, TURN_TIMEOUT_S, Story, expect_equal
 from fleettrio.demo.stories.delegation import beta_killed
 from fleettrio.errors import FAILED
-from fleettrio.schema.runs import ListRuns
+from fleettrio.schema.runs import ListRuns, RunView, ShowRun
 from fleettrio.testing.hosts import unconfined_options
 
 __all__ = ("TOUR", "planned", "print_next_steps")
@@ -35,23 +35,20 @@ def planned(lead: Lead) -> None:
     narrator.say("alpha$ cat plan.md")
     _quote(narrator, shop.PLAN)
     stage.worker.hold()  # so that all the work happens without alpha
-    options = ("--on", "beta", "--with", "scripted:2", "--check", shop.CHECK, *unconfined_options())
-    _show_command(stage, "run", "plan.md", *options, cwd=folder)
+    options = ("--on", "beta", "--with", "author:2", "--verify", "qa", "--check", shop.CHECK)
+    _show_command(stage, "run", "plan.md", *options, *unconfined_options(), cwd=folder)
     stage.alpha.stop()
     stage.worker.release()
-    narrator.until("beta to finish the run", lambda: _has_finished(stage.beta), TURN_TIMEOUT_S)
+    run = narrator.until("beta to finish the run", lambda: _finished_run(stage.beta), TURN_TIMEOUT_S)
     narrator.passed("beta did all the work while alpha's daemon was stopped, as if the laptop were closed")
     stage.alpha.start()
     _show_command(stage, "review", cwd=folder, code=FAILED)
-    result = stage.alpha.cli("review", "--json", cwd=folder)
-    if not result.out:
-        raise StoryFailed(f"{result.command}: {result.err}")
-    report = result.json()
-    outcomes = [(task["state"], task["answer"]) for task in report.get("tasks", ())]
+    outcomes = [(task.state, task.answer) for task in run.tasks]
     expect_equal("outcomes", outcomes, [(state, shop.ANSWER) for state in (*["passed"] * 3, "check-failed")])
-    narrator.passed("task 3 started from the work of tasks 1 and 2, which its test needs")
-    narrator.passed(f'the agent answered task 4 with "{shop.ANSWER}", but the check caught its bug')
-    _merge(project, report["base"], narrator)
+    expect_equal("verdicts", [task.verified for task in run.tasks], ["done", "repaired", "done", None])
+    narrator.passed(f'an agent did half of task 2 and said "{shop.ANSWER}", but qa found the gap')
+    narrator.passed("an agent said the same of task 4, but the check caught its bug")
+    _merge(project, run.summary.base, narrator)
 
 
 def replied(lead: Lead) -> None:
@@ -75,20 +72,23 @@ def print_next_steps(narrator: Narrator) -> None:
     narrator.say("fleettrio review")
 
 
-def _has_finished(host: Host) -> bool:
+def _finished_run(host: Host) -> RunView | None:
     with host.client() as client:
-        return all(run.state == "finished" for run in client.call("run.list", ListRuns()).runs)
+        (run,) = client.call("run.list", ListRuns()).runs
+        return client.call("run.show", ShowRun(host.name, run.id)) if run.state == "finished" else None
 
 
 def _merge(project: Repository, base: str, narrator: Narrator) -> None:
     """Merge the combined branch, and verify the result without fleettrio."""
     narrator.say(f"alpha$ git merge {_COMBINED}")
     project.git("merge", _COMBINED)
-    added = sorted(f"{prefix}{name}.sh" for prefix in ("", "test_") for name in ("discount", "tax", "receipt"))
-    expect_equal("merged files", project.git("diff", "--name-only", base).split(), added)
+    added = [f"{prefix}{name}.sh" for prefix in ("", "test_") for name in ("discount", "tax", "receipt")]
+    expect_equal("merged files", project.git("diff", "--name-only", base).split(), sorted([*added, "test_books.sh"]))
     check = subprocess.run(shlex.split(shop.CHECK), cwd=project.folder, capture_output=True, check=False)
     expect_equal("exit code of the check after the merge", check.returncode, 0)
-    narrator.passed("main has tasks 1 to 3 without the bug, and passes the check")
+    books = subprocess.run(["sh", "-c", shop.TAX_ON_BOOKS], cwd=project.folder, capture_output=True, check=False)
+    expect_equal("price of books after the merge", books.stdout, b"50\n")
+    narrator.passed("main has tasks 1 to 3 without the bug, does not tax books, and passes the check")
 
 
 def _show_command(stage: Stage, *arguments: str, cwd: Path | None = None, code: int = 0) -> str:
