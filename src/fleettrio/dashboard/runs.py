@@ -83,8 +83,10 @@ def _worded_decision(decision: Decision) -> dict[str, object]:
 
 
 def _worded_task(task: RunTask) -> dict[str, object]:
+    """The remarks omit the verifier's verdict, which the page shows as a badge."""
     tokens = task.usage and describe_usage(task.usage)
-    words = {"remarks": ", ".join(remarks_of(task)), "order": ranges(task.after), "tokens": tokens}
+    remarks = (remark for remark in remarks_of(replace(task, verified=None)) if remark != task.verified)
+    words = {"remarks": ", ".join(remarks), "order": ranges(task.after), "tokens": tokens}
     return asdict(task) | words | {"finding": describe_verification(task)}
 
 

@@ -3,10 +3,12 @@
 import re
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import expect
 
-from fleettrio.runs.model.records import Attempt, Findings, Task, now_ms
-from fleettrio.schema.runs import Usage, Window
+from fleettrio.runs.model.records import Attempt, Claim, Findings, Task, now_ms
+from fleettrio.runs.model.verification import verdict_of
+from fleettrio.schema.runs import MAX_TASKS, Usage, Window
 from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.attention import manage
 from tests.support.e2e.teams import new_project
@@ -160,6 +162,49 @@ def test_held_task_of_a_managed_host_is_accepted(fleet, page, tmp_path):
     page.click("#detail .heading a")
     expect(page.locator("dt:text('Combined') + dd code")).to_have_text("run/tasks/all")
     expect(page.locator("#detail code", has_text="git merge")).to_have_count(0)
+
+
+def test_verdicts_name_their_agents_and_a_gap_is_accepted(fleet, open_page, url, tmp_path):
+    store = stored_run(fleet["beta"].paths, new_project(tmp_path), text=MARKUP, undecided={4: "gap"})
+    first = store.task(1)
+    work = {"origin": first.origin, "commit": first.commit, "tests_commit": first.commit}
+    repair = Attempt(agent="fixer", started_at=now_ms(), answers=[MARKUP])
+    takeover = [Attempt(agent=name, started_at=now_ms(), is_taken_over=name == "anna") for name in ("anna", "bert")]
+    shown = {n: Claim(n, MARKUP, "test_it", is_shown=True, patch=f"+{MARKUP}\n") for n in (2, 4)}
+    repaired = Task(n=MAX_TASKS + 1, key="a", title="", text="", state="passed", combined="yes", repairs=[2], **work)
+    repaired.verifies, repaired.claims = [1, 2, 3], [Claim(1, "", ""), shown[2], Claim(3, MARKUP, "")]
+    unrepaired = Task(n=MAX_TASKS + 2, key="b", title="", text="", state="check-failed", repairs=[4], **work)
+    unrepaired.verifies, unrepaired.claims = [4, 5], [shown[4]]
+    with store.transaction():
+        for verification in (repaired, unrepaired):
+            verification.verified_by, verification.history = "tester", [repair]
+            for n in verification.verifies:
+                verdict = {"verifier": verification.n, "verified": verdict_of(verification, n)}
+                store.put(replace(first, n=n, key=str(n), history=takeover if n == 1 else first.history, **verdict))
+            store.put(verification)
+    page = open_page(url, viewport={"width": 360, "height": 740})
+    page.evaluate("hash => location.hash = hash", f"#/run/{store.folder.name}@beta")
+    expect(page.locator(".tasks .verified")).to_have_text(["verified", "repaired", "doubt", "gap", "not verified"])
+    expect(page.locator(".tasks .verified .good")).to_have_text("verified")
+    expect(page.locator(".tasks .remarks")).to_have_text([re.compile("^bert.*anna$"), "", "", "", ""])
+    expect(page.locator(".coverage")).to_contain_text([re.compile("tester.* 4 tasks"), "1 task"])
+    expect(page.locator(".decisions blockquote")).to_contain_text([MARKUP] * 3)
+    assert page.evaluate("document.documentElement.scrollWidth") <= 360
+    assert page.locator("#detail img").count() == 0
+    for n in (1, 2, 4):
+        page.evaluate("hash => location.hash = hash", f"#/run/{store.folder.name}@beta/{n}")
+        expect(page.locator("#detail h2")).to_contain_text(f"{n}. ")
+        expect(page.locator("#detail :is(.finding, .reason)")).to_contain_text("tester" if n == 1 else "fixer")
+        for part in ("verifier", "repair", "evidence") if n in shown else ():
+            expect(page.locator(f"[data-key={part}] pre")).to_contain_text(MARKUP)
+        assert page.evaluate("document.documentElement.scrollWidth") <= 360
+        assert page.locator("#detail img").count() == 0
+    expect(page.locator(".changes [data-key=gap]")).to_be_visible()
+    page.click("[data-action=accept]")
+    expect(page.locator("[data-action=accept]")).to_be_hidden()
+    expect(page.locator("#detail .verified")).to_have_text("gap")
+    expect(page.locator("#detail .finding")).to_contain_text("tester")
+    assert store.run().undecided == {}
 
 
 def test_link_to_no_run_says_so(page):

@@ -42,7 +42,8 @@ export function changeButtons(task) {
   return h("div", { class: "actions changes", "data-key": "changes" },
     task.to_decide.length > 0 && keyed(button("Accept", "accept", target)),
     obstacle ? h("span", { class: "hint" }, obstacle) : keyed(button("Follow up…", "open-follow-up", target)),
-    !isDropped(task) && keyed(button("Drop…", "confirm-drop", target)));
+    !isDropped(task) && keyed(button("Drop…", "confirm-drop", target)),
+    task.to_decide.includes("gap") && h("span", { class: "hint", "data-key": "gap" }, "If you accept, the gap stays. A follow-up gets the gap and its test."));
 }
 
 /** With a key, `patch` does not turn one button into the other. */

@@ -4,7 +4,7 @@
 import { h, lazy } from "./dom.js";
 import { load, state } from "./state.js";
 import { changeButtons, stopButton, taskOf } from "./run_changes.js";
-import { age, agentLink, agentUrl, badge, code, count, empty, name, problemText, runUrl, sentence, shorten, time } from "./widgets.js";
+import { age, agentLink, agentUrl, badge, code, count, empty, name, problemText, runUrl, sentence, shorten, time, withCode } from "./widgets.js";
 
 const DECISIONS_SHOWN = 10;
 const LINE_KINDS = [["diff --git ", "file"], ["@@", "hunk"], ["+", "added"], ["-", "removed"]];
@@ -29,6 +29,9 @@ const isFixedLater = (task) => task.notes.includes("left-failing") && task.combi
 
 /** Only a task that needs a look is red, so that the cause of a failure stands out from its consequences. */
 const taskBadge = (task) => badge(task.to_decide.length ? "undecided" : task.state === "blocked" || task.combined === "dropped" || isFixedLater(task) ? "neutral" : task.state, task.state);
+
+const verdictBadge = ({ verified, verification }) =>
+  verification && h("span", { class: "verified" }, badge(verified ?? "neutral", verified === "done" ? "verified" : verified ?? "not verified"));
 
 const diffSize = ({ files, insertions, deletions }) =>
   files > 0 && [`${count(files, "file")} `, h("span", { class: "added" }, `+${insertions}`), " ", h("span", { class: "removed" }, `−${deletions}`)];
@@ -74,7 +77,7 @@ export function runList() {
 const taskRow = (task, isPlan, lookFirst) =>
   h("tr", { "data-key": task.n, class: task.n === lookFirst && "look-first" },
     h("td", { class: "number" }, String(task.n)),
-    h("td", {}, taskBadge(task)),
+    h("td", {}, taskBadge(task), " ", verdictBadge(task)),
     isPlan && h("td", { class: "after" }, task.order),
     h("td", { class: "task" }, taskLink(task.n, name(task.title || "Untitled")), h("div", { class: "remarks" }, name(task.remarks)), h("div", { class: "hint" }, worker(task))),
     h("td", { class: "number" }, diffSize(task.changes)));
@@ -87,9 +90,9 @@ function overview({ summary: run, status, verdict, coverage, tokens, quota, list
       facts({
         State: h("span", { class: "run-status" }, name(status)),
         Combined: run.state === "finished" && (commit ? h("span", { class: check === "failed" ? "verdict removed" : "verdict" }, code(branch || proposed), ` ${verdict}`) : "none"),
-        Verification: coverage.length && coverage.map((line) => h("div", { class: "coverage" }, name(line))),
+        Verification: coverage.length && coverage.map((line) => h("div", { class: "coverage" }, name(withCode(line)))),
         Project: [name(run.project_name), " on ", name(run.host), ", from ", code(run.base.slice(0, 8))],
-        Agents: agents.length && agents.map((one) => h("div", {}, agentLink(`${one.name}@${run.host}`, one.name), " ", one.state !== "ready" && [badge(one.state), " ", name(one.detail)])),
+        Agents: agents.length && agents.map((one) => h("div", {}, agentLink(`${one.name}@${run.host}`, one.name), " ", one.only_verifies && h("span", { class: "hint" }, "only verifies "), one.state !== "ready" && [badge(one.state), " ", name(one.detail)])),
         "Set-up": options.setup && code(options.setup),
         Check: options.check ? code(options.check) : "none",
         Usage: (tokens || quota.length) && [name(tokens), quota.map((one) => h("div", {}, name(one.text), one.resets_at > 0 && [", until ", time(one.resets_at)]))],
@@ -129,12 +132,13 @@ function exchange({ follow_ups: followUps, answers }) {
   return [card("answer", "Answer", verbatim(answers[0])), followUps.map(ofFollowUp)];
 }
 
+const decisionsAbout = (task) => Object.values(state.run.lists).flat().filter((one) => one.tasks.includes(task.n));
+
 const taskDetails = ({ task, text, follow_ups, answers, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges, repair_answer: repairAnswer, verification_changes: verificationChanges }) => [
   h("article", { class: "card", "data-key": "summary" }, facts({
-    State: [taskBadge(task), " ", h("span", { class: "remarks" }, name(task.remarks)),
-      Object.values(state.run.lists).flat().filter((one) => one.tasks.includes(task.n)).map(cause)],
+    State: [taskBadge(task), " ", verdictBadge(task), " ", h("span", { class: "remarks" }, name(task.remarks)), decisionsAbout(task).map(cause)],
     Agent: worker(task),
-    Verification: task.finding && h("span", { class: "finding" }, name(task.finding)),
+    Verification: task.finding && !decisionsAbout(task).some((one) => one.reason.includes(task.finding)) && h("span", { class: "finding" }, name(task.finding)),
     "Builds on": taskLinks(task.after),
     "Blocked by": taskLinks(task.blocked_by),
     "Conflicts with": taskLinks(task.conflicts_with),

@@ -7,7 +7,7 @@ import { OUTAGE_FIXES, WORDS, WORDS_BY_REASON } from "./states.js";
 const TONES = {
   good: "up idle connected standalone injected drained answered done ready passed",
   busy: "working starting injecting offered bridged running checking",
-  warn: "paused undecided loop away unknown outcome-unknown unconfirmed connecting suspect ended full resting disconnected retrying stalled unchecked",
+  warn: "paused undecided repaired doubt gap loop away unknown outcome-unknown unconfirmed connecting suspect ended full resting disconnected retrying stalled unchecked",
   bad: "blocked failed expired down revoked refused-login kept-off stopped needs-login host-key broken refused check-failed left-out",
 };
 
