@@ -20,10 +20,10 @@ from fleettrio._util.process_trees import end_tree, stamper, tree_mark
 from fleettrio._util.processes import status_of
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("Result", "Wrapper", "end_commands", "run_command", "unshared_daemons")
+__all__ = ("MAX_OUTPUT", "Result", "Wrapper", "end_commands", "run_command", "unshared_daemons")
 
 _SHELL = ("/bin/sh", "-c")
-_MAX_OUTPUT = 16 * 1024
+MAX_OUTPUT = 16 * 1024
 _PIPE_BYTES = 2**20
 _POLL_S = 0.25
 
@@ -48,7 +48,14 @@ class Result(msgspec.Struct):
 
 
 def run_command(
-    line: str, cwd: Path, wrapper: Wrapper, limit_s: float, is_cancelled: Callable[[], bool], *, keep: bool = False
+    line: str,
+    cwd: Path,
+    wrapper: Wrapper,
+    limit_s: float,
+    is_cancelled: Callable[[], bool],
+    *,
+    keep: bool = False,
+    max_output: int = MAX_OUTPUT,
 ) -> Result:
     """Run a line of the shell, and then call `end_commands`. Only one at a time may run in `cwd`.
 
@@ -73,7 +80,7 @@ def run_command(
     _shells.setdefault(cwd, []).append(shell)
     result = None
     try:
-        result = _watch(shell, limit_s, is_cancelled)
+        result = _watch(shell, OutputTail(max_output), limit_s, is_cancelled)
     finally:
         threading.Thread(target=_discard_output, args=(shell,), daemon=True).start()
         if not keep or result is None or result.code is None:
@@ -101,10 +108,11 @@ def _tree(cwd: Path) -> str:
     return f"command {cwd}"
 
 
-def _watch(shell: subprocess.Popen[bytes], limit_s: float, is_cancelled: Callable[[], bool]) -> Result:
+def _watch(
+    shell: subprocess.Popen[bytes], output: OutputTail, limit_s: float, is_cancelled: Callable[[], bool]
+) -> Result:
     """Wait for the shell itself, because a server that it has started may keep the pipe open."""
     assert shell.stdout is not None
-    output = OutputTail(_MAX_OUTPUT)
     started = time.monotonic()
     asked_at = started
     exited, running = os.pipe()
@@ -138,5 +146,5 @@ def _discard_output(shell: subprocess.Popen[bytes]) -> None:
     """Read until the last writer has gone, so that none blocks or gets SIGPIPE."""
     assert shell.stdout is not None
     with shell.stdout:
-        while shell.stdout.read(_MAX_OUTPUT):
+        while shell.stdout.read(MAX_OUTPUT):
             pass

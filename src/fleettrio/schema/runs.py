@@ -486,7 +486,7 @@ class RunTask(msgspec.Struct, kw_only=True):
     withheld: list[str] = []
     """The commands that show, on the host, the kept work that has a secret and is therefore never fetched."""
     changed_settings: list[str] = []
-    """The files and folders of its client's settings that have changed while it worked, and that its agent could write."""
+    """Its client's files and folders of settings that changed while it worked, and that its agent could write."""
     is_update: bool = False
     """Whether it is the merge of the caller's branch. That is listed only if it has needed an agent."""
     taken_over_from: list[str] = []

@@ -8,6 +8,14 @@ import os
 import sys
 
 
+def describe_task(task, first):
+    step = task.attempt.step if task.history else "none"
+    if first:  # a turn that a kill has cut short is repeated, and must then get further
+        outcome = task.attempt.outcome if task.history else ""
+        return f"{step}-{task.n}-{task.state}-{task.is_verifying}-{task.turns > len(task.messages)}-{outcome}"
+    return f"{step}-{task.n}-{task.state}-{task.turns}-{len(task.messages)}-{task.combined}"
+
+
 def install(folder, seed, first):
     import contextlib
     import random
@@ -45,18 +53,11 @@ def install(folder, seed, first):
         for step in steps[:1]:
             crash_once(f"after-{step}")
 
-    def describe_task(task):
-        step = task.attempt.step if task.history else "none"
-        if first:  # a turn that a kill has cut short is repeated, and must then get further
-            outcome = task.attempt.outcome if task.history else ""
-            return f"{step}-{task.n}-{task.state}-{task.is_verifying}-{task.turns > len(task.messages)}-{outcome}"
-        return f"{step}-{task.n}-{task.state}-{task.turns}-{len(task.messages)}-{task.combined}"
-
     def on_event(event, _):
         if event == "subprocess.Popen" and not first and chance.random() < 0.02:
             crash_once(f"random-{chance.randrange(15)}")
 
-    RunStore.put = noting(RunStore.put, describe_task)
+    RunStore.put = noting(RunStore.put, lambda task: describe_task(task, first))
     RunStore.put_run = noting(RunStore.put_run, lambda run: f"{run.state}-{run.reason}")
     RunStore.transaction = crashing
     sys.addaudithook(on_event)

@@ -18,7 +18,7 @@ from tests.support.shop_nights import ShopNight, feature, gap_test, report
 
 FLAWS = {2: "omitted", 5: "stub", 11: "uncalled"}
 WORK = {"lib/1.sh", "lib/2.sh", "lib/3.sh"}
-STOPS_AT_ONCE = 'for t in tests/*.sh; do sh "$t" || { echo "FAIL $t"; exit 1; }; done'
+STOPS_AT_ONCE = 'for t in tests/*.sh; do sh "$t" || { echo "FAIL $t"; seq 9999; exit 1; }; done'
 
 
 @pytest.fixture
@@ -71,8 +71,10 @@ def test_gaps_of_a_long_plan_are_repaired_by_their_author_although_the_check_sto
 
 def test_a_gap_that_stays_is_a_decision_and_its_follow_up_gets_the_test(night):
     run = night({1: "stub", 2: "stub"})
-    run.repairer = lambda *_: ("touch tried", DONE)
+    meanwhile = []
+    run.repairer = lambda *_: (meanwhile.append(views.page(run.store, "box", 1, 2**20)), ("touch tried", DONE))[1]
     view = run.finish()
+    assert (meanwhile[0].summary.reason, listed(meanwhile[0])["to decide"]) == ("repairing", [])
     assert [(task.verified, task.decision) for task in view.tasks] == [("gap", "gap"), ("gap", "gap"), ("done", None)]
     assert (view.summary.exit_code, view.summary.combined.branch) == (3, "run/tasks/all")
     assert run.files().isdisjoint({"tried", "tests/test_gap_1.sh"})

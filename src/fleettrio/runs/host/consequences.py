@@ -6,10 +6,11 @@ import contextlib
 from collections.abc import Callable, Iterator
 
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.host.verdicts import end_verifying
+from fleettrio.runs.host.verdicts import apply_verdicts, end_verifying
 from fleettrio.runs.model import follow_ups
 from fleettrio.runs.model.decisions import undecided
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Earlier, Run
+from fleettrio.runs.model.verification import is_repairing
 
 __all__ = ("changing_tasks", "shed")
 
@@ -27,7 +28,15 @@ def changing_tasks(store: RunStore) -> Iterator[Run]:
         for n in [node.n for node in graph if node.is_verifying and node.state not in UNFINISHED]:
             with store.editing(n) as task:
                 end_verifying(store, task)
-            if task.repairs and run.combined_revision == run.revision:
+            graph = store.graph()
+        awaited = {
+            node.verifier
+            for node in graph
+            if node.verifier and not node.verified and node.n in graph[node.verifier].repairs
+        }
+        for n in (n for n in awaited if not is_repairing(graph[n])):
+            apply_verdicts(store, store.task(n))
+            if run.combined_revision == run.revision:
                 run.undecided = undecided(store.tasks())
         succeeded = (node for node in graph if node.state in SUCCEEDED and not node.dropped_by)
         spoiled = [node.n for node in succeeded if graph.has_unwanted_work(node.contains)]

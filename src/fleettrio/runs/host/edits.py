@@ -182,7 +182,7 @@ def stop(store: RunStore) -> int:
     with changing_tasks(store) as run:
         run.is_abandoned = run.state in ("starting", "refused")
         run.is_stopped = True
-        numbers = store.numbers(*UNFINISHED)
+        numbers = store.numbers(*UNFINISHED, "verified")
         for n in numbers:
             with store.editing(n) as task:
                 cancel(task)
@@ -207,7 +207,7 @@ def is_being_cancelled(task: Task) -> bool:
 
 def cancel(task: Task) -> None:
     task.is_cancelled = task.state in UNFINISHED
-    if task.state in UNSTARTED:
+    if task.state in UNSTARTED or (task.state == "verified" and task.repairs):
         task.state = "cancelled"
         task.blocked_by = []
 

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model.follow_ups import LEFT_OUT
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED
+from fleettrio.runs.model.verification import is_repairing
 from fleettrio.runs.wording.status import task_list
 
 __all__ = ("Standing", "describe_losses", "standing_of")
@@ -34,7 +35,7 @@ def standing_of(store: RunStore) -> Standing:
     found = Standing(*(set() for _ in Standing._fields))
     for task in store.tasks():
         if task.verifies:
-            is_usable = task.combined == "yes" or task.state in (*UNFINISHED, "verified")
+            is_usable = task.combined == "yes" or is_repairing(task)
             found.repaired.update(task.repairs * (is_usable and not task.dropped_by))
             continue
         is_unfinished = task.state in UNFINISHED

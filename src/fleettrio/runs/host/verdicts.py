@@ -5,7 +5,7 @@ from __future__ import annotations
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model.decisions import open_matters
-from fleettrio.runs.model.records import UNFINISHED, Run, Task
+from fleettrio.runs.model.records import Run, Task
 from fleettrio.runs.model.verification import gaps_of, verdict_of
 from fleettrio.runs.model.verification_prompts import describe_gaps, repaired_prompt
 from fleettrio.schema.runs import Addition, Verification
@@ -34,7 +34,7 @@ def apply_verdicts(store: RunStore, verification: Task) -> None:
         if task.verifier == verification.n:
             task.verified = verdict_of(verification, task.n)
             task.changed_settings = sorted({*task.changed_settings, *verification.changed_settings})
-            if task.verified == "gap" and verification.state not in UNFINISHED:
+            if task.verified == "gap":
                 task.keep("repair", verification.commit)
             store.put(task)
 
@@ -43,7 +43,7 @@ def renew(store: RunStore) -> bool:
     """Give another turn to the tasks whose verification has ended without a verdict. Return whether there are any."""
     graph = store.graph()
     ended = (store.task(node.n) for node in graph if node.verifier and not graph[node.verifier].is_verifying)
-    tasks = [task for task in ended if not (task.verified or task.dropped_by)]
+    tasks = [task for task in ended if not (task.verified or task.dropped_by or task.n in graph[task.verifier].repairs)]
     for task in tasks:
         task.verifier = 0
         store.put(task)
@@ -71,14 +71,14 @@ def verification_of(store: RunStore, run: Run, task: Task) -> Verification | Non
         return None
     verification = store.task(task.verifier)
     lines = "\n".join(claim.line for claim in verification.claims if claim.n == task.n)
-    if verification.is_verifying or not lines:
+    if not task.verified:
         is_present = task.combined == "yes" or task.state == "no-change"
-        is_missing = is_present and not verification.is_verifying
+        is_missing = is_present and not (verification.is_verifying or lines)
         return Verification(missing=verification.unverified or "no-verdict") if is_missing else None
     found = Verification(verification.verified_by, lines)
     if task.n in verification.repairs and verification.combined == "yes":
         found.repair = Addition(None, verification.origin, verification.commit)
-    elif task.verified == "gap" and verification.state not in (*UNFINISHED, "verified"):
+    elif task.verified == "gap":
         found.tests = Addition(f"run/{run.name}/gap-{task.n}", verification.verified_commit, verification.tests_commit)
     if task.n in verification.repairs:
         found.repaired_by = next((each.agent for each in reversed(verification.history) if not each.is_settlement), "")

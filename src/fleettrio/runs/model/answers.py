@@ -26,7 +26,11 @@ def last_answer(task: Task) -> str:
     """Return the turns of the last attempt that was answered, except those that a request to finish has outdated."""
     attempts = (each for each in reversed(task.history) if each.answers and not each.is_settlement)
     return next(
-        ("\n".join(each.answers[-1:] if "unfinished" in each.noticed else each.answers) for each in attempts), ""
+        (
+            "\n".join(dict.fromkeys(each.answers[-1:] if "unfinished" in each.noticed else each.answers))
+            for each in attempts
+        ),
+        "",
     )
 
 

@@ -34,6 +34,7 @@ class Node(msgspec.Struct, kw_only=True):
     is_settling: bool = False
     settled_for: list[str] = []
     verifier: int = 0
+    verified: str | None = None
     verifies: list[int] = []
     is_verifying: bool = False
     repairs: list[int] = []

@@ -11,13 +11,16 @@ from collections.abc import Collection, Iterable
 
 from fleettrio._util.answers import shorten
 from fleettrio.runs.audit.names import is_source, stem
-from fleettrio.runs.model.records import Claim, Task
+from fleettrio.runs.model.graph import Node
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Claim, Task
 
-__all__ = ("claims_in", "gaps_of", "mentions", "names_failure", "verdict_of")
+__all__ = ("claims_in", "failure_of_test", "gaps_of", "is_repairing", "mentions", "verdict_of")
 
 _MAX_LINE = 1_000
 _MAX_CLAIMS = 64
-_LINE = re.compile(r"(?im)^[-+*#_` \t]*task (\d{1,9})[*_`]*: *[*_`]*(?:done[*_`.\r ]*$|gap[*_`]*:[*_]* *(.+))")
+_LINE = re.compile(r"(?im)^[-+*#_` \t]*task (\d{1,9})[*_`]*:[*_` ]*(?:done[*_`.\r ]*$|gap[*_`]*:[*_]* *(.+))")
+_REPORT = re.compile(r"(?m)^# .*(?:\n(?:not )?ok\b.*)*|.+")
+"""A line or, in TAP, a test's heading with the results of its assertions."""
 _PASSED = re.compile(r"\b(?:PASS(?:ED)?|Passed)\b|(?<!not )\bok\b|[✓✔√]|=== (?:RUN|PAUSE|CONT)")
 _FAILED = re.compile(r"\b(?:FAIL|ERROR|not ok)")
 
@@ -40,10 +43,13 @@ def mentions(text: str, test: str) -> bool:
     return bool(test and re.search(rf"(?<!\w){re.escape(test)}(?!\w)", text))
 
 
-def names_failure(output: str, test: str) -> bool:
-    """Return whether the output of a failed check names a test, other than as one that passed."""
-    lines = (line.replace(test, "") for line in output.split("\n") if mentions(line, test))
-    return any(_FAILED.search(line) or not _PASSED.search(line) for line in lines)
+def failure_of_test(output: str, test: str) -> str:
+    """Return a failed check's output from where it names a test, other than as one that passed, or else ""."""
+    for found in _REPORT.finditer(output):
+        rest = found[0].replace(test, "")
+        if mentions(found[0].partition("\n")[0], test) and (_FAILED.search(rest) or not _PASSED.search(rest)):
+            return output[found.start() :]
+    return ""
 
 
 def gaps_of(verification: Task, numbers: Iterable[int]) -> list[Claim]:
@@ -51,9 +57,17 @@ def gaps_of(verification: Task, numbers: Iterable[int]) -> list[Claim]:
     return [claim for n in numbers for claim in verification.claims if claim.n == n and claim.is_shown]
 
 
+def is_repairing(verification: Task | Node) -> bool:
+    """Return whether a repair awaits its turn, is at work, or has yet to be combined."""
+    is_uncombined = verification.state in SUCCEEDED and not verification.combined
+    return bool(verification.repairs) and (is_uncombined or verification.state in ("verified", *UNFINISHED))
+
+
 def verdict_of(verification: Task, n: int) -> str | None:
     """Return a task's `verified`."""
     shown = {claim.test for claim in gaps_of(verification, [n])}
+    if shown and is_repairing(verification):
+        return None
     if shown and verification.combined == "yes":
         return "repaired" if shown.difference(verification.findings.withdrawn) else "doubt"
     if shown:  # a repair without changes has removed all the tests

@@ -22,9 +22,10 @@ not enough. Look for omitted parts, stubs, hard-coded results, crashes, and code
 3. For each requirement that is not met, add a test that fails now, and that any correct implementation would pass. \
 Run the check, and make sure that its output names that test as a failure.
 
-A gap is a requirement of the task's text that is not met. These are not gaps: style, a design that you would prefer, \
-behaviour that the text leaves open, what a later task has changed on purpose, and what only a person can do. \
-Correct work is common, so do not look for a gap at any price.
+A gap is a requirement of the task's text that fails in ordinary use, or in a case that the text names. These are not \
+gaps: style, a design that you would prefer, behaviour that the text leaves open, rare inputs and combinations of \
+features that it does not mention, faults that the base already has, what a later task has changed on purpose, and \
+what only a person can do. Correct work is common, so do not look for a gap at any price.
 
 Fix nothing. Change no file except to add those tests, and keep scratch files in /tmp. Put the tests where the check \
 already runs them, in files that hold only tests: if possible, in a new file for each task. Give each a unique name. \
@@ -58,7 +59,7 @@ def verdicts_prompt(numbers: Collection[int], edited: Sequence[str]) -> str:
 
 def gaps_prompt(tasks: Sequence[Task], gaps: Sequence[Claim], output: str) -> str:
     lines = "\n".join(claim.line for claim in gaps)
-    return "\n\n".join((_REPAIR, lines, f"The check's output is:\n{output}", *_texts(tasks)))
+    return "\n\n".join((_REPAIR, lines, f"The check reports these failures:\n{output}", *_texts(tasks)))
 
 
 def describe_gaps(gaps: Sequence[Claim]) -> str:

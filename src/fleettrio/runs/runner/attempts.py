@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import os
 import threading
 import time
@@ -309,7 +308,7 @@ class Slot:
 
     def _reproduce(self, task: Task) -> None:
         self.agent.end()
-        reproduce(self._repository, task, functools.partial(self.checker.verify, watch=self._watch(task)))
+        reproduce(self._repository, task, self.checker, self._watch(task))
         with self._store.editing(task.n) as stored:
             stored.claims, stored.tests_commit, stored.output = task.claims, task.tests_commit, task.output
             states.conclude(stored, "verified")

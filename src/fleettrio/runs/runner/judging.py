@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import time
 
 from fleettrio._util.usertext import escaped
@@ -82,8 +81,7 @@ def judge(store: RunStore, objects: Objects, checker: Workspace, task: Task, wat
     if not verdict.is_pass:
         return findings, verdict.output
     if task.repairs:
-        check = functools.partial(checker.verify, watch=watch)
-        findings.withdrawn = withdrawn_by(objects, task, findings.commit, check)
+        findings.withdrawn = withdrawn_by(objects, task, findings.commit, checker, watch)
     elif task.is_settling:
         findings.misses_change = task.findings.misses_change
     elif trial := without_change(objects, task.measured_from(run.base), findings.commit):

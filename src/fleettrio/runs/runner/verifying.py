@@ -40,7 +40,6 @@ def end_verification(store: RunStore, reason: str) -> None:
         for task in store.tasks(*UNFINISHED, "verified"):
             if task.verifies and not task.is_cancelled:
                 cancel(task)
-                task.state = "cancelled" if task.state == "verified" and task.repairs else task.state
                 task.unverified = reason * task.is_verifying
                 store.put(task)
 
@@ -93,8 +92,7 @@ def _is_due(task: Task) -> bool:
 def _queue_repair(store: RunStore, run: Run, graph: Graph, repair: Task) -> bool:
     """Turn a verification into its repair, or return False if it can have none."""
     tasks = [task for task in map(store.task, repair.repairs) if task.verifier == repair.n]
-    is_unwanted = repair.dropped_by or repair.is_erased or graph.has_unwanted_work(repair.contains)
-    if is_unwanted or run.is_stopped or not (tasks and run.extra.verify):
+    if graph.has_unwanted_work(repair.contains) or run.is_stopped or not (tasks and run.extra.verify):
         repair.state = "cancelled"
     else:
         states.requeue(repair)

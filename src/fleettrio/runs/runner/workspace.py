@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from fleettrio._util.shell_commands import Result, Wrapper, end_commands, run_command
+from fleettrio._util.shell_commands import MAX_OUTPUT, Result, Wrapper, end_commands, run_command
 from fleettrio.config.boundary import boundary_of
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
@@ -64,6 +64,7 @@ class Watch(NamedTuple):
     is_cancelled: Callable[[], bool]
     report: Callable[[str, str], object] = lambda _step, _detail: None
     """Gets `other-check` with the name of the run that is ahead, and `setup` or `check`."""
+    max_output: int = MAX_OUTPUT
 
 
 def _block_if_halting() -> None:
@@ -165,7 +166,7 @@ class Workspace:
                 return Result(0, "")
             watch.report(step, "")
             limit_s = min(run.options.idle_timeout_s, deadline - time.monotonic())
-            return self._run(run, line, limit_s, must_stop, pipefail=pipefail)
+            return self._run(run, line, limit_s, must_stop, pipefail=pipefail, max_output=watch.max_output)
 
         def must_stop() -> bool:
             return is_disk_full(self._store.folder) or watch.is_cancelled()
@@ -232,10 +233,19 @@ class Workspace:
             )
         return Wrapper(shell, env)
 
-    def _run(self, run: Run, line: str, limit_s: float, must_stop: Callable[[], bool], *, pipefail: bool) -> Result:
+    def _run(
+        self,
+        run: Run,
+        line: str,
+        limit_s: float,
+        must_stop: Callable[[], bool],
+        *,
+        pipefail: bool,
+        max_output: int = MAX_OUTPUT,
+    ) -> Result:
         wrapper = self._wrapper(run, run.shell_argv(pipefail=pipefail))
         _block_if_halting()
-        result = run_command(line, self.cwd, wrapper, limit_s, must_stop, keep=True)
+        result = run_command(line, self.cwd, wrapper, limit_s, must_stop, keep=True, max_output=max_output)
         _block_if_halting()
         return Result(result.code, result.output + _NOT_FOUND_HINT * (result.code == _NOT_FOUND))
 

@@ -81,11 +81,10 @@ BAD_RESPONSES = {
 }
 
 
-@pytest.mark.parametrize("call", ["push", "poll"])
 @pytest.mark.parametrize("kind", BAD_RESPONSES)
-def test_bad_response_fails_with_its_reason(client_of, kind, call):
+def test_bad_response_fails_with_its_reason(client_of, kind):
     reason, respond = BAD_RESPONSES[kind]
-    assert failure(client_of(respond), call) == reason
+    assert [failure(client_of(respond), call) for call in ("push", "poll")] == [reason] * 2
 
 
 @pytest.mark.parametrize(("call", "other"), [("push", "ack"), ("ack", "push")])
