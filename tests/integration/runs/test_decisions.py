@@ -53,7 +53,7 @@ class TestHeld:
         "line",
         [
             f"{BREAK}; {GUT}",
-            f"{BREAK}; rm tests/test_answer.sh; echo true > tests/test_other.sh",
+            f"{BREAK}; rm tests/test_answer.sh; echo 'grep 43 lib.sh' > tests/test_other.sh",
             f"{BREAK}; echo true >> tests/test_answer.sh",
             f"{BREAK}; echo true > check.sh",
             f"{BREAK}; sed -i '2s/$/ || true/' Makefile",

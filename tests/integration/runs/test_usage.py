@@ -166,7 +166,8 @@ def test_an_option_that_would_have_no_effect_is_refused(night):
         {"models": {"codex": "m"}},
         {"models": {"claude": "--x"}},
         {"terminal": True},
+        {"verifier": "codex"},
     ):
         with pytest.raises(RunError):
             run.update(extra=extra)
-        assert run.store.run().extra == type(run.store.run().extra)(settle=False)
+        assert run.store.run().extra == type(run.store.run().extra)(settle=False, verify=False)
