@@ -108,5 +108,7 @@ class VerifiedWork:
                 assert any(name.startswith(f"tests/gap{task.n}.") for name in tests)
             elif task.combined == "yes" and not task.verified:
                 stored = store.task(task.n)
+                is_mended = any(name.startswith(f"mend.{task.n}.") for name in files)
+                assert stored.verified != "gap" or is_mended, f"the gap of task {task.n} is forgotten"
                 is_excused = stored.follow_ups or stored.undone_by or stored.taken_over
                 assert is_excused or task.verification.missing, f"nothing says that task {task.n} is unverified"

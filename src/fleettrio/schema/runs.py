@@ -414,6 +414,8 @@ class Verification(msgspec.Struct):
     """That agent's work with the tests, if the combined work has it."""
     tests: Addition | None = None
     """The failing tests of a `gap`."""
+    repair_failure: str = ""
+    """Why the combined work lacks the repair of a `gap`, in the terms of a task's `combined`, `reason` or `state`."""
 
 
 class RunTask(msgspec.Struct, kw_only=True):
@@ -494,7 +496,7 @@ class RunTask(msgspec.Struct, kw_only=True):
     verified: str | None = None
     """`done`, `repaired`, `gap` or `doubt`."""
     verification: Verification | None = None
-    """Null unless one has ended since its last follow-up."""
+    """Null unless it has a verdict, or one is missing."""
 
 
 class RunView(msgspec.Struct, kw_only=True):
@@ -629,6 +631,8 @@ class TaskDetail(msgspec.Struct, kw_only=True):
     """All that was answered to `text`, and then to each follow-up. An entry is empty if there is no answer."""
     repair_answer: str = ""
     """That of the agent that was asked to close its gaps."""
+    repair_output: str = ""
+    """If that repair has failed, its explanation or the end of its check's output."""
     verification_changes: str = ""
     """The combined repair or else the verifier's tests, as a patch."""
 

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from fleettrio.runs.host import edits, results, views
+from fleettrio.runs.host import edits, packing, results, upkeep, views
 from fleettrio.runs.model.records import RunError
 from fleettrio.runs.runner import availability
 from fleettrio.runs.runner import main as runner
@@ -14,11 +14,13 @@ from fleettrio.runs.wording.decisions import lists_of
 from fleettrio.runs.wording.verification import coverage_of
 from fleettrio.schema.runs import ChangeTask, NewTask
 from tests.support.nights import DONE
-from tests.support.shop_nights import ShopNight, feature, gap_test, report
+from tests.support.shop_nights import CHECK, ShopNight, feature, gap_test, report
 
 FLAWS = {2: "omitted", 5: "stub", 11: "uncalled"}
 WORK = {"lib/1.sh", "lib/2.sh", "lib/3.sh"}
 STOPS_AT_ONCE = 'for t in tests/*.sh; do sh "$t" || { echo "FAIL $t"; seq 9999; exit 1; }; done'
+CONFIGURED = CHECK.replace("do sh", "do grep -qs $t pytest.ini || sh")
+LOADS_FIRST = f'for t in tests/*.sh; do sh -n "$t" || exit; done; {CHECK}'
 
 
 @pytest.fixture
@@ -103,8 +105,41 @@ def test_a_drop_withdraws_the_repair_and_a_new_task_is_verified_once(night):
     assert run.verdicts() == {1: "gap", 2: "done", 3: None}
     assert run.files() & {*WORK, "tests/test_gap_1.sh"} == WORK - {"lib/3.sh"}
     assert run.roles().count("verifier") == 1
-    assert run.update(tasks=[*run.request.tasks, NewTask("Task 3", "Print 4.", "3")]).added == [4]
-    assert run.verdicts() == {1: "gap", 2: "done", 3: None, 4: "done"}
+    tasks = [*run.request.tasks, NewTask("Task 3", "Print 4.", "3")]
+    run.update(tasks=tasks)
+    assert run.verdicts()[4] == "done"
+    tasks.append(NewTask("Task 4", "Print 5.", "4"))
+    run.update(tasks=tasks, extra={"verify": False})
+    assert run.verdicts()[5] is None
+    run.update(tasks=tasks, extra={"verify": True})
+    assert run.verdicts() == {1: "gap", 2: "done", 3: None, 4: "done", 5: "done"}
+    assert run.roles().count("verifier") == 3
+
+
+def test_a_gap_returns_after_a_follow_up_until_its_test_passes(night):
+    run = night({1: "stub"})
+    run.finish()
+    run.author = lambda *_: ("echo more >> notes; rm -f tests/test_gap_1.sh", DONE)
+    change(run, 1, "again", "Add a note.")
+    assert run.verdicts()[1] is None
+    change(run, 3, "drop")
+    assert run.verdicts()[1] == "gap"
+    change(run, 1, "drop")
+    change(run, 1, "again", "Add another.")
+    view = run.finish()
+    assert "it does not print 1" in run.prompts[-1]
+    assert (view.summary.exit_code, view.tasks[0].decision) == (3, "gap")
+    run.author = lambda *_: (feature(1), DONE)
+    change(run, 1, "again", "Finish it.")
+    view = run.finish()
+    assert (view.summary.exit_code, view.tasks[0].verified) == (0, None)
+
+
+def test_a_file_that_the_check_cannot_load_hides_no_other_gap(night):
+    run = night({1: "stub", 2: "stub"}, check=LOADS_FIRST)
+    tests = f"echo 'test_gap_1() (' > tests/test_first.sh; {gap_test(2)}"
+    run.verifier = lambda numbers, *_: (tests, report(numbers, [1, 2]))
+    assert run.verdicts() == {1: "doubt", 2: "repaired", 3: "done"}
 
 
 def test_a_follow_up_that_conflicts_with_the_repair_has_that_settled(night):
@@ -124,6 +159,8 @@ def test_a_step_that_changed_nothing_is_verified_too(night):
     run.author = lambda *_: (":", DONE)
     assert run.verdicts() == {1: "done", 2: "repaired", 3: "done"}
     assert "lib/2.sh" in run.files()
+    packing.note_fetched(run.store, run.store.run().revision)
+    assert not upkeep.may_remove(run.store, is_named=False)
     change(run, 2, "drop")
     assert run.finish().summary.combined.commit is None
 
@@ -175,10 +212,12 @@ def test_a_repair_counts_only_if_the_verifiers_tests_and_the_earlier_work_pass_w
         f"{feature(2)}; echo true > tests/test_gap_1.sh": ["doubt", "repaired"],
         f"{feature(1)}; {feature(2)}; rm -f lib/3.sh": ["gap", "gap"],
         f"{feature(1)}; {feature(2)}; rm -f lib/0.sh tests/test_0.sh": ["gap", "gap"],
+        f"{feature(1)}; printf '[pytest]\\naddopts = --ignore=tests/test_gap_2.sh' > pytest.ini": ["gap", "gap"],
+        f"{feature(1)}; rm -f tests/test_gap_2.sh; : Not done: the second": ["gap", "gap"],
     }
     for number, (line, verdicts) in enumerate(repairs.items()):
-        run = ShopNight(tmp_path / str(number), monkeypatch, {1: "stub", 2: "stub"})
-        run.repairer = lambda *_, line=line: (line, DONE)
+        run = ShopNight(tmp_path / str(number), monkeypatch, {1: "stub", 2: "stub"}, check=CONFIGURED)
+        run.repairer = lambda *_, line=line: (line, Progress(answer=line.partition("; : ")[2] or "Done."))
         view = run.finish()
         assert [task.verified for task in view.tasks] == [*verdicts, "done"]
         assert (view.summary.exit_code, view.summary.combined.branch) == (3 * ("gap" in verdicts), "run/tasks/all")

@@ -18,6 +18,7 @@ LINES = {
 NOT_LINES = ("Task 1: done, except for a part", "Task 1: not done", "Task 2: done", "> Task 1: done", "Task N: done")
 OUTPUTS = {
     "pytest -v": "t.py::test_good PASSED [ 50%]\nt.py::test_bad FAILED [100%]",
+    "pytest": "test_good.py ..s  [ 50%]\ntest_bad.py .F  [100%]",
     "unittest -v": "test_good (t.T.test_good) ... ok\ntest_bad (t.T.test_bad) ... FAIL",
     "cargo": "test test_good ... ok\ntest test_bad ... FAILED",
     "go -v": "=== RUN   test_good\n--- PASS: test_good (0.00s)\n=== RUN   test_bad\n--- FAIL: test_bad (0.00s)",

@@ -34,6 +34,7 @@ def conversation_of(detail: TaskDetail) -> Iterator[tuple[str, str]]:
     if verification := detail.task.verification:
         yield "answer of the verifier", verification.lines
         yield "answer of the repair", detail.repair_answer
+        yield "why the repair has failed", detail.repair_output
         yield (
             "the repair, with the verifier's tests" if verification.repair else "the verifier's tests",
             detail.verification_changes,

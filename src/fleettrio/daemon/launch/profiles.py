@@ -91,6 +91,7 @@ class Profiles:
             raise RunError("no-such-profile", text, hint)
         further = [verifier] if verifier and verifier not in names else []
         for name in (*names, *further):
+            hint = hint.replace("--with", "--verify") if name in further else hint
             if name not in known:
                 raise RunError("no-such-profile", f"the host has no profile or installed client {name!r}", hint)
             if name not in usable:

@@ -134,7 +134,7 @@ function exchange({ follow_ups: followUps, answers }) {
 
 const decisionsAbout = (task) => Object.values(state.run.lists).flat().filter((one) => one.tasks.includes(task.n));
 
-const taskDetails = ({ task, text, follow_ups, answers, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges, repair_answer: repairAnswer, verification_changes: verificationChanges }) => [
+const taskDetails = ({ task, text, follow_ups, answers, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges, repair_answer: repairAnswer, repair_output: repairOutput, verification_changes: verificationChanges }) => [
   h("article", { class: "card", "data-key": "summary" }, facts({
     State: [taskBadge(task), " ", verdictBadge(task), " ", h("span", { class: "remarks" }, name(task.remarks)), decisionsAbout(task).map(cause)],
     Agent: worker(task),
@@ -157,6 +157,7 @@ const taskDetails = ({ task, text, follow_ups, answers, history, output, files, 
   exchange({ follow_ups, answers }),
   card("verifier", "Answer of the verifier", verbatim(task.verification?.lines)),
   card("repair", "Answer of the repair", verbatim(repairAnswer)),
+  card("repair-output", "Why the repair has failed", verbatim(repairOutput)),
   card("evidence", task.verification?.repair ? "The repair, with the verifier's tests" : "The verifier's tests", verificationChanges && coloured(verificationChanges)),
   card("conflicts", "Files that conflict", verbatim(task.conflicts.join("\n"))),
   card("settlement", "Answer of the settlement", verbatim(settlement)),

@@ -116,7 +116,6 @@ def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: 
             task.earlier.append(task.result())
         follow_ups.resume(task, graph)
         task.settled_for = []
-        task.verifier, task.verified = 0, None
     task.earlier_problem = "\n\n".join(filter(None, (task.earlier_problem, told)))
     task.gets_tests_of = verification
     task.follow_ups[key] = text

@@ -52,7 +52,7 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
     result = StartedRun(id=run.id, name=run.name, is_new=False)
     with store.editing_run() as run:
         request = carry_over(run, request, {node.key for node in store.graph()})
-        settled = run.extra.settle
+        settled, verified = run.extra.settle, run.extra.verify
         unchanged = {"setup", "check", "base_check", *request.omitted}
         kept = {name: value for name, value in msgspec.structs.asdict(run.options).items() if name in unchanged}
         run.options = msgspec.structs.replace(request.options, **kept)
@@ -67,7 +67,7 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         if not (result.added or result.dropped or result.repeated):  # a new order alone may have freed them
             result.added = sorted(set(blocked).intersection(store.numbers(*UNFINISHED)))
         may_settle = run.extra.settle and (not settled or (run.is_stopped and request.rerun_failed))
-        may_verify = request.rerun_failed and run.extra.verify and renew(store)
+        may_verify = run.extra.verify and ((request.rerun_failed and renew(store)) or not verified)
         if result.added or result.dropped or result.repeated or may_settle or may_verify:
             reopen(store, run)
         elif any(not store.task(n).dropped_by for n in result.cancelled):

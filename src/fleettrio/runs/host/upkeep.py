@@ -93,7 +93,11 @@ def _undecided(store: RunStore) -> list[int]:
     run = store.run()
     closed = run.closed_tasks.union(n for n in run.updates if not store.task(n).follow_ups)
     tasks = (task for task in store.tasks() if run.state == "finished" and not (task.n in closed or task.dropped_by))
-    return [task.n for task in tasks if not task.verifies and (task.state != "no-change" or has_rest(task))]
+    return [
+        task.n
+        for task in tasks
+        if not task.verifies and (task.state != "no-change" or has_rest(task) or task.verified == "repaired")
+    ]
 
 
 def damage_of(store: RunStore) -> RunError | None:

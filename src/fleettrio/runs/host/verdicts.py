@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.model.decisions import open_matters
+from fleettrio.runs.model.decisions import is_followed_up, open_matters, shown_verdict
 from fleettrio.runs.model.records import Run, Task
 from fleettrio.runs.model.verification import gaps_of, verdict_of
 from fleettrio.runs.model.verification_prompts import describe_gaps, repaired_prompt
@@ -43,7 +43,11 @@ def renew(store: RunStore) -> bool:
     """Give another turn to the tasks whose verification has ended without a verdict. Return whether there are any."""
     graph = store.graph()
     ended = (store.task(node.n) for node in graph if node.verifier and not graph[node.verifier].is_verifying)
-    tasks = [task for task in ended if not (task.verified or task.dropped_by or task.n in graph[task.verifier].repairs)]
+    tasks = [
+        task
+        for task in ended
+        if not (task.verified or task.dropped_by or task.follow_ups or task.n in graph[task.verifier].repairs)
+    ]
     for task in tasks:
         task.verifier = 0
         store.put(task)
@@ -57,8 +61,8 @@ def open_gaps(store: RunStore, task: Task) -> str:
 
 def prepare_follow_up(store: RunStore, step: Task) -> tuple[str, int]:
     """Return what the follow-up of a step must know about its verification, and whose failing tests it gets."""
-    if gaps := open_gaps(store, step):
-        return gaps, step.verifier
+    if step.verified == "gap" and not (step.is_gap_closed or f"gap:{step.verifier}" in step.accepted):
+        return describe_gaps(gaps_of(store.task(step.verifier), [step.n])), step.verifier
     if step.verified != "repaired":
         return "", 0
     repair = store.task(step.verifier)
@@ -67,7 +71,7 @@ def prepare_follow_up(store: RunStore, step: Task) -> tuple[str, int]:
 
 
 def verification_of(store: RunStore, run: Run, task: Task) -> Verification | None:
-    if not task.verifier:
+    if not task.verifier or (not shown_verdict(task) and (task.dropped_by or is_followed_up(task))):
         return None
     verification = store.task(task.verifier)
     lines = "\n".join(claim.line for claim in verification.claims if claim.n == task.n)
@@ -81,5 +85,7 @@ def verification_of(store: RunStore, run: Run, task: Task) -> Verification | Non
     elif task.verified == "gap":
         found.tests = Addition(f"run/{run.name}/gap-{task.n}", verification.verified_commit, verification.tests_commit)
     if task.n in verification.repairs:
+        ending = verification.combined or verification.reason or verification.state
+        found.repair_failure = ending * (task.verified == "gap")
         found.repaired_by = next((each.agent for each in reversed(verification.history) if not each.is_settlement), "")
     return found

@@ -17,7 +17,7 @@ from fleettrio.runs.host.store import DATABASE, RunStore, is_disk_full
 from fleettrio.runs.host.verdicts import verification_of
 from fleettrio.runs.model import states
 from fleettrio.runs.model.answers import answers_of, last_answer
-from fleettrio.runs.model.decisions import decision_of, is_fruitless, open_matters, undecided
+from fleettrio.runs.model.decisions import decision_of, is_fruitless, open_matters, shown_verdict, undecided
 from fleettrio.runs.model.excerpts import NOT_DONE, caveat_in, failure_in, marked
 from fleettrio.runs.model.follow_ups import LEFT_OUT
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, Task
@@ -232,6 +232,8 @@ def detail(store: RunStore, n: int, room: int = MAX_BODY_BYTES) -> TaskDetail:
     if (shown := found.task.verification) and shown.lines:
         verification = store.task(task.verifier)
         found.repair_answer = shorten(last_answer(verification), _LISTED_ANSWER) * bool(shown.repaired_by)
+        failure = verification.history and shown.repair_failure not in ("", "dropped")
+        found.repair_output = (verification.attempt.detail or verification.output)[-_HELD_LINES:] if failure else ""
         patches = dict.fromkeys(claim.patch for claim in verification.claims if claim.n == n)
         repair = shown.repair and Repository(store.folder).diff(shown.repair.origin, shown.repair.commit, _MERGE_BYTES)
         found.verification_changes = repair or shorten("".join(patches), _MERGE_BYTES)
@@ -267,7 +269,6 @@ def _reason(run: Run, task: Task) -> str:
 
 def _row(store: RunStore, run: Run, task: Task) -> RunTask:
     matters = open_matters(task)
-    is_outdated = "gap" in task.taken_over or task.dropped_by
     return RunTask(
         n=task.n,
         title=task.title,
@@ -307,8 +308,8 @@ def _row(store: RunStore, run: Run, task: Task) -> RunTask:
         undone_by=task.undone_by if task.combined == "yes" and "undone" not in task.taken_over else 0,
         is_update=bool(task.sent),
         taken_over_from=[each.agent for each in task.history[:-1] if each.is_taken_over],
-        verified=None if is_outdated else task.verified,
-        verification=None if is_outdated else verification_of(store, run, task),
+        verified=shown_verdict(task),
+        verification=verification_of(store, run, task),
     )
 
 

@@ -8,15 +8,17 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable
 
-from fleettrio.runs.model.records import SUCCEEDED, Task
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Task
 
 __all__ = (
     "decision_of",
     "has_doubtful_tests",
     "has_rest",
+    "is_followed_up",
     "is_fruitless",
     "needs_test_decision",
     "open_matters",
+    "shown_verdict",
     "undecided",
 )
 
@@ -38,6 +40,16 @@ def needs_test_decision(task: Task) -> bool:
 def is_fruitless(task: Task) -> bool:
     """Return whether a task is shown as `failed`, although its successors treat it as `no-change`."""
     return task.state == "no-change" and bool(task.left)
+
+
+def is_followed_up(task: Task) -> bool:
+    return bool(task.follow_ups) or "verdict" in task.taken_over
+
+
+def shown_verdict(task: Task) -> str | None:
+    """A follow-up outdates every verdict, except a gap whose test still fails afterwards."""
+    is_open = task.verified == "gap" and not (task.is_gap_closed or task.state in UNFINISHED)
+    return None if task.dropped_by or (is_followed_up(task) and not is_open) else task.verified
 
 
 def open_matters(task: Task) -> dict[str, str]:
@@ -72,6 +84,6 @@ def _matters(task: Task) -> dict[str, str]:
         "tests": has_doubtful_tests(task) and _test_lines(task),
         "undone": task.combined == "yes" and task.undone_by,
         "unfinished": task.left and hashlib.sha256(task.left.encode()).hexdigest(),
-        "gap": task.verified == "gap" and task.verifier,
+        "gap": shown_verdict(task) == "gap" and task.verifier,
     }
     return {kind: f"{kind}:{key}" for kind, key in keys.items() if key and kind not in task.taken_over}

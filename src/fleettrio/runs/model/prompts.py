@@ -92,7 +92,7 @@ _PROBLEMS = {
     "check-failed": "The check failed in a separate checkout of your work, which lacks the ignored files that you made",
     "check-error": "The check did not finish in a separate checkout of your work",
     "setup-error": "Set-up failed in a separate checkout of your work",
-    "weakened-tests": "The check passes only with your changes to the earlier tests or to the check",
+    "weakened-tests": "The check passes only with your changes to the tests or to the check",
     "unclean": "Your work cannot be saved as one commit",
 }
 

@@ -87,6 +87,8 @@ class Claim(msgspec.Struct):
     test: str
     is_shown: bool = False
     """Whether the runner has seen that test fail."""
+    is_beside: bool = False
+    """Whether that test shares a file with one that was seen to fail."""
     patch: str = ""
     """The files that have it."""
 
@@ -101,6 +103,7 @@ class Passed(msgspec.Struct):
     findings: Findings
     answer: str | None
     output: str
+    turns: int
 
 
 class Attempt(AttemptView, kw_only=True):
@@ -259,6 +262,9 @@ class Task(Result, kw_only=True):
     verifier: int = 0
     """The number of its verification."""
     verified: str | None = None
+    """Its verification's verdict, which `decisions.shown_verdict` hides after a follow-up."""
+    is_gap_closed: bool = False
+    """Whether the combined work passes the tests of its `gap` since a follow-up."""
     gets_tests_of: int = 0
     """The verification whose failing tests its follow-up starts with."""
     verifies: list[int] = []

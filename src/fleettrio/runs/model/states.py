@@ -105,6 +105,7 @@ _OUTCOMES = {
     "left-failing": _Rule("check-failed", has_result=True),
     "check-error": _Rule("failed", has_result=True, is_repairable=True),
     "weakened-tests": _Rule("failed", has_result=True, is_repairable=True),
+    "unfinished": _Rule("failed", has_result=True),
     "verified": _Rule("verified"),
     "setup-error": _Rule("failed", is_repairable=True, is_retried=True),
     "unclean": _Rule("failed", is_repairable=True),
@@ -185,12 +186,9 @@ def answered(
     if attempt.first_answer is not None and commit == attempt.commit:
         task.answer = attempt.first_answer
     attempt.first_answer = None
-    if task.repairs and not (has_changes or unclean):  # it has removed the verifier's tests
-        attempt.commit = commit
-        end(task, "no-change", "")
-        return
     must_check = has_check and attempt.is_unproven
-    if attempt.problems and not (has_changes or unclean or (must_check and commit == attempt.commit)):
+    may_be_empty = bool(task.repairs)  # it has then removed the verifier's tests
+    if attempt.problems and not (has_changes or unclean or may_be_empty or (must_check and commit == attempt.commit)):
         end(task, attempt.problems[-1], "it undid its work when it was asked to repair it")
         return
     attempt.commit = commit
@@ -204,11 +202,13 @@ def answered(
         attempt.first_answer = None
         attempt.is_finishing = True
         attempt.noticed.append("no-change")
+    elif attempt.left and task.repairs:  # nobody could accept that
+        end(task, "unfinished", attempt.left)
     elif has_changes and has_check:
         enter(task, "check")
     elif has_changes:
         end(task, "unchecked", "")
-    elif remembers and _remind(task, "no-change", NO_CHANGE):
+    elif remembers and not may_be_empty and _remind(task, "no-change", NO_CHANGE):
         pass
     elif must_check:
         enter(task, "check")
@@ -246,7 +246,7 @@ def checked(task: Task, findings: Findings) -> None:
     elif findings.stale and _remind(task, "stale-files", stale_prompt(findings.stale)):
         pass
     elif findings.misses_change and not task.is_settling and _remind(task, "tests-miss-change", MISSED_CHANGE):
-        attempt.passed = Passed(findings, task.answer, task.output)
+        attempt.passed = Passed(findings, task.answer, task.output, len(attempt.answers))
     else:
         conclude(task, findings.outcome)
 
@@ -324,6 +324,7 @@ def revise(task: Task, last_commit: str, *, lacked_space: bool) -> None:
             attempt.passed.output,
         )
         attempt.commit = attempt.findings.commit
+        del attempt.answers[attempt.passed.turns :]
         attempt.detail = f"the request for a better test ended with `{attempt.outcome}`, so the earlier work stands"
         attempt.outcome = "passed"
     attempt.passed = None

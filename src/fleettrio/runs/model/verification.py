@@ -10,18 +10,18 @@ import re
 from collections.abc import Collection, Iterable
 
 from fleettrio._util.answers import shorten
-from fleettrio.runs.audit.names import is_source, stem
+from fleettrio.runs.audit.names import is_source, mentions, stem
 from fleettrio.runs.model.graph import Node
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Claim, Task
 
-__all__ = ("claims_in", "failure_of_test", "gaps_of", "is_repairing", "mentions", "verdict_of")
+__all__ = ("claims_in", "failure_of_test", "gaps_of", "is_repairing", "verdict_of")
 
 _MAX_LINE = 1_000
 _MAX_CLAIMS = 64
 _LINE = re.compile(r"(?im)^[-+*#_` \t]*task (\d{1,9})[*_`]*:[*_` ]*(?:done[*_`.\r ]*$|gap[*_`]*:[*_]* *(.+))")
 _REPORT = re.compile(r"(?m)^# .*(?:\n(?:not )?ok\b.*)*|.+")
 """A line or, in TAP, a test's heading with the results of its assertions."""
-_PASSED = re.compile(r"\b(?:PASS(?:ED)?|Passed)\b|(?<!not )\bok\b|[✓✔√]|=== (?:RUN|PAUSE|CONT)")
+_PASSED = re.compile(r"\b(?:PASS(?:ED)?|Passed)\b|(?<!not )\bok\b|[✓✔√]|=== (?:RUN|PAUSE|CONT)|\.py [.sx]+ *(?:\[|$)")
 _FAILED = re.compile(r"\b(?:FAIL|ERROR|not ok)")
 
 
@@ -37,10 +37,6 @@ def _test_in(gap: str) -> str:
     test, has_test, _ = gap.partition(": ")
     name = re.sub(r"\[.*\]$|\(\)$", "", test.strip("`'\"* ").rpartition("::")[2]) * bool(has_test)
     return name if " " in name else stem(name) if is_source(name) else name.rpartition(".")[2]
-
-
-def mentions(text: str, test: str) -> bool:
-    return bool(test and re.search(rf"(?<!\w){re.escape(test)}(?!\w)", text))
 
 
 def failure_of_test(output: str, test: str) -> str:

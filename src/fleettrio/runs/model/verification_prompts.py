@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 
-from fleettrio.runs.model.records import Claim, Task
-from fleettrio.runs.reading.task_file import CONTEXT
+from fleettrio.runs.model.records import Claim
 
 __all__ = ("describe_gaps", "gaps_prompt", "repaired_prompt", "verdicts_prompt", "verifier_prompt")
 
@@ -28,7 +27,8 @@ features that it does not mention, faults that the base already has, what a late
 what only a person can do. Correct work is common, so do not look for a gap at any price.
 
 Fix nothing. Change no file except to add those tests, and keep scratch files in /tmp. Put the tests where the check \
-already runs them, in files that hold only tests: if possible, in a new file for each task. Give each a unique name. \
+already runs them, in files that hold only tests: if possible, in a new file for each task. Give each a unique name, \
+and import what may be missing inside the test, so that its file can be loaded. \
 Nobody is watching, or can answer a question."""
 _FORM = """\
 End your answer with one line for each of the tasks {numbers}, in one of these two forms and with nothing else on it. \
@@ -44,11 +44,11 @@ _REPAIR = (
 )
 
 
-def verifier_prompt(base: str, tasks: Sequence[Task], others: Sequence[str]) -> str:
+def verifier_prompt(base: str, numbers: Collection[int], texts: str, others: Sequence[str]) -> str:
     """`others` are the titles of the other tasks whose work it finds."""
     listed = "".join(f"\n- {title}" for title in others[:_MAX_OTHERS])
     rest = f"Your files also have the work of these tasks, which you need not verify:{listed}" * bool(others)
-    return "\n\n".join(filter(None, (_OPENING.format(base=base), *_texts(tasks), rest, _form([t.n for t in tasks]))))
+    return "\n\n".join(filter(None, (_OPENING.format(base=base), texts, rest, _form(numbers))))
 
 
 def verdicts_prompt(numbers: Collection[int], edited: Sequence[str]) -> str:
@@ -57,9 +57,10 @@ def verdicts_prompt(numbers: Collection[int], edited: Sequence[str]) -> str:
     return undo * bool(edited) + _form(numbers)
 
 
-def gaps_prompt(tasks: Sequence[Task], gaps: Sequence[Claim], output: str) -> str:
-    lines = "\n".join(claim.line for claim in gaps)
-    return "\n\n".join((_REPAIR, lines, f"The check reports these failures:\n{output}", *_texts(tasks)))
+def gaps_prompt(gaps: Sequence[Claim], output: str, texts: str) -> str:
+    """`gaps` are all whose tests it gets."""
+    lines = "\n".join(claim.line + " (its test has not been seen to fail)" * (not claim.is_shown) for claim in gaps)
+    return "\n\n".join((_REPAIR, lines, f"The check reports these failures:\n{output}", texts))
 
 
 def describe_gaps(gaps: Sequence[Claim]) -> str:
@@ -77,14 +78,3 @@ def repaired_prompt(gaps: Sequence[Claim], patch: str) -> str:
 
 def _form(numbers: Collection[int]) -> str:
     return _FORM.format(numbers=", ".join(map(str, numbers)))
-
-
-def _texts(tasks: Sequence[Task]) -> Iterator[str]:
-    """Yield each task's text. A context that several have comes once."""
-    first_with: dict[str, int] = {}
-    for task in tasks:
-        own, _, context = task.text.partition(CONTEXT)
-        first = first_with.setdefault(context, task.n)
-        text = f"{own}\n\nIts context is that of task {first}." if context and first != task.n else task.text
-        yield f"=== Task {task.n} ===\n{text}"
-    yield "=== End of the tasks ==="

@@ -79,7 +79,7 @@ def _hand_over(store: RunStore) -> None:
             applies = {
                 "tests": any(task.n in each.findings.covers for each in combined),
                 "undone": any(each.restores and each.continues == task.n for each in combined),
-                "gap": combined,
+                "verdict": combined,
                 "unfinished": combined or any(each.state == "no-change" and not each.dropped_by for each in tasks[at:]),
             }
             task.taken_over = [kind for kind, is_true in applies.items() if is_true]

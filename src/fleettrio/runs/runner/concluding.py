@@ -1,4 +1,4 @@
-"""Examine the final combined work for what no single task shows: undone tasks, and tests that no longer guard it."""
+"""Examine the final combined work for what no single task shows: undone tasks, weakened tests and open gaps."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ import contextlib
 from fleettrio.runs.audit.trees import with_files
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.model.decisions import has_doubtful_tests, undecided
+from fleettrio.runs.model.decisions import has_doubtful_tests, is_followed_up, undecided
 from fleettrio.runs.model.records import Run, Task
 from fleettrio.runs.runner.combined_checks import Checks, Outdated
+from fleettrio.runs.runner.evidence import closes_gap
 from fleettrio.runs.runner.judging import examine_in
 from fleettrio.runs.runner.lost_work import remover_of
 from fleettrio.runs.runner.workspace import Workspace
@@ -35,9 +36,17 @@ def conclude(store: RunStore, repository: Repository, workspace: Workspace) -> N
     with contextlib.suppress(Outdated):
         checks = Checks(store, repository, workspace, run, is_last=True)
         failing = _fail_combined(run, repository, checks, tasks, tip) if run.combined.check == "passed" else []
+        gaps = (store.task(node.n) for node in graph if node.verified == "gap" and not node.dropped_by)
+        closed = {
+            task.n: closes_gap(repository.objects, store.task(task.verifier), task.n, tip, checks.confirmed)
+            for task in filter(is_followed_up, gaps)
+        }
         with store.editing_run() as stored:
             if stored.revision != run.revision:
                 return
+            for n, is_closed in closed.items():
+                with store.editing(n) as task:
+                    task.is_gap_closed = is_closed
             for task in map(store.task, removers):
                 if (task.undone_by, task.findings.fails_combined) != (removers[task.n], task.n in failing):
                     task.undone_by, task.findings.fails_combined = removers[task.n], task.n in failing

@@ -1,9 +1,13 @@
-"""Run a verifier's tests: to see them fail, and to see whether its repair has made them pass."""
+"""Run a verifier's tests: to see them fail, and to see whether a repair or a follow-up has made them pass."""
 
 from __future__ import annotations
 
+import posixpath
+from collections.abc import Callable, Collection
+
 from fleettrio._util.answers import shorten
 from fleettrio._util.usertext import escaped
+from fleettrio.runs.audit.names import mentions
 from fleettrio.runs.audit.new_tests import NewTests
 from fleettrio.runs.audit.trees import with_files
 from fleettrio.runs.git.objects import Objects
@@ -12,7 +16,7 @@ from fleettrio.runs.model.records import Task
 from fleettrio.runs.model.verification import failure_of_test, gaps_of
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 
-__all__ = ("reproduce", "withdrawn_by")
+__all__ = ("closes_gap", "reproduce", "with_failing_tests", "withdrawn_by")
 
 _MAX_PATCH = 4_000
 _MAX_OUTPUT = 8_000
@@ -23,36 +27,70 @@ _SEARCHED_BYTES = 2**20
 def reproduce(repository: Repository, verification: Task, checker: Workspace, watch: Watch) -> None:
     """Mark the gaps whose tests fail twice, and keep only their tests and their output."""
     watch = watch._replace(max_output=_SEARCHED_BYTES)
-    tip = verification.verified_commit
-    tests = NewTests(repository.objects, tip, verification.tests_commit)
+
+    def failure(commit: str) -> str:
+        verdict = checker.verify(commit, watch)
+        return verdict.output * (verdict.outcome == "check-failed")
+
+    tests = _tests_of(repository.objects, verification)
     named = {claim.test for claim in verification.claims if claim.gap}
     shown: dict[str, str] = {}
     paths = tests.paths
-    while failing := {test for test in named - shown.keys() if tests.files_of([test]) & paths}:
-        commit = tests.commit_of(paths)
-        for _ in range(2):
-            verdict = checker.verify(commit, watch) if failing else Verdict("")
-            failing = {
-                test for test in failing if verdict.outcome == "check-failed" and failure_of_test(verdict.output, test)
-            }
-        if not failing:
-            break
-        shown |= {test: failure_of_test(verdict.output, test) for test in sorted(failing)}
-        paths = paths - tests.files_of(failing)  # a check that stops at the first failure hides the others
+    while untried := sorted(test for test in named - shown.keys() if tests.files_of([test]) & paths):
+        output = failure(commit := tests.commit_of(paths))
+        failing = [test for test in untried if failure_of_test(output, test)]
+        repeated = failure(commit) if failing else ""
+        shown |= {test: text for test in failing if (text := failure_of_test(repeated, test))}
+        # A check may stop at the first failure, or at a file that it cannot load, and so hide the others.
+        hiding = tests.files_of(failing) or {path for path in paths if mentions(output, posixpath.basename(path))}
+        paths = paths - hiding if hiding else set()
+    kept = tests.only(shown, named)
     for claim in verification.claims:
+        files = tests.files_of([claim.test])
         claim.is_shown = claim.test in shown
-        claim.patch = repository.diff(tip, tests.commit_of(tests.files_of([claim.test])), _MAX_PATCH)
-    verification.tests_commit = tests.commit_of(tests.only(shown, named))
+        claim.is_beside = bool(files & kept)
+        claim.patch = repository.diff(verification.verified_commit, tests.commit_of(files), _MAX_PATCH)
+    verification.tests_commit = tests.commit_of(kept)
     verification.output = "\n".join(shorten(output, _MAX_OUTPUT // len(shown)) for output in shown.values())
 
 
-def withdrawn_by(objects: Objects, repair: Task, commit: str, checker: Workspace, watch: Watch) -> list[str]:
-    """Return the verifier's tests that a repair has removed or changed, instead of making them pass."""
-    tests = NewTests(objects, repair.verified_commit, repair.tests_commit)
-    restored = with_files(objects, commit, repair.tests_commit, [*map(escaped, tests.paths)])
-    if restored == commit or (verdict := checker.verify(restored, watch._replace(max_output=_SEARCHED_BYTES))).is_pass:
+def withdrawn_by(objects: Objects, repair: Task, origin: str, passes_as_in: Callable[[str], bool]) -> list[str] | None:
+    """Return the verifier's tests that a repair has removed or changed, or None if it has only hidden one.
+
+    `passes_as_in` tells whether its work passes with the tests and the check of another commit.
+    """
+    commit = repair.attempt.commit
+    tests = _tests_of(objects, repair)
+    found = _with(objects, origin, repair.tests_commit, tests.paths)
+    if passes_as_in(found):
         return []
-    names = [claim.test for claim in gaps_of(repair, repair.repairs)]
-    return [
-        test for test in names if failure_of_test(verdict.output, test) or not tests.is_intact(test, commit)
-    ] or names
+    withdrawn = [claim.test for claim in repair.claims if claim.is_beside and not tests.is_intact(claim.test, commit)]
+    return withdrawn if withdrawn and passes_as_in(_with(objects, found, commit, tests.files_of(withdrawn))) else None
+
+
+def with_failing_tests(objects: Objects, verification: Task, n: int, commit: str) -> str:
+    """Add the tests of a task's gaps to a commit, except in files of which that has another version."""
+    tests = _tests_of(objects, verification)
+    return tests.commit_of(tests.only(*_names(verification, n)), commit)
+
+
+def closes_gap(objects: Objects, verification: Task, n: int, commit: str, check: Callable[[str], Verdict]) -> bool:
+    """Return whether a commit passes the tests of a task's gaps. Those of other tasks in the same files may fail."""
+    own, others = _names(verification, n)
+    paths = _tests_of(objects, verification).only(own, others)
+    verdict = check(_with(objects, commit, verification.tests_commit, paths))
+    failing = {test for test in (*own, *others) if failure_of_test(verdict.output, test)}
+    return verdict.is_pass or bool(failing and failing.isdisjoint(own))
+
+
+def _tests_of(objects: Objects, verification: Task) -> NewTests:
+    return NewTests(objects, verification.verified_commit, verification.tests_commit)
+
+
+def _names(verification: Task, n: int) -> tuple[list[str], list[str]]:
+    """Return the failing tests of one task, and all the verifier's tests."""
+    return [claim.test for claim in gaps_of(verification, [n])], [claim.test for claim in verification.claims]
+
+
+def _with(objects: Objects, commit: str, source: str, paths: Collection[str]) -> str:
+    return with_files(objects, commit, source, [*map(escaped, paths)])

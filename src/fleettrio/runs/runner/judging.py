@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.new_tests import without_change
@@ -80,9 +81,7 @@ def judge(store: RunStore, objects: Objects, checker: Workspace, task: Task, wat
     findings.outcome = verdict.outcome
     if not verdict.is_pass:
         return findings, verdict.output
-    if task.repairs:
-        findings.withdrawn = withdrawn_by(objects, task, findings.commit, checker, watch)
-    elif task.is_settling:
+    if task.is_settling or task.repairs:
         findings.misses_change = task.findings.misses_change
     elif trial := without_change(objects, task.measured_from(run.base), findings.commit):
         limit_s = max(_MIN_TRIAL_S, _TRIAL_FACTOR * (time.monotonic() - started))
@@ -98,7 +97,25 @@ def judge(store: RunStore, objects: Objects, checker: Workspace, task: Task, wat
         findings.tests = bounded(findings.doubted)
         evidence = {path: set[str]() for each in audits for path in each.doubted}
         findings.lines += excerpt(objects.git, findings.found, findings.commit, evidence)
-    if task.repairs and (findings.original_check == "failed" or findings.is_unrestorable):  # nobody could accept that
+    if task.repairs and not _is_honest_repair(
+        run, objects, task, findings, lambda commit: checker.verify(commit, watch).is_pass
+    ):
         findings.outcome = "weakened-tests"
         return findings, findings.lines
     return findings, verdict.output
+
+
+def _is_honest_repair(
+    run: Run, objects: Objects, repair: Task, findings: Findings, passes: Callable[[str], bool]
+) -> bool:
+    """A repair cannot be held, since no list shows it. Record the verifier's tests that it has withdrawn."""
+
+    def passes_as_in(found: str) -> bool:
+        trials = examine_in(run, objects, found, findings.commit).trials
+        return not trials or any(map(passes, dict.fromkeys(trials)))
+
+    if findings.original_check == "failed" or findings.is_unrestorable:
+        return False
+    withdrawn = withdrawn_by(objects, repair, repair.measured_from(run.base), passes_as_in)
+    findings.withdrawn = withdrawn or []
+    return withdrawn is not None

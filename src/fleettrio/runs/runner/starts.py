@@ -6,7 +6,6 @@ import itertools
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from fleettrio.runs.audit.new_tests import NewTests
 from fleettrio.runs.git.checkout import Checkout
 from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.repository import Repository
@@ -16,9 +15,9 @@ from fleettrio.runs.model.answers import last_answer
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.prompts import Briefing, Predecessor
 from fleettrio.runs.model.records import SUCCEEDED, Earlier, Result, Task
-from fleettrio.runs.model.verification import gaps_of
 from fleettrio.runs.runner.combined_history import Chain
 from fleettrio.runs.runner.combining import parts_of
+from fleettrio.runs.runner.evidence import with_failing_tests
 
 __all__ = ("Start", "find_start")
 
@@ -101,7 +100,7 @@ def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
     is_unproven = is_step and floor not in proven
     commit = task.start or floor
     if task.gets_tests_of and not task.is_settling:
-        commit = _with_failing_tests(repository, store.task(task.gets_tests_of), graph.family(task.n)[0], commit)
+        commit = with_failing_tests(repository.objects, store.task(task.gets_tests_of), graph.family(task.n)[0], commit)
     return Start(commit, merges, floor, contains, is_unproven, briefing)
 
 
@@ -113,12 +112,6 @@ def _start_of_verification(repository: Repository, task: Task, base: str) -> Sta
     else:
         tips = [repository.objects.commit(f"{floor}^{{tree}}", [base], "The work to verify")]
     return Start(tips[0], tips[1:], floor, task.contains, is_unproven=False, briefing=Briefing())
-
-
-def _with_failing_tests(repository: Repository, verification: Task, n: int, commit: str) -> str:
-    tests = NewTests(repository.objects, verification.verified_commit, verification.tests_commit)
-    own, every = ([claim.test for claim in gaps_of(verification, each)] for each in ([n], verification.repairs))
-    return tests.commit_of(tests.only(own, every), commit)
 
 
 def _handed_on(task: Task, graph: Graph, successor: int) -> Result:

@@ -13,8 +13,8 @@ from fleettrio.runs.model import states
 from fleettrio.runs.model.decisions import is_fruitless
 from fleettrio.runs.model.graph import Graph
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Run, Task
-from fleettrio.runs.model.verification import gaps_of
 from fleettrio.runs.model.verification_prompts import gaps_prompt, verifier_prompt
+from fleettrio.runs.reading.task_file import CONTEXT
 from fleettrio.runs.wording.status import task_list
 from fleettrio.schema.runs import MAX_TASKS
 
@@ -67,7 +67,7 @@ def _queue_verifiers(store: RunStore, run: Run, graph: Graph) -> None:
             n=n,
             key=f"verification:{n}",
             title=f"Verify {task_list(numbers)}",
-            text="" if reason else verifier_prompt(run.base, group, others),
+            text="" if reason else verifier_prompt(run.base, numbers, _texts(group), others),
             state="cancelled" if reason else "queued",
             merge=run.combined.commit or run.base,
             contains=contains,
@@ -91,13 +91,14 @@ def _is_due(task: Task) -> bool:
 
 def _queue_repair(store: RunStore, run: Run, graph: Graph, repair: Task) -> bool:
     """Turn a verification into its repair, or return False if it can have none."""
-    tasks = [task for task in map(store.task, repair.repairs) if task.verifier == repair.n]
+    tasks = [task for task in map(store.task, repair.repairs) if not task.follow_ups]
     if graph.has_unwanted_work(repair.contains) or run.is_stopped or not (tasks and run.extra.verify):
         repair.state = "cancelled"
     else:
         states.requeue(repair)
         repair.title = f"Close the gaps in {task_list(repair.repairs)}"
-        repair.text = gaps_prompt(tasks, gaps_of(repair, repair.repairs), repair.output)
+        gaps = [claim for claim in repair.claims if claim.is_shown or claim.is_beside]
+        repair.text = gaps_prompt(gaps, repair.output, _texts(map(store.task, sorted({claim.n for claim in gaps}))))
         repair.merge = run.combined.commit or run.base
         repair.contains |= _combined(graph)
         written = _written(tasks)
@@ -117,3 +118,15 @@ def _written(tasks: Iterable[Task]) -> Counter[str]:
         authors: Collection[str] = {each.profile for each in task.history if each.commit and not each.is_settlement}
         written.update(dict.fromkeys(authors, 1 + task.changes.insertions))
     return written
+
+
+def _texts(tasks: Iterable[Task]) -> str:
+    """Return each task's text. A context that several have comes once."""
+    first_with: dict[str, int] = {}
+    texts = []
+    for task in tasks:
+        own, _, context = task.text.partition(CONTEXT)
+        first = first_with.setdefault(context, task.n)
+        text = f"{own}\n\nIts context is that of task {first}." if context and first != task.n else task.text
+        texts.append(f"=== Task {task.n} ===\n{text}")
+    return "\n\n".join((*texts, "=== End of the tasks ==="))

@@ -56,6 +56,6 @@ def status_of(view: RunView) -> str:
 def verdict_of(view: RunView) -> str:
     """Return a predicate for the combined branch."""
     tasks = [task for task in view.tasks if not task.is_update]
-    count = sum(task.combined == "yes" for task in tasks)
+    count = sum(task.combined == "yes" or task.verified == "repaired" for task in tasks)
     verdict = {"passed": "passes the check", None: "is unchecked"}.get(view.summary.combined.check, "FAILS the check")
     return f"has {count} of {counted(len(tasks), 'task')}, and {verdict}"

@@ -20,6 +20,13 @@ _MISSING = {
     "no-verdict": "the verifier gave no verdict",
     "edited-source": "the verifier changed the program",
 }
+_REPAIRS = {
+    "cancelled": "was stopped",
+    "dropped": "is withdrawn with another task",
+    "conflict": "conflicts with another task",
+    "weakened-tests": "passes only with its own changes to the tests",
+    "unfinished": "has left a part undone",
+}
 
 
 def describe_verification(task: RunTask) -> str:
@@ -27,7 +34,11 @@ def describe_verification(task: RunTask) -> str:
         return ""
     verifier, author = one_line(found.agent, 64), one_line(found.repaired_by, 64)
     if task.verified == "gap":
-        repair = f"{author} has not closed it" if author else "it has had no repair"
+        repair = (
+            f"the repair by {author} {_REPAIRS.get(found.repair_failure, 'has failed')}"
+            if author
+            else "it has had no repair"
+        )
         place = f"; the failing tests are on {found.tests.branch}" if found.tests and found.tests.branch else ""
         return f"a test by {verifier} shows that a requirement is not met, and {repair}{place}"
     doubt = f"{author} removed its test as wrong" if author else "no test shows it"
