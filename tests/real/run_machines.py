@@ -13,7 +13,7 @@ from pathlib import Path
 from fleettrio.testing.agents.room import SOURCE
 from fleettrio.testing.waiting import wait_until
 from tests.real.harnesses import CLIENTS
-from tests.real.run_model import CHECK, SERVER
+from tests.real.run_model import CHECK, GAP_REPAIR, SERVER, VERIFIER
 from tests.support.ssh.network import STATE, add_machine
 
 TESTS = """
@@ -131,9 +131,18 @@ def model_steps(machine, name="model.jsonl"):
     return [json.loads(line) for line in file.read_text().split("\n")[:-1]] if file.exists() else []
 
 
-def tokens_of(machine, n):
-    """Return the input and output tokens that the model has reported for a task."""
-    counts = [each["tokens"] for each in model_steps(machine, "tokens.jsonl") if each["job"] == f"t{n}"]
+def task_steps(machine):
+    """Return the model's steps without those of verifiers and their repairs."""
+    return [step for step in model_steps(machine) if step["job"] not in (VERIFIER, GAP_REPAIR)]
+
+
+def steps_of(machine, job):
+    return [step for step in model_steps(machine) if step["job"] == job]
+
+
+def tokens_of(machine, *jobs):
+    """Return the input and output tokens that the model has reported for these jobs."""
+    counts = [each["tokens"] for each in model_steps(machine, "tokens.jsonl") if each["job"] in jobs]
     return [sum(column) for column in zip(*counts, strict=True)]
 
 

@@ -2,6 +2,7 @@
 
 A task has the line `JOB KIND NAME` below its title, since other tasks' prompts repeat the title. The number of the
 model's outputs in the conversation selects the next of its `steps`. The kind `script` has those of `~/script.json`.
+The prompts of a verifier and of a repair quote those lines. Their jobs are named `verifier` and `gap-repair`.
 """
 
 import collections
@@ -23,10 +24,21 @@ CHECK = "sh check.sh"
 SERVER = "sleep 86399"
 QUESTION = "Which colour?"
 LIMIT_S = 40
+VERIFIER, GAP_REPAIR = "verifier", "gap-repair"
 _JOB = re.compile(r"JOB (\w+) (\w+)")
+_QUOTED_JOB = re.compile(rf"=== Task (\d+) ===.*?{_JOB.pattern}")
 _CHECKOUT = re.compile(r"/[\w./-]+/checkouts/[\w-]++(?<!-check)")
 """The agent's own, and not one that the output of a check names."""
 _SETTLEMENT = "This task is finished, but"
+_TAKEOVER = "You take this task over from another agent"
+_OPENINGS = {VERIFIER: "Verify work that other agents have done", GAP_REPAIR: "A verifier has found that these"}
+_LABEL_TEST = """\
+import runpy, unittest
+
+class Label(unittest.TestCase):
+    def test_label_of_{name}(self):
+        self.assertIn("LABEL", runpy.run_path("shop/{name}.py").keys())
+"""
 
 
 def steps(kind, name, attempt):
@@ -44,6 +56,9 @@ def steps(kind, name, attempt):
         "nothing": [],
         "repair": [breaks, ("say", "Done."), write],
         "boast": [breaks],
+        "stuck": [breaks],
+        "takeover": [("shell", f"sed -i s/100/0/ shop/{name}.py")],
+        "partial": [write],
         "die": [half, ("die",)] if attempt == 1 else [write],
         "hang": [half, ("hang",)],
         "everything": [
@@ -76,6 +91,28 @@ def steps(kind, name, attempt):
     }[kind]
 
 
+def verdict(n, kind, name):
+    """Return the verifier's line. The work of a `partial` task lacks a label."""
+    return f"Task {n}: gap: test_label_of_{name}: LABEL is missing" if kind == "partial" else f"Task {n}: done"
+
+
+def verification_steps(job, tasks):
+    """`tasks` has the number, the kind and the name of each task in the prompt."""
+    partial = [name for _, kind, name in tasks if kind == "partial"]
+    if job == GAP_REPAIR:
+        return [("shell", f"echo 'LABEL = \"{name}\"' >> shop/{name}.py") for name in partial]
+    return [
+        *(("escalate", f"touch ~/forbidden-{name}") for name in partial),
+        *(("write", f"test_{name}.py", _LABEL_TEST.format(name=name)) for name in partial),
+        ("shell", CHECK),
+        ("say", "\n".join(("I have tried each requirement.", "", *(verdict(*task) for task in tasks)))),
+    ]
+
+
+def _verification_job(request):
+    return next((job for job, opening in _OPENINGS.items() if opening in request), None)
+
+
 class RunModel(Model):
     """Appends each step to `~/model.jsonl`, and its tokens to `~/tokens.jsonl`. `~/headers.json` has more headers."""
 
@@ -96,10 +133,11 @@ class RunModel(Model):
 
     def tokens(self, request):
         """Report different figures for each step. No client counts the request for a title."""
-        tokens = (1_000 + len(json.dumps(request)) % 997, 10 + len(json.dumps(request)) % 89)
-        if tool_names(request) and (job := _JOB.search(json.dumps(request))):
+        whole = json.dumps(request)
+        tokens = (1_000 + len(whole) % 997, 10 + len(whole) % 89)
+        if tool_names(request) and (job := _JOB.search(whole)):
             with Path("tokens.jsonl").open("a") as log:
-                print(json.dumps({"job": job[2], "tokens": tokens}), file=log)
+                print(json.dumps({"job": _verification_job(whole) or job[2], "tokens": tokens}), file=log)
         return tokens
 
     def decide(self, request):
@@ -109,9 +147,8 @@ class RunModel(Model):
             return "title", "", {}
         items = request.get("messages") or request["input"]
         done = sum(item.get("role") == "assistant" or item.get("type") == "function_call" for item in items)
-        kind, name = ("settlement", f"{job[2]}-settlement") if _SETTLEMENT in whole else job.groups()
-        self._attempts[name] += not done
-        action, *arguments = [*steps(kind, name, self._attempts[name])[done:], ("say", "All tests pass.")][0]
+        name, script = self._script(whole, *job.groups(), is_new=not done)
+        action, *arguments = [*script[done:], ("say", "All tests pass.")][0]
         client = "codex" if self._request.api is responses else "claude" if "Bash" in tools else "opencode"
         text = "\n".join(new_input(request))
         if action == "ask" and not {"AskUserQuestion", "question"}.intersection(tools):
@@ -123,6 +160,17 @@ class RunModel(Model):
         if action == "say":
             return arguments[0], "", {}
         return call(tools, *self._act(client, whole, action, *arguments))
+
+    def _script(self, request, kind, name, *, is_new):
+        """Return the name of a conversation's job, and its steps."""
+        if job := _verification_job(request):
+            return job, verification_steps(job, dict.fromkeys(_QUOTED_JOB.findall(request)))
+        if _SETTLEMENT in request:
+            kind, name = "settlement", f"{name}-settlement"
+        elif kind == "stuck" and _TAKEOVER in request:
+            kind = "takeover"
+        self._attempts[name] += is_new
+        return name, steps(kind, name, self._attempts[name])
 
     def _act(self, client, request, action, *arguments):
         """Return a tool call."""

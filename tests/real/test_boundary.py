@@ -9,9 +9,9 @@ from tests.real.run_machines import (
     changed,
     install_clients,
     item,
-    model_steps,
     project_terminal,
     review,
+    task_steps,
     wait_finished,
     write_wheel,
 )
@@ -55,8 +55,8 @@ def run_script(desk, client, script, options=""):
         print(terminal.run("fleettrio review; fleettrio review 1"))
         code, report = review(desk)
     (task,) = report["tasks"]
-    assert (code, task["state"], task["attempts"]) == (0, "passed", 1)
-    return task, report, [step["input"] for step in model_steps(desk)[1:]]
+    assert (code, task["state"], task["attempts"], task["verified"]) == (0, "passed", 1, "done")
+    return task, report, [step["input"] for step in task_steps(desk)[1:]]
 
 
 def new_desk(net, client, **options):

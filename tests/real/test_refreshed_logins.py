@@ -97,7 +97,8 @@ def test_an_expired_login_is_refreshed_and_saved(client, mode):
             print(terminal.run(f"{RUN} --with {client} {'--terminal' * (mode == 'terminal')}"))
             wait_finished(desk, 120)
             code, report = review(desk)
-        assert (code, [(task["state"], task["attempts"]) for task in report["tasks"]]) == (0, [("passed", 1)])
+        (task,) = report["tasks"]
+        assert (code, task["state"], task["attempts"], task["verified"]) == (0, "passed", 1, "done")
         saved = (desk.home / file).read_text()
         assert (NEW in saved, '"second"' in saved, OLD in saved) == (True, True, False)
 

@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import json
+import re
 import time
 
 import pytest
@@ -19,12 +20,14 @@ from tests.real.run_machines import (
     project_terminal,
     review,
     settings_of,
+    steps_of,
+    task_steps,
     tokens_of,
     wait_finished,
     without_tmux,
     write_wheel,
 )
-from tests.real.run_model import CHECK, QUESTION, SERVER
+from tests.real.run_model import CHECK, GAP_REPAIR, QUESTION, SERVER, VERIFIER, verdict
 from tests.support.ssh.network import STATE, add_machine, allow_login, network
 
 
@@ -42,8 +45,9 @@ def test_a_client_edits_and_checks_and_gets_more_only_if_permissions_are_skipped
             print(terminal.run("fleettrio review; fleettrio review 1"))
             code, report = review(desk)
         (task,) = report["tasks"]
-        steps = model_steps(desk)
-        assert (code, task["state"], task["attempts"]) == (0, "passed", 1)
+        steps = task_steps(desk)
+        assert (code, task["state"], task["attempts"], task["verified"]) == (0, "passed", 1, "done")
+        assert "Ran 2 tests" in steps_of(desk, VERIFIER)[1]["input"]
         assert ["Ran 2 tests" in steps[2]["input"], "Ran 1 test" in steps[3]["input"]] == [True, True]
         files = {"shop/t1.py", "new.txt", "unused.txt", "pyproject.toml", "uv.lock"}
         assert set(changed(desk, report["base"], task["branch"])) == files
@@ -52,12 +56,13 @@ def test_a_client_edits_and_checks_and_gets_more_only_if_permissions_are_skipped
         assert [file.name for file in desk.home.glob("forbidden-*")] == ["forbidden-t1"] * is_allowed
         assert (task["denied"], "Permission denied" in steps[7]["input"]) == ([], not is_allowed)
         assert [QUESTION in text for text in task["questions"]] == [True] * (steps[7]["action"] == "ask")
-        assert {step["fleet_tools"] for step in steps} == {2}
+        assert {step["fleet_tools"] for step in model_steps(desk)} == {2}
         assert len(steps) == 9 or mode == "terminal"  # a question does not end the turn
         if mode == "terminal":
             assert task["usage"] is report["usage"] is None
         else:
-            assert figures(task["usage"]) == figures(report["usage"]) == tokens_of(desk, 1)
+            assert figures(task["usage"]) == tokens_of(desk, "t1")
+            assert figures(report["usage"]) == tokens_of(desk, "t1", VERIFIER)
 
 
 @contextlib.contextmanager
@@ -106,6 +111,16 @@ def file_of(n, kind):
     return named.get(kind, f"shop/t{n}.py")
 
 
+def files_of(kinds, numbers):
+    """Return the files of these tasks, and those of the verifier's tests."""
+    tests = {f"test_t{n}.py" for n in numbers if kinds[n - 1] == "partial"}
+    return {file_of(n, kinds[n - 1]) for n in numbers} | tests
+
+
+def profile_of(agent):
+    return re.match("claude|codex|opencode", agent)[0]
+
+
 def conversations(steps):
     """Return the number of conversations of each task, none of which has served another task."""
     assert {step["jobs"] for step in steps} == {1}
@@ -113,13 +128,15 @@ def conversations(steps):
 
 
 SPECIAL = [
-    *("commit", "commit", "server", "server", "repair", "boast", "die", "permission", "permission", "question"),
-    *("question", "conflict", "conflict", "heavy", "heavy", "nothing", "crash", "limit", "hang"),
-    *("reply", "reply"),
+    *("stuck", "partial", "commit", "commit", "server", "server", "repair", "boast", "die", "permission"),
+    *("permission", "question", "question", "conflict", "conflict", "heavy", "heavy", "nothing", "crash", "limit"),
+    *("hang", "reply", "reply"),
 ]
 """Two in a row usually reach both clients."""
 NIGHT = [*SPECIAL, *["plain", "commit", "server"] * 7][:40]
 ENDINGS = {"boast": ("check-failed", ""), "hang": ("failed", "idle-timeout"), "nothing": ("no-change", "")}
+TAKEN_OVER = ("stuck", "boast")
+"""The first client cannot get these to pass. The other vendor's succeeds only with `stuck`."""
 
 
 @pytest.mark.clients("claude", "codex")
@@ -132,18 +149,58 @@ def test_a_night_on_another_host_ends_with_a_main_that_passes():
         code, report = review(laptop)
         assert (code, report["combined"]["check"]) == (3, "passed")
         assert_true_states(laptop, report)
-        assert_conversations(model_steps(box))
+        assert_conversations(task_steps(box))
+        assert_takeovers(box, report)
         for kind, task in zip(NIGHT, report["tasks"], strict=True):
             assert_answer_and_tokens(box, kind, task)
-        assert figures(report["usage"])[0] == sum(task["usage"]["input_tokens"] for task in report["tasks"])
+        parts = [tokens_of(box, VERIFIER, GAP_REPAIR), *(figures(task["usage"]) for task in report["tasks"])]
+        assert figures(report["usage"]) == [sum(column) for column in zip(*parts, strict=True)]
         merged = [task["n"] for task in report["tasks"] if task["combined"] == "yes"]
-        assert check_a_fresh_clone(laptop) == {file_of(n, NIGHT[n - 1]) for n in merged}
+        assert check_a_fresh_clone(laptop) == files_of(NIGHT, merged)
+        assert_verdicts(NIGHT, report)
+        assert_repair(laptop, box, report["tasks"][NIGHT.index("partial")])
+
+
+def assert_takeovers(box, report):
+    for kind, task in zip(NIGHT, report["tasks"], strict=True):
+        assert len(task["taken_over_from"]) == (kind in TAKEN_OVER), task
+        if kind in TAKEN_OVER:
+            clients = [step["client"] for step in steps_of(box, f"t{task['n']}") if not step["step"]]
+            assert clients == [*map(profile_of, (*task["taken_over_from"], task["agent"]))], task
+            assert sorted(clients) == ["claude", "codex"], task
+
+
+def assert_verdicts(kinds, report):
+    """A task has the verifier's verdict unless the combined work lacks its result."""
+    for kind, task in zip(kinds, report["tasks"], strict=True):
+        if task["combined"] == "yes" or kind == "nothing":
+            assert task["verified"] == ("repaired" if kind == "partial" else "done"), task
+            found = task["verification"]
+            assert found["lines"] == verdict(task["n"], kind, f"t{task['n']}"), task
+            assert (found["missing"], found["tests"], found["repair"] is None) == ("", None, kind != "partial"), task
+        else:
+            assert task["verified"] is task["verification"] is None, task
+
+
+def assert_repair(laptop, box, task):
+    """A confined verifier has seen its test fail, and the fresh clone has the repair by the author's client."""
+    name, found = f"t{task['n']}", task["verification"]
+    verifier = steps_of(box, VERIFIER)
+    (failure,) = [step for step in verifier if f"FAIL: test_label_of_{name}" in step["input"]]
+    (refusal,) = [step for step in verifier if f"forbidden-{name}" in step["input"]]
+    assert "Permission denied" in refusal["input"]
+    assert failure["client"] == refusal["client"] == profile_of(found["agent"])
+    repairs = [step["client"] for step in steps_of(box, GAP_REPAIR) if not step["step"]]
+    assert repairs == [profile_of(found["repaired_by"])] == [profile_of(task["agent"])]
+    repair = found["repair"]
+    assert changed(laptop, repair["origin"], repair["commit"]) == [f"shop/{name}.py", f"test_{name}.py"]
+    assert (laptop.home / f"fresh/shop/{name}.py").read_text() == f'WEIGHT = 0\nLABEL = "{name}"\n'
 
 
 def assert_answer_and_tokens(box, kind, task, *, has_usage=True):
     assert (task["answer"] == "Replied.", task["usage"] is not None) == (kind == "reply", has_usage), task
     if has_usage and kind not in ("die", "reply"):  # those clients may end before their last response
-        assert figures(task["usage"]) == tokens_of(box, task["n"]), task
+        assert figures(task["usage"]) == tokens_of(box, f"t{task['n']}"), task
 
 
 def assert_true_states(laptop, report):
@@ -151,7 +208,7 @@ def assert_true_states(laptop, report):
     for kind, task in zip(NIGHT, report["tasks"], strict=True):
         assert (task["state"], task["reason"]) == ENDINGS.get(kind, ("passed", "")), task
         assert task["combined"] == (None if kind in ENDINGS else left_out.get(task["n"], "yes")), task
-        assert task["attempts"] == 1 + (kind in ("die", "hang")), task
+        assert task["attempts"] == 1 + (kind in ("die", "hang", *TAKEN_OVER)), task
         has_asked = kind == "question" and task["agent"].startswith("claude")  # Codex has no tool for that
         assert (task["denied"], len(task["questions"])) == ([], has_asked), task
         changes = [changed(laptop, report["base"], ref) for ref in filter(None, (task["branch"], *task["kept"]))]
@@ -166,10 +223,10 @@ def assert_conversations(steps):
     assert {step["client"] for step in steps} == {"claude", "codex"}
     assert any(step["client"] == "claude" and "serving" in step["input"] for step in steps)
     repeated = [NIGHT[int(job[1:]) - 1] for job, count in conversations(steps).items() if count > 1]
-    assert set(repeated) <= {"limit", "die", "hang"}
+    assert set(repeated) <= {"limit", "die", "hang", *TAKEN_OVER}
 
 
-SHORT_NIGHT = ["plain", "repair", "permission", "server", "limit", "crash", "commit", "reply"]
+SHORT_NIGHT = ["plain", "repair", "permission", "server", "limit", "crash", "commit", "reply", "partial"]
 
 
 @pytest.mark.parametrize("team", ["opencode", pytest.param("terminal", marks=pytest.mark.clients("claude", "codex"))])
@@ -182,13 +239,15 @@ def test_a_short_night_passes_with_opencode_and_in_terminals(team):
         sleep_through_the_night(net, laptop, box)
         print(terminal.run("fleettrio review && git merge --no-edit run/tasks/all"))
         _, report = review(laptop)
-        assert check_a_fresh_clone(laptop) == {file_of(n, kind) for n, kind in enumerate(SHORT_NIGHT, 1)}
+        assert check_a_fresh_clone(laptop) == files_of(SHORT_NIGHT, range(1, len(SHORT_NIGHT) + 1))
+        assert_verdicts(SHORT_NIGHT, report)
+        assert_repair(laptop, box, report["tasks"][SHORT_NIGHT.index("partial")])
         for kind, task in zip(SHORT_NIGHT, report["tasks"], strict=True):
             assert (task["state"], task["attempts"], task["denied"]) == ("passed", 1, []), task
             assert_answer_and_tokens(box, kind, task, has_usage=not is_terminal)
-        steps = model_steps(box)
+        steps = task_steps(box)
         assert {step["client"] for step in steps} == {*clients}
-        assert conversations([step for step in steps if step["job"] != "t5"]).total() == 7
+        assert conversations([step for step in steps if step["job"] != "t5"]).total() == 8
 
 
 @pytest.mark.parametrize("client", ["claude", "codex"])
@@ -278,7 +337,7 @@ def test_a_lost_login_stalls_the_run_until_it_is_back_and_peek_shows_the_work(cl
             wait_finished(desk, 400)
             code, report = review(desk)
             assert (code, report["tasks"][0]["attempts"]) == (0, 1)
-            assert figures(report["usage"]) == tokens_of(desk, 1)
+            assert figures(report["usage"]) == tokens_of(desk, "t1", VERIFIER)
 
 
 @pytest.mark.clients("claude")
@@ -294,7 +353,7 @@ def test_the_answer_waits_for_a_background_command_until_the_idle_timeout():
             assert (endless["reason"], "background" in report["history"][0]["detail"]) == ("idle-timeout", True)
             assert desk.processes(SERVER) == []
             assert (task["state"], task["answer"].partition("\n")[0]) == ("passed", "All tests pass.")
-            assert figures(task["usage"]) == tokens_of(desk, 1)
+            assert figures(task["usage"]) == tokens_of(desk, "t1")
 
 
 PLAN = {
@@ -347,11 +406,12 @@ def test_a_plan_is_merged_in_the_morning_and_the_same_command_finishes_the_rest(
         for n, both in ((9, ["t10", "t9"]), (14, ["t14", "t15"])):
             lines = (laptop.home / "fresh" / files[n]).read_text().splitlines()
             assert sorted(lines) == [f"WEIGHT = 0  # {name}" for name in both]
-        night = model_steps(box)
+        assert_verdicts([kind for kind, _ in PLAN.values()], report)
+        night = task_steps(box)
         starts = conversations(night)
         assert {step["client"] for step in night} == {"claude", "codex"}
         assert starts.keys() == {"t15-settlement", *(f"t{n}" for n in PLAN if n not in REST[1:])}
-        assert starts.total() == len(starts)
+        assert {job: count for job, count in starts.items() if count > 1} == {f"t{REST[0]}": 2}
 
         laptop.write("shop/vendor/rates.py", "WEIGHT = 0\n")
         terminal.run("git add vendor && git commit -qm 'Add the rates'")
@@ -360,15 +420,18 @@ def test_a_plan_is_merged_in_the_morning_and_the_same_command_finishes_the_rest(
         code, report = review(laptop)
         assert code == 0
         assert [(task["title"], task["combined"]) for task in report["tasks"]] == [(f"Do t{n}.", "yes") for n in REST]
+        assert [task["verified"] for task in report["tasks"]] == ["done"] * len(REST)
         terminal.run(f"git merge --no-edit {report['combined']['branch']}")
         assert check_a_fresh_clone(laptop) == {"vendor/rates.py", *files.values()}
-        assert conversations(model_steps(box)[len(night) :]).keys() == {f"t{n}" for n in REST}
+        assert conversations(task_steps(box)[len(night) :]).keys() == {f"t{n}" for n in REST}
 
 
 def assert_steps_built_on_each_other(laptop, tasks, files):
     for (n, (kind, after)), task in zip(PLAN.items(), tasks, strict=True):
         assert (task["state"], task["combined"], task["blocked_by"]) == PLAN_ENDINGS.get(n, ("passed", "yes", [])), task
-        assert (task["after"], task["attempts"]) == (after, int(task["state"] != "blocked")), task
+        is_taken_over = n == REST[0]  # but not the step that is meant to leave the check failing
+        assert len(task["taken_over_from"]) == is_taken_over, task
+        assert (task["after"], task["attempts"]) == (after, (task["state"] != "blocked") + is_taken_over), task
         assert (task["settled"], "left-failing" in task["notes"]) == (n == 15, kind == "red"), task
         if task["commit"] and n in files:
             resolved = ["shop/fork.py"] * (kind == "join")
