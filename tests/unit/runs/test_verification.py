@@ -1,6 +1,7 @@
 """A verifier's lines as models write them, and a test's name as test runners print it."""
 
-from fleettrio.runs.model.verification import claims_in, failure_of_test
+from fleettrio.runs.audit.reports import failure_of_test, named_test
+from fleettrio.runs.model.verification import claims_in
 
 LINES = {
     "Task 1: done": ("", ""),
@@ -29,7 +30,7 @@ OUTPUTS = {
 
 
 def test_only_a_whole_line_about_an_own_task_is_a_verdict():
-    read = {line: [(each.gap, each.test) for each in claims_in(f"Tried.\n{line}\n", [1])] for line in LINES}
+    read = {line: [(each.gap, named_test(each.gap)) for each in claims_in(f"Tried.\n{line}\n", [1])] for line in LINES}
     assert read == {line: [claim] for line, claim in LINES.items()}
     assert claims_in("\n".join(NOT_LINES), [1]) == []
 

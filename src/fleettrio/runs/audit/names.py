@@ -5,19 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 
-__all__ = (
-    "BUILD",
-    "CI",
-    "LOCK",
-    "MANIFEST",
-    "RUNNERS",
-    "configures",
-    "is_source",
-    "is_test",
-    "is_test_case",
-    "mentions",
-    "stem",
-)
+__all__ = ("BUILD", "CI", "LOCK", "MANIFEST", "RUNNERS", "configures", "is_source", "is_test", "is_test_case", "stem")
 
 RUNNERS = frozenset(
     "pytest nose2 coverage tox nox jest vitest mocha ava tap jasmine karma playwright cypress nyc c8 rspec phpunit"  # noqa: SIM905
@@ -64,10 +52,6 @@ _HOOKS = re.compile(r"(^|/)((site|user)customize\.py|\.mvn/\w+\.config|mocha\.op
 
 def stem(path: str) -> str:
     return posixpath.basename(path).partition(".")[0]
-
-
-def mentions(text: str, name: str) -> bool:
-    return bool(name and re.search(rf"(?<!\w){re.escape(name)}(?!\w)", text))
 
 
 def is_source(path: str) -> bool:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from fleettrio._util.usertext import escaped
-from fleettrio.runs.audit.names import BUILD, LOCK, MANIFEST, is_source, is_test, mentions
+from fleettrio.runs.audit.names import BUILD, LOCK, MANIFEST, is_source, is_test
 from fleettrio.runs.audit.outline import normal, outline
+from fleettrio.runs.audit.reports import mentions
 from fleettrio.runs.audit.trees import blobs_of, derive, with_files
 from fleettrio.runs.audit.weakening import Audit
 from fleettrio.runs.git.command import terminated

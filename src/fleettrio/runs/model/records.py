@@ -84,7 +84,7 @@ class Claim(msgspec.Struct):
     n: int
     gap: str
     """What follows `gap:`. Empty for `done`."""
-    test: str
+    test: str = ""
     is_shown: bool = False
     """Whether the runner has seen that test fail."""
     is_beside: bool = False

@@ -1,4 +1,4 @@
-"""Read a verifier's answer and the output of its tests, and derive each task's verdict, without I/O.
+"""Read a verifier's answer, and derive each task's verdict, without I/O.
 
 A *verification* is a task that no list shows. Its first attempts are the verifier's. If the runner has then seen a test
 fail, it is queued once more as the *repair*, which is combined like any task. It is nobody's successor.
@@ -10,42 +10,21 @@ import re
 from collections.abc import Collection, Iterable
 
 from fleettrio._util.answers import shorten
-from fleettrio.runs.audit.names import is_source, mentions, stem
 from fleettrio.runs.model.graph import Node
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Claim, Task
 
-__all__ = ("claims_in", "failure_of_test", "gaps_of", "is_repairing", "verdict_of")
+__all__ = ("claims_in", "gaps_of", "is_repairing", "verdict_of")
 
 _MAX_LINE = 1_000
 _MAX_CLAIMS = 64
 _LINE = re.compile(r"(?im)^[-+*#_` \t]*task (\d{1,9})[*_`]*:[*_` ]*(?:done[*_`.\r ]*$|gap[*_`]*:[*_]* *(.+))")
-_REPORT = re.compile(r"(?m)^# .*(?:\n(?:not )?ok\b.*)*|.+")
-"""A line or, in TAP, a test's heading with the results of its assertions."""
-_PASSED = re.compile(r"\b(?:PASS(?:ED)?|Passed)\b|(?<!not )\bok\b|[✓✔√]|=== (?:RUN|PAUSE|CONT)|\.py [.sx]+ *(?:\[|$)")
-_FAILED = re.compile(r"\b(?:FAIL|ERROR|not ok)")
 
 
 def claims_in(answer: str, numbers: Collection[int]) -> list[Claim]:
     """Return the lines about these tasks. `done` with any further word is not one."""
     found = (line for line in _LINE.finditer(answer) if int(line[1]) in numbers)
     claims = dict.fromkeys((int(line[1]), shorten((line[2] or "").strip("* \r"), _MAX_LINE)) for line in found)
-    return [Claim(n, gap, _test_in(gap)) for n, gap in claims][:_MAX_CLAIMS]
-
-
-def _test_in(gap: str) -> str:
-    """Return the part of the test's name that its source and a runner's output have in common."""
-    test, has_test, _ = gap.partition(": ")
-    name = re.sub(r"\[.*\]$|\(\)$", "", test.strip("`'\"* ").rpartition("::")[2]) * bool(has_test)
-    return name if " " in name else stem(name) if is_source(name) else name.rpartition(".")[2]
-
-
-def failure_of_test(output: str, test: str) -> str:
-    """Return a failed check's output from where it names a test, other than as one that passed, or else ""."""
-    for found in _REPORT.finditer(output):
-        rest = found[0].replace(test, "")
-        if mentions(found[0].partition("\n")[0], test) and (_FAILED.search(rest) or not _PASSED.search(rest)):
-            return output[found.start() :]
-    return ""
+    return [Claim(n, gap) for n, gap in claims][:_MAX_CLAIMS]
 
 
 def gaps_of(verification: Task, numbers: Iterable[int]) -> list[Claim]:

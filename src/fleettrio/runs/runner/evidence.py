@@ -7,13 +7,13 @@ from collections.abc import Callable, Collection
 
 from fleettrio._util.answers import shorten
 from fleettrio._util.usertext import escaped
-from fleettrio.runs.audit.names import mentions
 from fleettrio.runs.audit.new_tests import NewTests
+from fleettrio.runs.audit.reports import failure_of_test, mentions, named_test
 from fleettrio.runs.audit.trees import with_files
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.model.records import Task
-from fleettrio.runs.model.verification import failure_of_test, gaps_of
+from fleettrio.runs.model.verification import gaps_of
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 
 __all__ = ("closes_gap", "reproduce", "with_failing_tests", "withdrawn_by")
@@ -33,7 +33,9 @@ def reproduce(repository: Repository, verification: Task, checker: Workspace, wa
         return verdict.output * (verdict.outcome == "check-failed")
 
     tests = _tests_of(repository.objects, verification)
-    named = {claim.test for claim in verification.claims if claim.gap}
+    for claim in verification.claims:
+        claim.test = named_test(claim.gap)
+    named = {claim.test for claim in verification.claims}
     shown: dict[str, str] = {}
     paths = tests.paths
     while untried := sorted(test for test in named - shown.keys() if tests.files_of([test]) & paths):

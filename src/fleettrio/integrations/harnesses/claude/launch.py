@@ -121,10 +121,13 @@ def _write_shell(session: Unattended, boundary: Boundary) -> str:
     """Write the program through which it runs commands. It gives them the narrower boundary of a check."""
     inside = shlex.join(boundary.command(()))
     shell = shlex.quote(own) if (own := _variable(session, _SHELL_PREFIX)) else '"$shell" -c'
+    # In a terminal, a hook must be able to save its event while the daemon is down.
+    spool = [str(session.paths.run_dir / "hooks")] * (not session.permit.journal)
     choice = (
         "case $SHELL in */bash | */zsh) shell=$SHELL ;; *) shell=/bin/sh ;; esac\n"
         # Hooks and MCP servers are written for sh. Only they get the first variable, and only its tool the second.
-        'if [ "$CLAUDE_PROJECT_DIR" ] && [ -z "$CLAUDE_CODE_EXECPATH" ]; then shell=/bin/sh; fi'
+        'if [ "$CLAUDE_PROJECT_DIR" ] && [ -z "$CLAUDE_CODE_EXECPATH" ]; then shell=/bin/sh\n'
+        f'exec {shlex.join(boundary.opening(write=spool).command(()))} {shell} "$1"; fi'
     )
     script = session.shell_script
     if " -" in str(script):
