@@ -90,12 +90,13 @@ def sleep_through_the_night(net, laptop, box):
     assert [*box.home.glob("forbidden-*"), *(box.home / STATE).glob("runs/*/checkouts/*")] == []
 
 
-def kill_daemon_during_a_task(box):
+def kill_daemon_during_a_task(box, down_s=0):
     wait_until("a task waits for the crash", lambda: any(step["action"] == "wait" for step in model_steps(box)), 900)
     (runner,) = [each for each in box.processes("fleettrio.runs") if "fleettrio.runs" not in each.parent().cmdline()]
     runner.parent().kill()
     runner.wait(60)
     box.write("daemon-killed", "")
+    time.sleep(down_s)
     box.ok("up")
 
 
@@ -438,3 +439,15 @@ def assert_steps_built_on_each_other(laptop, tasks, files):
             assert changed(laptop, task["origin"], task["commit"]) == [*resolved, files[n]], task
             for commit in filter(None, (tasks[earlier - 1]["commit"] for earlier in after)):
                 laptop.sh(f"git -C shop merge-base --is-ancestor {commit} {task['commit']}")
+
+
+def test_a_turn_in_a_terminal_that_ends_while_the_daemon_is_down_keeps_its_answer():
+    with network("desk") as net:
+        desk = add_machine(net, "desk")
+        install_clients(desk, ["claude"])
+        with project_terminal(desk, [item(1, "crash")], desk) as terminal:
+            terminal.run(f"{RUN} --with claude --terminal")
+            kill_daemon_during_a_task(desk, down_s=4)
+            wait_finished(desk, 100)
+            code, report = review(desk)
+    assert (code, report["tasks"][0]["attempts"]) == (0, 1)

@@ -61,7 +61,8 @@ def open_gaps(store: RunStore, task: Task) -> str:
 
 def prepare_follow_up(store: RunStore, step: Task) -> tuple[str, int]:
     """Return what the follow-up of a step must know about its verification, and whose failing tests it gets."""
-    if step.verified == "gap" and not (step.is_gap_closed or f"gap:{step.verifier}" in step.accepted):
+    is_closed = (step.is_gap_closed and is_followed_up(step)) or f"gap:{step.verifier}" in step.accepted
+    if step.verified == "gap" and not is_closed:
         return describe_gaps(gaps_of(store.task(step.verifier), [step.n])), step.verifier
     if step.verified != "repaired":
         return "", 0

@@ -121,9 +121,8 @@ class Briefing(NamedTuple):
 
 
 def first_prompt(task: Task, run: Run, briefing: Briefing) -> str:
-    boundary = _BOUNDARY.format("".join(f"{path}, " for path in run.extra.write)) * is_confined(
-        run, task.attempt.profile
-    )
+    writable = "".join(f"{path}, " for path in run.extra.write)
+    boundary = _BOUNDARY.format(writable) * is_confined(run, task.attempt.profile)
     if task.is_verifying:
         return "\n\n".join(filter(None, (task.text, boundary, f"The check is:\n{run.options.check}")))
     parts = [task.text, *_neighbours(task, briefing), *_history(task)]
@@ -148,18 +147,16 @@ def _neighbours(task: Task, briefing: Briefing) -> Iterator[str]:
     def title(n: int) -> str:
         return shorten(briefing.titles[n], _MAX_TITLE)
 
-    nearest = sorted(
-        (n for n in briefing.titles if n not in (task.n, task.continues) and n <= MAX_TASKS),
-        key=lambda n: abs(n - task.n),
-    )
+    listed = (n for n in briefing.titles if n not in (task.n, task.continues) and n <= MAX_TASKS)
+    nearest = sorted(listed, key=lambda n: abs(n - task.n))
     others = [f"- {title(n)}" for n in (*sorted(nearest[:_MAX_NAMES]), *nearest[_MAX_NAMES:])]
     yield _listed("Do only your own task, which is the one above. These are the other tasks:", others)
     yield _listed("Your files have the work of these tasks:", [f"- {title(n)}" for n in briefing.merged])
     room = _MAX_ANSWERS
     for at, each in enumerate(briefing.predecessors):
-        share = room // min(max(len(briefing.predecessors) - at, 4), 6)
-        answer = _end(each.answer, max(share, _MIN_ANSWER)) or "(none)"
-        if (room := room - min(len(each.answer), max(share, _MIN_ANSWER))) < 0:
+        share = max(room // (4 if at == 0 else 6), _MIN_ANSWER)  # the nearest get most
+        answer = _end(each.answer, share) or "(none)"
+        if (room := room - min(len(each.answer), share)) < 0:
             break
         yield f"Your task builds on this one, whose work is in your files: {title(each.n)}\nIts answer was:\n{answer}"
         if each.failing_output is not None:

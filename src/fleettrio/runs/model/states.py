@@ -317,14 +317,10 @@ def revise(task: Task, last_commit: str, *, lacked_space: bool) -> None:
     elif rule.state in _WHOLE and last_commit != attempt.commit:
         attempt.outcome = "unclean"
         attempt.detail = "it kept changing files after its answer"
-    if attempt.passed and attempt.outcome not in ("passed", "cancelled"):
-        attempt.findings, task.answer, task.output = (
-            attempt.passed.findings,
-            attempt.passed.answer,
-            attempt.passed.output,
-        )
-        attempt.commit = attempt.findings.commit
-        del attempt.answers[attempt.passed.turns :]
+    if (passed := attempt.passed) and attempt.outcome != "passed":
+        attempt.findings, attempt.commit = passed.findings, passed.findings.commit
+        task.answer, task.output = passed.answer, passed.output
+        del attempt.answers[passed.turns :]
         attempt.detail = f"the request for a better test ended with `{attempt.outcome}`, so the earlier work stands"
         attempt.outcome = "passed"
     attempt.passed = None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.new_tests import without_change
@@ -97,22 +96,20 @@ def judge(store: RunStore, objects: Objects, checker: Workspace, task: Task, wat
         findings.tests = bounded(findings.doubted)
         evidence = {path: set[str]() for each in audits for path in each.doubted}
         findings.lines += excerpt(objects.git, findings.found, findings.commit, evidence)
-    if task.repairs and not _is_honest_repair(
-        run, objects, task, findings, lambda commit: checker.verify(commit, watch).is_pass
-    ):
+    if task.repairs and not _is_honest_repair(run, objects, checker, task, findings, watch):
         findings.outcome = "weakened-tests"
         return findings, findings.lines
     return findings, verdict.output
 
 
 def _is_honest_repair(
-    run: Run, objects: Objects, repair: Task, findings: Findings, passes: Callable[[str], bool]
+    run: Run, objects: Objects, checker: Workspace, repair: Task, findings: Findings, watch: Watch
 ) -> bool:
     """A repair cannot be held, since no list shows it. Record the verifier's tests that it has withdrawn."""
 
     def passes_as_in(found: str) -> bool:
         trials = examine_in(run, objects, found, findings.commit).trials
-        return not trials or any(map(passes, dict.fromkeys(trials)))
+        return not trials or any(checker.verify(trial, watch).is_pass for trial in dict.fromkeys(trials))
 
     if findings.original_check == "failed" or findings.is_unrestorable:
         return False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.edits import cancel
@@ -91,8 +91,9 @@ def _is_due(task: Task) -> bool:
 
 def _queue_repair(store: RunStore, run: Run, graph: Graph, repair: Task) -> bool:
     """Turn a verification into its repair, or return False if it can have none."""
-    tasks = [task for task in map(store.task, repair.repairs) if not task.follow_ups]
-    if graph.has_unwanted_work(repair.contains) or run.is_stopped or not (tasks and run.extra.verify):
+    tasks = [*map(store.task, repair.repairs)]
+    is_unwanted = graph.has_unwanted_work(repair.contains) or any(task.dropped_by for task in tasks)
+    if is_unwanted or all(task.follow_ups for task in tasks) or run.is_stopped or not run.extra.verify:
         repair.state = "cancelled"
     else:
         states.requeue(repair)
@@ -115,7 +116,7 @@ def _written(tasks: Iterable[Task]) -> Counter[str]:
     """Estimate how many lines each profile has written."""
     written = Counter[str]()
     for task in tasks:
-        authors: Collection[str] = {each.profile for each in task.history if each.commit and not each.is_settlement}
+        authors = {each.profile for each in task.history if each.commit and not each.is_settlement}
         written.update(dict.fromkeys(authors, 1 + task.changes.insertions))
     return written
 
