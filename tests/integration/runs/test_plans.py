@@ -48,7 +48,7 @@ def test_a_step_starts_from_its_predecessors_and_shows_only_its_own_part(night):
     assert run.prompts[1].startswith("Do it.")
     assert all(text in run.prompts[1] for text in ("Task 0", "Task 2", "Use a."))
     with sqlite3.connect(run.store.folder / "run.db") as database:
-        assert database.execute("PRAGMA user_version").fetchone() == (3,)
+        assert database.execute("PRAGMA user_version").fetchone() == (2,)
     database.close()
 
 

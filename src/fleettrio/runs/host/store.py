@@ -25,8 +25,8 @@ from fleettrio.schema.runs import MAX_TASKS
 __all__ = ("DATABASE", "MIN_FREE_BYTES", "RunStore", "free_bytes", "is_disk_full", "run_folders", "stored_runs")
 
 DATABASE = "run.db"
-_VERSION = 3
-"""A run of version 1 or 2 lacks only fields that have defaults, and gets this version with its next task record."""
+_VERSION = 2
+"""A run of version 1 lacks only fields that have defaults, and gets this version with its next task record."""
 _SCHEMA = (
     "CREATE TABLE run (id INTEGER PRIMARY KEY, record BLOB NOT NULL)",
     "CREATE TABLE tasks (n INTEGER PRIMARY KEY, state TEXT NOT NULL, combined TEXT, record BLOB NOT NULL)",
