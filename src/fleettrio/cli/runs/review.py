@@ -84,7 +84,7 @@ def _instruction(context: click.Context, parameter: click.Parameter, text: str |
     "--drop", is_flag=True, help="Leave each TASK and what builds on it out of the combined branch, and cancel them."
 )
 @click.option(
-    "--accept", is_flag=True, help="Accept each held, unfinished or undone TASK as it is; without a number, all."
+    "--accept", is_flag=True, help="Accept each held, unfinished or undone TASK, or its gap; without a number, all."
 )
 @click.option("--update", is_flag=True, help="Merge your branch into the combined work, and wait for its check.")
 @click.option("--wait", is_flag=True, help="Show progress until the run has finished.")
