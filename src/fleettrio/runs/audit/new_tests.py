@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Collection
 
 from fleettrio._util.usertext import escaped
@@ -51,13 +52,17 @@ class NewTests:
 
     def files_of(self, tests: Collection[str]) -> set[str]:
         """Return the files whose names or added lines have one of these tests."""
-        found = set()
+        return {path for path, added in self._added.items() if any(mentions(added, test) for test in tests)}
+
+    @functools.cached_property
+    def _added(self) -> dict[str, str]:
+        """The lines that each file has gained, with its name if it is new."""
+        added = {}
         with blobs_of(self._objects.git) as blobs:
             for path, change in self._changes.items():
                 before, after = ((blobs.text(blob) or "").split("\n") for blob in (change.old, change.new))
-                added = "\n".join({path * (change.status == "A"), *after}.difference(before))
-                found |= {path for test in tests if mentions(added, test)}
-        return found
+                added[path] = "\n".join({path * (change.status == "A"), *after}.difference(before))
+        return added
 
     def only(self, wanted: Collection[str], others: Collection[str]) -> set[str]:
         """Return the files of the `wanted` tests, and those that have none of the `others`, such as their data."""
