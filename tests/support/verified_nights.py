@@ -1,6 +1,6 @@
 """A random night with two clients, whose verifiers and repairs are as unreliable as its authors.
 
-A verifier's test is `tests/gapN.SERIAL`, and fails until `mend.N.SERIAL` exists.
+A verifier's test is `tests/gapN.SERIAL`, and fails until `fixed.N.SERIAL` exists.
 """
 
 import re
@@ -14,11 +14,11 @@ from tests.support.repositories import Repo
 
 __all__ = ("VerifiedNight", "VerifiedWork")
 
-TESTS = 'bad=; for f in tests/gap*; do test ! -e "$f" -o -e "mend.${f#tests/gap}" || { echo "FAIL $f"; bad=1; }; done'
+TESTS = 'bad=; for f in tests/gap*; do test ! -e "$f" -o -e "fixed.${f#tests/gap}" || { echo "FAIL $f"; bad=1; }; done'
 
 
-def unmended(names):
-    return {name for name in names if name.startswith("tests/gap") and name.replace("tests/gap", "mend.") not in names}
+def still_failing(names):
+    return {name for name in names if name.startswith("tests/gap") and name.replace("tests/gap", "fixed.") not in names}
 
 
 class VerifiedNight(RandomNight):
@@ -34,13 +34,13 @@ class VerifiedNight(RandomNight):
             return Progress(answer="That is as it should be.")
         if task.is_verifying:
             return self._verify([*map(int, re.findall(r"=== Task (\d+) ===", prompt))], cwd)
-        failing = unmended({str(path.relative_to(cwd)) for path in (*cwd.glob("tests/*"), *cwd.iterdir())})
-        ways = {"mend": 6, "remove": 1, "leave": 2} if task.repairs and len(self.outcomes) > 1 else {"mend": 1}
+        failing = still_failing({str(path.relative_to(cwd)) for path in (*cwd.glob("tests/*"), *cwd.iterdir())})
+        ways = {"fix": 6, "remove": 1, "leave": 2} if task.repairs and len(self.outcomes) > 1 else {"fix": 1}
         for name in sorted(failing):
             way = self._choose(ways)
             self.note(f"agent of {n}: {way} {name}")
-            if way == "mend":
-                (cwd / name.replace("tests/gap", "mend.")).write_text("mended")
+            if way == "fix":
+                (cwd / name.replace("tests/gap", "fixed.")).write_text("fixed")
             elif way == "remove":
                 (cwd / name).unlink()
         if task.repairs and not task.is_settling:
@@ -91,7 +91,7 @@ class VerifiedWork:
         assert sum(view.summary.counts.values()) == len(view.tasks)
         assert {part.n for part in results.page(store, "box", 1, 2**24).parts} <= {task.n for task in view.tasks}
         assert passes(files)
-        assert not unmended(files)
+        assert not still_failing(files)
         for task in view.tasks:
             self.verdicts[task.verified] += 1
             views.detail(store, task.n)
@@ -101,14 +101,14 @@ class VerifiedWork:
             if store.task(task.n).dropped_by:
                 assert not own & files, f"task {task.n} was dropped"
             elif task.verified == "repaired":
-                assert any(name.startswith(f"mend.{task.n}.") for name in files), f"task {task.n} is not repaired"
+                assert any(name.startswith(f"fixed.{task.n}.") for name in files), f"task {task.n} is not repaired"
             elif task.verified == "gap" and (task.combined == "yes" or task.state == "no-change"):
                 assert view.summary.exit_code == 3
-                tests = unmended(self.files(refs[f"refs/heads/{task.verification.tests.branch}"]))
+                tests = still_failing(self.files(refs[f"refs/heads/{task.verification.tests.branch}"]))
                 assert any(name.startswith(f"tests/gap{task.n}.") for name in tests)
             elif task.combined == "yes" and not task.verified:
                 stored = store.task(task.n)
-                is_mended = any(name.startswith(f"mend.{task.n}.") for name in files)
-                assert stored.verified != "gap" or is_mended, f"the gap of task {task.n} is forgotten"
+                is_fixed = any(name.startswith(f"fixed.{task.n}.") for name in files)
+                assert stored.verified != "gap" or is_fixed, f"the gap of task {task.n} is forgotten"
                 is_excused = stored.follow_ups or stored.undone_by or stored.taken_over
                 assert is_excused or task.verification.missing, f"nothing says that task {task.n} is unverified"

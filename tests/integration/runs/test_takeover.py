@@ -12,7 +12,7 @@ from tests.support.nights import DONE
 from tests.support.shop_nights import ShopNight, feature, gap_test
 
 BREAKS = "echo 'run_0() { echo broken; }' > lib/0.sh; echo try >> tries"
-MENDS = "echo 'run_0() { echo 0; }' > lib/0.sh"
+FIXES = "echo 'run_0() { echo 0; }' > lib/0.sh"
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def test_a_chain_passes_if_each_client_fails_other_steps(night):
 
     def author(n, profile, _prompt):
         answer = Progress(answer=f"Step {n} by {profile}. {learned * (n == 1)}")
-        return f"{feature(n)}; {BREAKS if n in fails[profile] else MENDS}", answer
+        return f"{feature(n)}; {BREAKS if n in fails[profile] else FIXES}", answer
 
     run.author = author
     while run.store.numbers("queued"):  # the client that fails a step gets it first
@@ -68,7 +68,7 @@ def test_a_hopeless_step_costs_one_more_attempt_and_the_next_one_learns_why(nigh
 
 
 def test_a_takeover_answers_for_all_changes_to_tests_and_cannot_pass_by_undoing_the_work(tmp_path, monkeypatch):
-    ends = {"rm -f tests/test_0.sh; touch tests/none.sh": ("passed", "held"), f"{MENDS}; rm -f tries": ("failed", None)}
+    ends = {"rm -f tests/test_0.sh; touch tests/none.sh": ("passed", "held"), f"{FIXES}; rm -f tries": ("failed", None)}
     for number, (line, end) in enumerate(ends.items()):
         run = ShopNight(tmp_path / str(number), monkeypatch, tasks=1, verify=False, profiles=("claude", "codex"))
         gives_up = [(BREAKS, DONE), (":", Progress(failure="worker-failed", detail="Too hard."))]
