@@ -1,5 +1,6 @@
 """The working tree finishes the runs that a release has begun, and reads those in its backups."""
 
+import json
 import os
 import shutil
 import signal
@@ -121,3 +122,34 @@ def test_finished_run_in_a_released_backup_is_whole(released, tmp_path):
         code, report = review(new, repo, "1")
         assert (code, [answer.strip() for answer in report["answers"]]) == (0, ["Done. All tests pass."])
         assert changed(repo, "main", "run/tasks/all") == ["a"]
+
+
+@since("0.6")
+def test_the_same_file_keeps_the_tasks_of_a_stored_run_or_is_refused(released, current, tmp_path):
+    steps = "## Task 1: A DONE\n\nDO: true\n\n## Task 2: B\n\n{}\n\n- [ ] DO: true\n"
+    kept = {
+        "notes": "## Now\n- [ ] DO: true\n## Notes\n- DO: :\n",
+        "marks": steps.format("") + "## Checklist\n\n- [ ] DO: true\n",
+    }
+    refused = {
+        "bullets": "## Now\n- DO: true\n## Later\n- DO: :\n",
+        "quoted": steps.format("<pre>\n## Task 9\n</pre>"),
+    }
+    repo = new_project(tmp_path)
+    with Fleet(None, "desk", more=PROFILE, env={"PYTHONPATH": str(released)}) as fleet:
+        host = fleet["desk"]
+
+        def give(name):
+            return host.cli("run", str(tmp_path / f"{name}.md"), "--with", "scripted", "--json", cwd=repo.folder)
+
+        stored = {}
+        for name, text in (kept | refused).items():
+            (tmp_path / f"{name}.md").write_text(text)
+            stored[name] = [task["title"] for task in json.loads(give(name).out)["tasks"]]
+        restart_with(host, current)
+        for name in kept:
+            report = json.loads(give(name).out)
+            assert ([task["title"] for task in report["tasks"]], report["dropped"]) == (stored[name], [])
+        for name, remedy in zip(refused, ("--as-list", "--new"), strict=True):
+            done = give(name)
+            assert (done.code, remedy in done.err.rpartition("hint:")[2]) == (FAILED, True), done

@@ -3,7 +3,7 @@
 import pytest
 
 from fleettrio.runs.reading.plans import read_plan
-from fleettrio.runs.reading.task_file import TaskFileError, decode_file, read_list
+from fleettrio.runs.reading.task_file import TaskFileError
 
 
 def read(text, path="", **options):
@@ -12,7 +12,7 @@ def read(text, path="", **options):
 
 def read_tasks(data):
     """Read a file as a flat list."""
-    return read_list(decode_file(data))
+    return read_plan(data, as_list=True)
 
 
 def order(found):

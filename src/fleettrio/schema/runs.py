@@ -226,7 +226,7 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     """The task file's path from the top of a checkout, if `base` has the file. No task can change it."""
     rules: GitRules | None = None
     format: Line = ""
-    """How the file was read: `list`, `sections`, `steps`, `taskmaster`, `beads` or `ralph`."""
+    """How the file was read: `list`, `document`, `sections`, `steps`, `taskmaster`, `beads` or `ralph`."""
     in_order: bool = False
     """Whether `--in-order` has chained the tasks."""
     list_name: Line = ""

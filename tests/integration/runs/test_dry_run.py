@@ -1,6 +1,7 @@
 """`run --dry-run` shows what agents would get, with or without a repository."""
 
 import json
+import re
 
 from click.testing import CliRunner
 
@@ -25,3 +26,19 @@ def test_the_order_names_open_tasks_and_only_a_committed_plan_is_named(tmp_path,
     assert dry_run(repo.folder / "src") == ("sections", {1: [], 2: [1]}, True)
     assert dry_run(tmp_path, "--as-list") == ("list", {1: [], 2: []}, False)
     assert dry_run(tmp_path, "--as-list", "--in-order") == ("list", {1: [], 2: [1]}, False)
+
+
+def test_a_cut_document_must_be_committed_as_it_is(tmp_path, monkeypatch):
+    repo = new_project(tmp_path)
+    (file := repo.folder / "login.md").write_text("## Why\n" + "Some prose.\n" * 4_000)
+    monkeypatch.chdir(repo.folder / "src")
+
+    def dry_run():
+        done = CliRunner().invoke(cli, ["run", "../login.md", "--dry-run"])
+        return done.output + str(done.exception)
+
+    assert "more than 32,000 characters" in dry_run()
+    repo.commit(0, "lead")
+    assert re.search(r"(?s)in \.\./login\.md.*1 task, the whole document, because .*--as-list", dry_run())
+    file.write_text(file.read_text() + "More prose.\n")
+    assert "has uncommitted changes" in dry_run()

@@ -26,6 +26,16 @@ def bead(name, *after, status="open", link="blocks", **fields):
     return {"id": name, "title": name, "status": status, "issue_type": "task", "dependencies": links, **fields}
 
 
+def child(name, parent, *after, **fields):
+    record = bead(name, *after, **fields)
+    record["dependencies"].append({"depends_on_id": parent, "type": "parent-child"})
+    return record
+
+
+def epic(name, *after, **fields):
+    return bead(name, *after, issue_type="epic", **fields)
+
+
 def story(name, **fields):
     return {"id": name, "title": name, "passes": False, **fields}
 
@@ -67,6 +77,27 @@ BEADS = [
         ),
         (lines([story("a"), story("b", passes=True), {"description": "c"}]), "ralph", {"a": [], "c": [1]}),
         (inside("stories", story("a", dependsOn=["c"]), story("b"), story("c")), "ralph", {"b": [], "c": [], "a": [2]}),
+        (
+            lines(epic("two", "one"), child("c", "inner"), child("inner", "two", issue_type="epic"))
+            + lines(epic("one", "a", "b"), child("a", "one"), child("b", "one"), bead("d", "two", link="waits-for")),
+            "beads",
+            {"a": [], "b": [], "c": [1, 2], "d": [3]},
+        ),
+        (
+            lines(
+                bead("a", "e", "pin", defer_until="2001-01-01T00:00:00Z"), epic("e"), child("x", "e", status="closed")
+            )
+            + lines(bead("b", "bad", link="conditional-blocks"), bead("bad", status="closed", close_reason="Failed"))
+            + lines(bead("p", pinned=True), bead("t", is_template=True), bead("w", ephemeral=True))
+            + lines(bead("m", issue_type="molecule"), bead("pin", status="closed")),
+            "beads",
+            {"a": [], "b": []},
+        ),
+        (
+            inside("tasks", task(2, subtasks=[task(1, 11), task(2, "12.1"), task(3, 1)]), task(1), task(11), task(12)),
+            "taskmaster",
+            {"T1": [], "T11": [], "T12": [], "T2": [2, 3]},
+        ),
         (lines({"id": "x", "text": "A", "after": ["y"]}, {"id": "y", "text": "B"}), "list", {"B": [], "A": [1]}),
         (inside("tasks", {"n": 1, "text": "A"}, {"n": 2, "text": "B", "after": [1]}), "list", {"A": [], "B": [1]}),
         (lines([issue(2, ("ours", 1, "OPEN"), ("ours", 9, "CLOSED")), issue(1)]), "list", {"I1": [], "I2": [1]}),
@@ -84,6 +115,19 @@ def test_open_records_are_tasks_in_their_declared_order(text, expected, tasks):
         (inside("tasks", task(71, status="deferred"), task(72, 71), task(73, 72), task(4)), ["T4"], ["71", "72", "73"]),
         (lines({"master": {"tasks": [task(1)]}, "side": {"tasks": [task(2)]}}), ["T1"], ["side"]),
         (lines(bead("x-1", issue_type="epic"), bead("x-2", "x-1")), [], ["x-1", "x-2"]),
+        (lines(epic("x-1", status="deferred"), child("x-2", "x-1"), bead("a")), ["a"], ["x-1", "x-2"]),
+        (lines(epic("e", defer_until="2999-01-01T00:00:00.123456789+02:00"), child("x-2", "e")), [], ["x-2"]),
+        (
+            lines(bead("x-1", issue_type="gate"), bead("x-2", "x-1"), epic("e", "x-2"), child("x-3", "e"), bead("a")),
+            ["a"],
+            ["x-1", "x-2", "x-3"],
+        ),
+        (
+            lines(bead("a"), bead("x-2", "a", link="conditional-blocks"), bead("x-3", status="blocked")),
+            ["a"],
+            ["x-2", "x-3"],
+        ),
+        (inside("tasks", task(71, subtasks=[task(1, "72.1")]), task(72, 71)), ["T71", "T72"], ["71", "72"]),
         (lines(bead("x-1", dependency_count=1)), ["x-1"], ["x-1"]),
         (lines([issue(1), issue(72, ("theirs", 1, "OPEN"))]), ["I1"], ["72", "theirs/1"]),
     ],
@@ -92,6 +136,16 @@ def test_what_is_absent_or_left_out_is_named(text, titles, named):
     found = read(text)
     assert [*order(found)] == titles
     assert [name for name in named if name not in " ".join(found.warnings)] == []
+
+
+@pytest.mark.parametrize(("state", "title"), [('{"currentTag": "search"}', "T2"), ('{"currentTag": ', "T1")])
+def test_the_current_tag_is_read(tmp_path, state, title):
+    (tmp_path / "tasks").mkdir()
+    (tmp_path / "state.json").write_text(state)
+    text = lines({"master": {"tasks": [task(1)]}, "search": {"tasks": [task(1, title="T2")]}})
+    found = read(text, file=tmp_path / "tasks/tasks.json")
+    assert [*order(found)] == [title]
+    assert keys(read(text)) <= keys(found)
 
 
 def test_a_closed_blocker_is_named_but_passes_on_no_order():
@@ -147,6 +201,7 @@ def test_only_an_edit_changes_a_key(change, is_edit):
         (lines(bead("a"), bead("b", title=["x"])), 2),
         (lines(bead("a"), bead("b", description="\ud800")), 2),
         (lines(bead("a"), 7), 2),
+        (lines(child("a", "b"), child("b", "a")), 1),
         (inside("userStories", story("a", passes="no")), 2),
         (inside("userStories", story("a", title="")), 2),
         (lines({"n": 1, "text": "A"}, {"n": 2, "text": "B", "after": [3]}), 2),

@@ -82,28 +82,29 @@ def test_each_task_of_a_plan_follows_the_one_before(text, expected, titles):
     [
         "- [ ] 1. A\n- [ ] 2. B\n- [ ] 3.12 support",
         "## 1. Bugs\n- [ ] A\n- [x] B",
-        "## 1. Bugs\n- A\n## 2. Docs\n- B",
         "## Phase 2\n- [ ] A\n- [ ] B",
         "- A\n  Before: it is slow\n  After: it is fast\n- [x] B\n- A",
         "- A\n  ```\n  After: 7\n  ## Task 1\n  ## Task 2\n  ```",
-        "## Sprint 1\n- [ ] T001 A\n- [ ] T002 B",
         "## Sprint 1\n- [ ] A\n## Sprint 2\n- [ ] B",
-        "## Sprint 1\n- [ ] T001 A\n## Sprint 2\n- [ ] T002 B",
         "## 2026 bugs\n- [ ] 1.1 A\n## 2027 bugs\n- [ ] 2.1 B",
-        "## Bugs\n- [ ] T001 A\n## Docs\n- [ ] T002 B",
+        "- [ ] BUG-1: A\n- [ ] BUG-2: B\n- [ ] Issue 12: C\n- [ ] Issue 45: D",
+        "## P0: Now\n- [ ] A\n## P1: Soon\n- [ ] B",
+        "# Night\n## Tasks\n\t- [ ] A\n\t- [x] B\n## Rules\nRun the linter.",
+        "Keep the API.\nRun the linter.\nBe brief.\n\n- Fix A.",
         "## Task 1\n- [ ] A\n## Final task\n- [ ] B",
         "Fix A\nFix B",
         '{"id": 1, "title": "A", "body": "a", "issue_type": "bug", "after": []}\n{"id": 1, "text": "B"}',
         '[{"title": "A", "blockedBy": {"nodes": [], "totalCount": 0}}, "B"]',
     ],
 )
-def test_a_flat_list_is_read_as_before(text):
-    assert read(text, "todo.md") == read_tasks(text.encode())
+def test_a_flat_list_needs_no_option(text):
+    assert read(text, "todo.md")[:4] == read_tasks(text.encode())[:4]
 
 
 @pytest.mark.parametrize("text", [PHASES, STEPS, "- A\n  After: 9", '[{"text": "A", "after": [9]}]'])
 def test_any_file_can_be_read_as_a_list(text):
-    assert read(text, "plan.md", as_list=True) == read_tasks(text.encode())
+    found = read(text, "plan.md", as_list=True)
+    assert (found.format, {len(task.after) for task in found.tasks}) == ("list", {0})
 
 
 def test_a_task_has_its_own_text_and_then_its_context():
@@ -138,8 +139,8 @@ P5
 """
     found = read(text)
     shared = [re.findall(r"P(\d)", task.text.partition(CONTEXT)[2]) for task in found.tasks]
-    assert shared == [[*"129"], [*"129"], [*"429"]]
-    assert found.warnings == ("no task has the open checkbox at line 19",)
+    assert shared == [[*"12"], [*"12"], [*"42"]]
+    assert re.findall(r"P(\d)", found.tasks[-1].text.partition(CONTEXT)[0]) == [*"5679"]
 
 
 def test_context_is_shortened_before_a_task_is_refused():
@@ -158,6 +159,8 @@ def test_context_is_shortened_before_a_task_is_refused():
         ("- [x] a\n    * [-] b", True),
         ("- [x] a\n1. [~] b", True),
         ("- [x] a\n- [ ]**b**", True),
+        ("It prints:\n\n    - [x] a", True),
+        ("<pre>\n- [x] a\n</pre>", True),
         ("- [X] a\n- [P] b", False),
         ("- [x] a\n- [ ]* b\n- [ ]\\* c", False),
         ("- [x] a\n```\n- [ ] b\n```\n<!--\n- [ ] c\n-->", False),
@@ -178,6 +181,9 @@ def test_a_task_is_finished_if_it_has_boxes_and_none_is_open(boxes, is_open):
         TWO.format("```markdown\n```sh\nmake\n```\n## Task 9\n```"),
         TWO.format("```py\na\n```py\nb\n```"),
         TWO.format("<!-- old\n## Task 9\n-->"),
+        TWO.format("<pre>\n\n## Task 9\n</pre>"),
+        TWO.format("- a\n  ```\n## Task 9\n  ```"),
+        TWO.replace("{}\n\n", "<details>\n\nx\n\n</details>\n"),
         TWO.format("> ## Task 9\n\n    ## Task 8"),
         "---\nname: x\n## Task 9\n---\n" + TWO,
     ],
@@ -269,7 +275,8 @@ def test_the_longest_chain_can_run_backwards():
     ("text", "line"),
     [
         ("- [ ] Stray\n" + TWO, 1),
-        (STEPS + "- [ ] Stray", 13),
+        (STEPS.replace("[ ]", "[x]") + "- [ ] Stray", 13),
+        ("- [ ] A\n- [ ] B\n- [ ] C\n- [ ] D\n\n<details>\n- [ ] E\n</details>", 7),
         (PHASES + "## Phase 4: Later", 23),
         (PHASES.replace("Phase", "Fase") + "## Fase 4: Later", 23),
         (TWO + "# Task 3: C", 6),
@@ -290,8 +297,6 @@ def test_what_may_be_lost_is_named_in_a_warning(text, line):
         ("- A\n- B\n  After: 3\n- C\n  After: 2", 2),
         ("- A\n- B\n  After: 0", 2),
         ("- A\n  After: 3\n- B", 1),
-        ("# Design\n## Phase 0\n- a\n## Phase 1\n- b\n## Next\n- [ ] c", 2),
-        ("## Phase 1\n- [ ] a\n## Phase 2\n- b", 3),
     ],
 )
 def test_a_plan_that_cannot_run_is_refused(text, line):

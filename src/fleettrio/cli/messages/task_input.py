@@ -21,17 +21,10 @@ from typing import BinaryIO, NamedTuple
 from fleettrio.cli.common.output import note
 from fleettrio.cli.messages.batch_summary import name_lines
 from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, read_batches
+from fleettrio.cli.messages.task_layout import Layout, is_record, read_layout, read_line
 from fleettrio.client.line_keys import LineKeys
 from fleettrio.limits import MAX_POLL_S
-from fleettrio.runs.reading.task_file import (
-    Item,
-    Layout,
-    TaskFileError,
-    is_record,
-    read_layout,
-    read_line,
-    without_below,
-)
+from fleettrio.runs.reading.task_file import Item, TaskFileError, without_below
 
 __all__ = ("KeyedTask", "TaskInput", "Tasks")
 

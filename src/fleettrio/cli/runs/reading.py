@@ -11,6 +11,8 @@ import click
 from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.output import echo, note, print_json, warn
 from fleettrio.cli.runs.view import print_quoted
+from fleettrio.runs.laptop.plan_file import Place, is_changed
+from fleettrio.runs.reading.graph import CUT
 from fleettrio.runs.reading.plans import read_plan
 from fleettrio.runs.reading.task_file import CONTEXT, TaskFile, TaskFileError
 from fleettrio.runs.wording.status import counted
@@ -34,16 +36,19 @@ def load(file: str) -> bytes:
     return data
 
 
-def read(file: str, data: bytes, path: str, *, as_list: bool, in_order: bool) -> TaskFile:
-    """Return at least one task, and print the reader's warnings. `path` is as for `read_plan`."""
+def read(file: str, data: bytes, place: Place, *, as_list: bool, in_order: bool) -> TaskFile:
+    """Return at least one task, and print the reader's warnings."""
     label = _label(file)
     try:
-        found = read_plan(data, path, as_list=as_list, in_order=in_order)
+        found = read_plan(data, place.path, file=place.file, as_list=as_list, in_order=in_order)
     except TaskFileError as error:
         raise TaskFileError(0, f"{label}: {error}", error.hint) from None
+    if place.file and any(CUT in task.text for task in found.tasks) and is_changed(place.file):
+        text = f"{label} has uncommitted changes, and a task so long that its agent must read the committed file"
+        raise TaskFileError(0, text, "commit the file")
     for warning in found.warnings:
         warn(f"{label}: {warning}")
-    if not found.tasks and found.format != "list":
+    if not found.tasks and found.ticked and found.format != "list":
         raise TaskFileError(0, f"{label} is a plan with no open task", "add a task, or open a finished one again")
     if not found.tasks:
         raise TaskFileError(0, f"{label} has no {'unticked ' * bool(found.ticked)}task")
@@ -58,15 +63,19 @@ def list_keys(data: bytes) -> list[str]:
 
 
 def describe_reading(found: TaskFile) -> str:
+    """Say how the file was read and why, and name the option for another reading."""
     count = len(found.tasks)
-    done = f", and {len(found.ticked)} {'ticked' if found.format == 'list' else 'finished'}" * bool(found.ticked)
+    option = "; add --as-list for independent items" * (found.format != "list")
     if count == 1:
-        return ("1 task" if found.format == "list" else "a plan of 1 step") + done
-    if not any(_predecessors(found)):
-        return f"{count} independent tasks{done}; add --in-order if they build on each other"
-    if all(first.key in second.after for first, second in itertools.pairwise(found.tasks)):
-        return f"a plan of {counted(count, 'step')} in order{done}"
-    return f"a plan of {counted(count, 'step')}, each after those that it builds on{done}"
+        what = "1 task" if found.format in ("list", "document") else "a plan of 1 step"
+    elif not any(_predecessors(found)):
+        what, option = f"{count} independent tasks", "; add --in-order if they build on each other"
+    elif all(first.key in second.after for first, second in itertools.pairwise(found.tasks)):
+        what = f"a plan of {counted(count, 'step')} in order"
+    else:
+        what = f"a plan of {counted(count, 'step')}, each after those that it builds on"
+    done = f" ({found.finished} more finished)" * bool(found.finished)
+    return f"{what}{done}, {found.reason}{option}"
 
 
 def print_tasks(found: TaskFile, *, as_json: bool) -> None:

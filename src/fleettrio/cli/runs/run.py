@@ -95,8 +95,10 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     "  gh issue list --json title,body | fleettrio run - --dry-run",
 )
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
-@click.option("--in-order", is_flag=True, help="Make each task build on the one before it.")
-@click.option("--as-list", is_flag=True, help="Read FILE as a list of independent items, even if it is a plan.")
+@click.option("--in-order", is_flag=True, help="Chain the tasks, or make steps of a document's numbered headings.")
+@click.option(
+    "--as-list", is_flag=True, help="Read FILE as a list of independent items, even if it is a plan or a document."
+)
 @click.option(
     "--settle/--no-settle",
     default=True,
@@ -226,9 +228,9 @@ def run(
     """Turn a plan or a list of tasks into checked branches.
 
     FILE is a plan from spec-kit, OpenSpec, Kiro, superpowers, Task Master, beads or Ralph, a Markdown list, one task on
-    each line, or JSON; - is standard input. Each task starts from your HEAD and the work of the tasks that it builds
-    on, in a clean checkout and a new conversation. The command returns once the host can continue alone.
-    `fleettrio review` fetches the results, and `fleettrio stop run:NAME` cancels the rest.
+    each line, JSON or CSV; - is standard input. Any other document is one task. Each task starts from your HEAD and the
+    work of the tasks that it builds on, in a clean checkout and a new conversation. The command returns once the host
+    can continue alone. `fleettrio review` fetches the results, and `fleettrio stop run:NAME` cancels the rest.
 
     With a check, an agent then verifies the combined work against each task's text, and adds a failing test for each
     gap. If the run sees such a test fail, another conversation repairs the work.
@@ -256,7 +258,7 @@ def run(
         in_order |= place.last.in_order
         as_list |= not place.last.format
         note(f"as in the run {place.last.summary.name}:" + " --as-list" * as_list + " --in-order" * in_order)
-    tasks = read(file, data, place.path, as_list=as_list, in_order=in_order)
+    tasks = read(file, data, place, as_list=as_list, in_order=in_order)
     is_plan = tasks.format != "list"
     options = RunOptions(
         setup=setup,

@@ -8,6 +8,7 @@ from __future__ import annotations
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.updates import NEW_RUN
 from fleettrio.runs.model.records import UNFINISHED, Run, RunError
+from fleettrio.runs.reading.task_file import CONTEXT, Item
 from fleettrio.schema.runs import RunRequest
 
 __all__ = ("check_not_repeated", "format_of", "other_reading")
@@ -30,6 +31,9 @@ def other_reading(store: RunStore, request: RunRequest) -> RunError | None:
     if run.in_order != request.in_order:
         text = f"the run {run.name} was started {'with' if run.in_order else 'without'} --in-order"
         return RunError(_REASON, text, f"{'add' if run.in_order else 'omit'} --in-order to update it, or {NEW_RUN}")
+    if not run.reader and (n := _cut_elsewhere(store, request)):
+        text = f"an earlier release started the run {run.name}, and its task {n} is now read as part of other text"
+        return RunError(_REASON, text, f"change that run with `fleettrio review`, or {NEW_RUN}")
     return None
 
 
@@ -42,6 +46,17 @@ def check_not_repeated(store: RunStore, request: RunRequest) -> None:
     elif request.list_name in (run.stem, run.name) and not _open_keys(store).isdisjoint(request.list_keys):
         text = f"the run {run.name} has read this plan as a list, and has unfinished or unmerged work for it"
         raise RunError(_REASON, text, f"add --as-list to continue that run, or {NEW_RUN} that reads it as a plan")
+
+
+def _cut_elsewhere(store: RunStore, request: RunRequest) -> int:
+    """Return the number of a task that an update would drop, although the file still has all its lines, or 0."""
+    listed = {"", *request.ticked, *(task.key for task in request.tasks)}
+    lines = {Item(0, line).words for line in {line for task in request.tasks for line in task.text.split("\n")}}
+    for task in store.tasks():
+        own = (Item(0, line).words for line in task.text.partition(CONTEXT)[0].split("\n"))
+        if task.key not in listed and not (task.dropped_by or task.continues) and lines.issuperset(filter(None, own)):
+            return task.n
+    return 0
 
 
 def _open_keys(store: RunStore) -> set[str]:

@@ -89,6 +89,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         plan=request.plan,
         format=request.format,
         in_order=request.in_order,
+        reader=1,
         list_keys=request.list_keys,
         cwd=request.cwd,
         has_default_agents=not request.profiles,

@@ -17,7 +17,7 @@ from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.runs.laptop.source import file_id, file_of
 from fleettrio.schema.runs import RunResults
 
-__all__ = ("Place", "is_in_head", "place_of", "run_name")
+__all__ = ("Place", "is_changed", "is_in_head", "place_of", "run_name")
 
 _MAX_NAME_BYTES = 50
 _GENERIC = re.compile(
@@ -35,6 +35,7 @@ class Place(NamedTuple):
     """Relative to the folder in which agents work. Empty if their checkouts lack the file."""
     last: RunResults | None = None
     """Its last run."""
+    file: Path | None = None
 
 
 def run_name(text: str) -> str:
@@ -53,8 +54,14 @@ def place_of(file: Path, directory: Path) -> Place:
         telling = (each for each in map(run_name, (name, *folders)) if not _GENERIC.fullmatch(each))
         path = os.path.relpath(file, repo.tree / folder_in(repo, repo.head, here)) if is_in_head(repo, file) else ""
         runs = [run for run in recorded_results(repo) if file_of(run.source) == file_id(repo, file)]
-        return Place(name, next(telling, name), path, runs[-1] if runs else None)
-    return Place(name, name)
+        return Place(name, next(telling, name), path, runs[-1] if runs else None, file)
+    return Place(name, name, file=file)
+
+
+def is_changed(file: Path) -> bool:
+    """Return whether a file differs from its version in HEAD."""
+    with opened(file.parent) as repo:
+        return bool(repo.query("--no-optional-locks", "status", "--porcelain", "--", str(file)))
 
 
 def is_in_head(repo: ScratchRepository, file: Path) -> bool:

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import graphlib
+import hashlib
 import heapq
 import itertools
 import re
 import unicodedata
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from fleettrio._util.answers import shorten
-from fleettrio.runs.reading.task_file import OMITTED, Item, Keys, TaskFile, TaskFileError, check_limits
+from fleettrio.runs.reading.task_file import OMITTED, Item, TaskFile, TaskFileError
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
 
 __all__ = (
+    "CUT",
     "Entry",
     "Reading",
     "State",
@@ -28,8 +31,11 @@ __all__ = (
     "words_of",
 )
 
-State = Literal["open", "finished", "postponed"]
+State = Literal["open", "finished", "postponed", "context"]
+"""Context is no task, but has a key, because a run may have it from another reading."""
+CUT = "\n[The rest is omitted. Read it in the file.]"
 _MOST_NAMED = 5
+_LEAST_CONTEXT = 4_000
 
 
 @dataclass(slots=True)
@@ -52,6 +58,7 @@ class Reading:
     format: str
     entries: Iterable[Entry] = ()
     warnings: list[str] = field(default_factory=list)
+    reason: str = "one for each open record"
 
 
 class _Node(NamedTuple):
@@ -66,8 +73,10 @@ def plan_error(line: int, problem: str, remedy: str) -> TaskFileError:
 
 
 def plan_item(line: int, text: str, context: str, path: str) -> Item:
-    """Return a task of a plan with the plan's path, and with as much of its context as fits."""
-    place = f"This task is part of the plan in {path}.\n\n" * bool(path)
+    """Return a task of a plan with the plan's path, and with as much of its text and its context as fits."""
+    place = f"This task is from the plan in {path}.\n\n" * bool(path)
+    if path and len(Item(line, text, place + OMITTED).body) > MAX_TEXT:
+        text = text[: MAX_TEXT - _LEAST_CONTEXT - len(place)] + CUT
     room = max(MAX_TEXT - len(Item(line, text, place + OMITTED).body), 0)
     if len(context) > room + len(OMITTED):
         context = context[:room] + OMITTED
@@ -99,13 +108,14 @@ def assemble(reading: Reading, *, in_order: bool) -> TaskFile:
     order = _sort(nodes)
     if waiting := _postpone_successors(nodes, order):
         reading.warnings.append(f"left out, because what they wait for is deferred or not a task: {named(waiting)}")
-    order = [at for at in order if nodes[at].entry.state != "postponed"]
+    order = [at for at in order if nodes[at].entry.state in ("open", "finished")]
     if in_order:
         for earlier, later in itertools.pairwise(order):
             finished = [at for at in nodes[later].after if nodes[at].entry.state == "finished" and at != earlier]
             nodes[later].after[:] = [*finished, earlier]
     ticked = [node.key for node in nodes if node.entry.state != "open"]
-    return TaskFile(_tasks(nodes, order), ticked, reading.format, tuple(reading.warnings))
+    tasks = _tasks(nodes, order)
+    return TaskFile(tasks, ticked, reading.format, tuple(reading.warnings), len(order) - len(tasks), reading.reason)
 
 
 def within_limits(entries: Iterable[Entry]) -> list[Entry]:
@@ -113,9 +123,13 @@ def within_limits(entries: Iterable[Entry]) -> list[Entry]:
     found = []
     count = 0
     for entry in entries:
-        if entry.state == "open":
-            check_limits(entry.item, count)
-            count += 1
+        count += entry.state == "open"
+        if count > MAX_TASKS:
+            raise TaskFileError(0, f"it has more than {MAX_TASKS:,} tasks", "split it into several files")
+        if entry.state == "open" and len(entry.item.body) > MAX_TEXT:
+            problem = f"starts a task of more than {MAX_TEXT:,} characters, with its context"
+            hint = "commit the file if it is a plan, or else put the details in a committed file that the task names"
+            raise TaskFileError(entry.item.line, problem, hint)
         found.append(entry)
     return found
 
@@ -127,13 +141,15 @@ def _link(entries: list[Entry]) -> list[_Node]:
         if entry.id and first is not entry and not first.state == entry.state == "finished":
             problem = f"repeats the id {shorten(entry.id, 80)} of line {first.item.line}"
             raise plan_error(entry.item.line, problem, "give each task its own id")
-    keys = Keys()
+    seen = Counter[str]()
     nodes = []
     for entry in entries:
         if unknown := [name for name in entry.after if name not in positions]:
             problem = f"starts a task that comes after {named(unknown)}, which the file does not have"
             raise plan_error(entry.item.line, problem, "correct that")
-        nodes.append(_Node(entry, keys.take(entry.words), sorted({positions[name] for name in entry.after})))
+        digest = hashlib.sha256(entry.words.encode()).hexdigest()[:24]
+        seen[digest] += 1
+        nodes.append(_Node(entry, f"{digest}-{seen[digest]}", sorted({positions[name] for name in entry.after})))
     return nodes
 
 

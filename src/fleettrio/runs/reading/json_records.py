@@ -9,10 +9,12 @@ from collections.abc import Iterator
 from fleettrio.runs.reading.graph import plan_error
 from fleettrio.runs.reading.task_file import TaskFileError
 
-__all__ = ("Record", "read_records")
+__all__ = ("NOT_TEXT", "Record", "read_records")
 
-_NOT_TEXT = re.compile(r"[\0\ud800-\udfff]")
-_UP_TO_BRACE = re.compile(r'[^"{}]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"{}]*)*[{}]')
+NOT_TEXT = re.compile(r"[\0\ud800-\udfff]")
+_UP_TO_BRACE = re.compile(r'(?:[^"{}]++|"(?:[^"\\]++|\\.)*+")*+[{}]')
+_BETWEEN_VALUES = re.compile(r"\s*(?:(?P<end>\[\s*\])|(?P<element>\[\s*))?")
+_BETWEEN_ELEMENTS = re.compile(r"\s*(?:(?P<end>\])|(?P<element>,\s*)|(?P<error>))")
 
 
 class Record(dict[str, object]):
@@ -26,65 +28,53 @@ class Record(dict[str, object]):
 
     def text(self, key: str) -> str:
         """Return a string or a number as text."""
-        return self._as_text(key, self.get(key), "text or a number")
+        return self._checked(key, self.get(key), "text or a number").strip()
 
     def prose(self, key: str) -> str:
         """Return a field of any type as text, with a line for each element of a list."""
-        value = self.get(key)
-        if not value:
-            return ""
-        try:
-            text = "\n".join(f"- {_shown(each)}" for each in value) if isinstance(value, list) else _shown(value)
-        except RecursionError:
-            raise self.invalid(key, "text") from None
-        if _NOT_TEXT.search(key + text):
-            raise self.invalid(key, "valid text")
-        return text
+        value = self.get(key) or ""
+        text = "\n".join(f"- {_shown(each)}" for each in value) if isinstance(value, list) else _shown(value)
+        return self._checked(key, text and key + text, "valid text").removeprefix(key)
 
     def ids(self, key: str) -> list[str]:
-        """Return one id, or a list of them, as text."""
-        value = self.get(key)
-        values = value if isinstance(value, list) else [value]
-        return [text for each in values if (text := self._as_text(key, each, "a list of ids"))]
+        """Return a list of ids, or a text with commas between them, as a list of texts."""
+        values = value if isinstance(value := self.get(key), list) else self.text(key).split(",")
+        return [text for each in values if (text := self._checked(key, each, "a list of ids").strip())]
 
     def records(self, key: str) -> list[Record]:
-        """Return a list of objects."""
-        value = self.get(key)
-        if value is None:
-            return []
+        value = self.get(key) or []
         if not isinstance(value, list) or not all(isinstance(each, Record) for each in value):
             raise self.invalid(key, "a list of objects")
         return value
 
     def invalid(self, key: str, expected: str) -> TaskFileError:
-        """Return the error for a field."""
         return plan_error(self.line, f"starts an object whose {key[:80]!r} is not {expected}", "correct that")
 
-    def _as_text(self, key: str, value: object, expected: str) -> str:
-        if isinstance(value, bool | list | dict) or _NOT_TEXT.search(str(value)):
+    def _checked(self, key: str, value: object, expected: str) -> str:
+        if isinstance(value, bool | list | dict) or NOT_TEXT.search(str(value)):
             raise self.invalid(key, expected)
-        return "" if value is None else str(value).strip()
+        return "" if value is None else str(value)
 
 
-def read_records(source: str) -> list[Record]:
-    """Return the top-level objects and the elements of top-level arrays. Any other value becomes an object's `text`."""
+def read_records(source: str) -> Iterator[Record]:
+    """Yield the top-level objects and the elements of top-level arrays. A string becomes an object's `text`."""
     lines = _lines_of_objects(source)
     decoder = json.JSONDecoder(object_hook=lambda fields: Record(fields, next(lines)), parse_float=str)  # 1.10 is an id
-    records: list[Record] = []
-    position = 0
-    line = 1
-    while start := re.compile(r"\S").search(source, position):
-        line += source.count("\n", position, start.start())
+    start, end, line, between = 0, 0, 1, _BETWEEN_VALUES
+    while (gap := between.match(source, end)) and (gap.end() < len(source) or gap.lastgroup in ("element", "error")):
+        line += source.count("\n", start, gap.end())
+        start = end = gap.end()
+        between = _BETWEEN_ELEMENTS if gap.lastgroup == "element" else _BETWEEN_VALUES
+        if gap.lastgroup == "end":
+            continue
         try:
-            value, position = decoder.raw_decode(source, start.start())
+            if gap.lastgroup == "error":
+                raise ValueError("no comma")
+            value, end = decoder.raw_decode(source, start)
         except (ValueError, RecursionError) as error:
-            raise TaskFileError(
-                getattr(error, "lineno", line), "is not valid JSON", "correct it, or export the file again"
-            ) from None
-        values = value if isinstance(value, list) else [value]
-        records += [each if isinstance(each, Record) else Record({"text": each}, line) for each in values]
-        line += source.count("\n", start.start(), position)
-    return records
+            hint = "correct it, or export the file again"
+            raise TaskFileError(getattr(error, "lineno", line), "is not valid JSON", hint) from None
+        yield value if isinstance(value, Record) else Record({"text": value} if isinstance(value, str) else {}, line)
 
 
 def _shown(value: object) -> str:

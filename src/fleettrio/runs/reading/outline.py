@@ -1,27 +1,41 @@
-"""Find the headings and checkboxes of Markdown, outside code fences, HTML comments and front matter.
-
-A CommonMark parser is several times slower, which every list would pay for. It also loses the headings that follow a
-fence inside a fence, and plans that quote a README have many of those.
-"""
+"""Find the structure of Markdown: its headings and checkboxes, and the lines that are only quoted."""
 
 from __future__ import annotations
 
+import bisect
 import re
 import textwrap
+from collections.abc import Container
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
-__all__ = ("BOX", "MARKER", "Box", "Heading", "Outline", "read_outline")
+from markdown_it import MarkdownIt
+from markdown_it.rules_block import StateBlock
+from markdown_it.token import Token
+
+from fleettrio._util.usertext import strip_invisible
+from fleettrio.runs.reading.graph import named
+from fleettrio.runs.reading.task_file import FENCE, ITEM
+
+__all__ = ("BOX", "MARKER", "Box", "Heading", "Outline", "read_outline", "without_mark")
 
 MARKER = r"(?:[-*+•◦▪–—]|\d{1,9}[.)])"
-BOX = r"(?:\\?\[ ?(?P<mark>[xX]|[^\w\s\[\]])?\ufe0f? ?\\?\](?![(\[])|(?P<sign>[☐☑☒])\ufe0f?)(?P<star>\\?\*(?=[\s\d]))?"
+BOX = (
+    r"(?:\\?\[\s?(?P<mark>[xX]|[^\w\s\[\]])?\ufe0f?\s?\\?\](?![(\[])|(?P<sign>[☐☑☒])\ufe0f?)(?P<star>\\?\*(?=[\s\d]))?"
+)
 _BOX = re.compile(rf"(?:{MARKER}\s*)?{BOX}\s*")
 _TICKS = frozenset("xX✓✔✅☑☒")
-_FENCE = re.compile(rf"(?:{MARKER}\s+)?(`{{3,}}(?=[^`]*$)|~{{3,}})")
-_ATX = re.compile(r"(#{1,6})(?:\s+|$)")
-_UNDERLINE = re.compile(r"=+|--+")
-_NOT_PROSE = re.compile(rf"{MARKER}\s|[#>|<]|[-=*_ ]+$")
-_FRONT_MATTER = re.compile(r"---[ \t]*\n[\w-]+:.*\n(?:(?:[\w-]+:|[ \t#]|- ).*\n|\n)*?---[ \t]*(?:\n|\Z)")
+_OPENER = re.compile(rf" *(?:{MARKER}\s+)?({FENCE.pattern})")
+_FRONT_MATTER = re.compile(r"---[ \t]*\n[a-z][\w-]*:.*\n(?:(?:[\w-]+:|[ \t#]|- ).*\n|\n)*?---[ \t]*(?:\n|\Z)")
+_NUMBERED_SETEXT = re.compile(r"(?m)^(\d+)(?=\. .*\n(?:=+|-{4,})$)")
+_EMPTY_TAG = re.compile(r"(?m)^(?:</details>|<[bh]r ?/?>)$")
+_DONE = r"(?:DONE|COMPLETED?)"
+_MARK = re.compile(
+    rf"(?:✅[\W_]{{0,4}}(?i:{_DONE})?|[(\[](?i:{_DONE})|\b{_DONE})(?:\W{{1,3}}\d{{4}}-\d\d-\d\d)?[\W_]{{0,4}}$"
+)
+_NO_MARK = re.compile(r"(?i)(?:\b(?:not|to|as|is|are|an?|of|or|on|if|when|until|with|half|almost|\w+ly) |[%`'\"/] ?)$")
+"""What precedes a mark that is part of a sentence, or only half true."""
+_PARSER = MarkdownIt("commonmark").disable("reference")
 
 
 class Heading(NamedTuple):
@@ -45,88 +59,146 @@ class Box(NamedTuple):
 class Outline:
     """The structure of a document. Positions are indexes of `lines`."""
 
+    matter: str
     lines: list[str | None]
     """None stands for a line that only has a comment or front matter."""
     headings: list[Heading] = field(default_factory=list)
     boxes: list[Box] = field(default_factory=list)
     code: set[int] = field(default_factory=set)
+    """The fenced lines."""
+    quoted: dict[int, str] = field(default_factory=dict)
+    """The lines of indented code and of HTML, each with the kind of its block."""
     unclosed: int | None = None
     """The start of a fence or comment that never ends."""
 
     def text(self, start: int, end: int) -> str:
         return "\n".join(line for line in self.lines[start:end] if line is not None).strip()
 
+    def boxes_in(self, start: int, end: int) -> list[Box]:
+        return self.boxes[bisect.bisect(self.boxes, (start,)) : bisect.bisect(self.boxes, (end,))]
 
-def read_outline(source: str) -> Outline:
-    """Return the structure of a text whose line endings are newlines."""
+    def ends(self) -> list[int]:
+        """Return where each heading's section ends: at the next one of its level or above."""
+        following = [len(self.lines)] * 7  # for each level
+        ends = []
+        for at, level, _ in reversed(self.headings):
+            ends.append(following[level])
+            following[level:] = [at] * (7 - level)
+        return ends[::-1]
+
+    def unread(self, sent: Container[int]) -> list[str]:
+        """Return a warning about the open boxes outside these lines. Those that are quoted may be meant too."""
+        boxes = (*self.boxes, *filter(None, (_box(at, self.lines[at]) for at in self.quoted)))
+        lines = sorted(box.at + 1 for box in boxes if box.is_open and box.at not in sent)
+        return [f"no task has the open checkbox at line {named([*map(str, lines)])}"] * bool(lines)
+
+
+class _State(StateBlock):
+    """Keeps only the tokens that an outline needs, since a long list has five for each line."""
+
+    def push(self, ttype: str, tag: str, nesting: Literal[-1, 0, 1]) -> Token:
+        token = super().push(ttype, tag, nesting)
+        if ttype == "inline" and len(self.tokens) > 1 and self.tokens[-2].children is None:
+            self.tokens[-2].children = [token]
+        if ttype not in ("heading_open", "fence", "code_block", "html_block"):
+            self.tokens.pop()
+        return token
+
+
+def read_outline(source: str, *, is_list: bool = False) -> Outline:
+    """Return the structure of a text whose line endings are newlines. If it `is_list`, no item is indented code."""
     source = textwrap.dedent(source)
-    outline = _scan(source, can_nest=True)
-    return outline if outline.unclosed is None else _scan(source, can_nest=False)
-
-
-def _scan(source: str, *, can_nest: bool) -> Outline:
-    lines = [line.rstrip() for line in source.split("\n")]
-    at = matter[0].rstrip().count("\n") + 1 if (matter := _FRONT_MATTER.match(source)) else 0
-    outline = Outline([*[None] * at, *lines[at:]])
-    while at < len(lines):
-        content = lines[at].lstrip()
-        end = at
-        if content.startswith("<!--"):
-            end = next((later for later in range(at, len(lines)) if "-->" in lines[later]), len(lines))
-            if end < len(lines):
-                outline.lines[at : end + 1] = [*[None] * (end - at), lines[end].partition("-->")[2].strip() or None]
-                _read_line(outline, end)
-        elif fence := _FENCE.match(content):
-            end = _end_of_fence(lines, at, fence[1], can_nest=can_nest)
-            outline.code.update(range(at, end + 1))
-        elif content:
-            _read_line(outline, at)
-        if end == len(lines):
-            outline.unclosed = at
-        at = end + 1
+    matter = found[0] if (found := _FRONT_MATTER.match(source)) else ""
+    skipped = len(matter.splitlines())
+    raw = [""] * skipped + [line.rstrip() for line in source[len(matter) :].split("\n")]
+    lines = [" " * _indent(line) + line.lstrip() if strip_invisible(line) else "" for line in raw]
+    outline = Outline(matter, [])
+    text = "\n".join(_with_empty_fences(lines, outline.code))
+    state = _State(_EMPTY_TAG.sub("", _NUMBERED_SETEXT.sub(r"\1\\", text)) + "\n", _PARSER, {}, [])
+    _PARSER.block.tokenize(state, 0, state.lineMax)
+    below_heading = state.skipEmptyLines(0)
+    for token in state.tokens:
+        start, end = token.map or (0, 0)
+        if token.type == "fence":
+            outline.code.update(range(start, end))
+            if end == state.lineMax and token.content.count("\n") == end - start - 1:
+                outline.unclosed = start
+        elif token.type == "heading_open":
+            title = "".join(child.content for child in token.children or ())
+            is_underlined = end == start + 2 and lines[start][0] != " " and not ITEM.match(title)
+            if is_underlined or (end == start + 1 and re.match(r" {0,3}#", lines[start])):
+                outline.headings.append(Heading(start, int(token.tag[1]), title))
+            below_heading = state.skipEmptyLines(end)
+        elif not (ITEM.match(lines[start]) and (is_list or (start == below_heading and _has_work(lines[start:end])))):
+            outline.quoted |= dict.fromkeys(range(start, end), token.type)
+    outline.lines = [None if at < skipped else raw[at] if at in outline.code else line for at, line in enumerate(lines)]
+    _remove_comments(outline)
+    outline.headings = [heading for heading in outline.headings if outline.lines[heading.at]]
+    texts = dict(enumerate(outline.lines)) | {heading.at: heading.text for heading in outline.headings}
+    prose = (at for at in texts if at not in outline.code and at not in outline.quoted)
+    outline.boxes = [box for at in prose if (box := _box(at, texts[at]))]
     return outline
 
 
-def _end_of_fence(lines: list[str], start: int, fence: str, *, can_nest: bool) -> int:
-    """Return the line that closes a fence. With `can_nest`, an inner fence that names a language needs its own end."""
-    deepest = lines[start].expandtabs(4).index(fence) + 3
-    depth = 1
-    for at in range(start + 1, len(lines)):
-        content = lines[at].lstrip()
-        if content.startswith(fence) and _indent(lines[at]) <= deepest:
-            if not (language := content.lstrip(fence[0])):
-                depth -= 1
-            elif can_nest and re.fullmatch(r" ?[\w+#-]+", language):
-                depth += 1
-            if not depth:
-                return at
-    return len(lines)
+def without_mark(title: str) -> str:
+    """Return a title without the mark at its end that says that it is finished."""
+    found = _MARK.search(title[-60:])
+    rest = title[: -len(found[0])] if found else title
+    is_word = found and found[0][0].isalpha()
+    return (
+        title
+        if not found or (is_word and (rest.isupper() or _NO_MARK.search(rest[-30:])))
+        else rest.rstrip(" -–—:(*_[")
+    )
 
 
-def _read_line(outline: Outline, at: int) -> None:
-    line = outline.lines[at] or ""
-    content = line.lstrip()
-    if (heading := _ATX.match(content)) and _indent(line) < 4:
-        content = content[heading.end() :]
-        if (bare := content.rstrip("#")).endswith(" "):
-            content = bare.rstrip()
-        outline.headings.append(Heading(at, len(heading[1]), content))
-    elif _UNDERLINE.fullmatch(line) and _is_underlined(outline, at - 1):
-        outline.headings.append(Heading(at - 1, 1 if line[0] == "=" else 2, outline.text(at - 1, at)))
-    if box := _BOX.match(content):
-        is_open = not box["star"] and (box["mark"] or box["sign"]) not in _TICKS
-        outline.boxes.append(Box(at, _indent(line), content[box.end() :], is_open))
+def _has_work(lines: list[str]) -> bool:
+    """Return whether indented items are not all ticked. Right below a heading, they are then a list and not code."""
+    return {box.is_open for line in lines if (box := _box(0, line))} != {False}
 
 
-def _is_underlined(outline: Outline, at: int) -> bool:
-    """Return whether a line above `===` or `---` is a heading. Below a numbered item, `---` is only a rule."""
-    is_numbered = at >= 0 and re.match(r"\d+\. ", outline.lines[at] or "") and outline.lines[at + 1] != "---"
-    return bool(is_numbered or _is_prose(outline, at)) and not _is_prose(outline, at - 1)
+def _with_empty_fences(lines: list[str], code: set[int]) -> list[str]:
+    """Hide what is fenced from the parser, and add it to `code`, unless the fences are unbalanced.
+
+    People do not indent what they paste into an item's fence. And a fence that names a language nests in an open one.
+    """
+    hidden = {}
+    depth = column = 0
+    fence = ""
+    for at, line in enumerate(lines):
+        if depth:
+            if line.lstrip().startswith(fence) and _indent(line) <= column + 3:
+                language = line.lstrip().lstrip(fence[0])
+                depth += bool(re.fullmatch(r" ?[\w+#-]+", language)) - (not language)
+            hidden[at] = "" if depth else " " * column + fence
+        elif opener := _OPENER.match(line):
+            depth, column, fence, hidden[at] = 1, opener.start(1), opener[1], line
+    if depth:
+        return lines
+    code.update(hidden)
+    return [hidden.get(at, line) for at, line in enumerate(lines)]
 
 
-def _is_prose(outline: Outline, at: int) -> bool:
-    line = outline.lines[at] if at >= 0 and at not in outline.code else None
-    return bool(line and not line[0].isspace() and not _NOT_PROSE.match(line))
+def _remove_comments(outline: Outline) -> None:
+    """Remove the comments that start a line. One that never ends is only quoted, so that no text is lost."""
+    inside: list[int] = []
+    for at, line in enumerate(outline.lines):
+        if inside or (line and at not in outline.code and line.lstrip().startswith("<!--")):
+            inside.append(at)
+            _, end, rest = (line or "").partition("-->")
+            if end:
+                outline.lines[inside[0] : at + 1] = [*[None] * (len(inside) - 1), rest.strip() or None]
+                outline.quoted.pop(at, None)
+                inside = []
+    if inside:
+        outline.unclosed = inside[0]
+        outline.quoted |= dict.fromkeys(inside, "html_block")
+
+
+def _box(at: int, line: str | None) -> Box | None:
+    if not (line and (box := _BOX.match(line, _indent(line)))):
+        return None
+    return Box(at, _indent(line), line[box.end() :], not box["star"] and (box["mark"] or box["sign"]) not in _TICKS)
 
 
 def _indent(line: str) -> int:

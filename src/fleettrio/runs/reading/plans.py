@@ -1,37 +1,84 @@
-"""Read a plan or a list of tasks, in whichever format it has."""
+"""Read a file of tasks. It is split only on evidence of where its tasks are, and is otherwise one task."""
 
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
-from fleettrio.runs.reading.documents import read_document
-from fleettrio.runs.reading.graph import Reading, assemble
-from fleettrio.runs.reading.json_records import read_records
-from fleettrio.runs.reading.lists import read_flat, read_json_list, read_marked_list
-from fleettrio.runs.reading.task_file import TaskFile, decode_file, is_json, read_list
-from fleettrio.runs.reading.trackers import read_tracker
+from fleettrio.runs.reading.exports import read_data
+from fleettrio.runs.reading.graph import Entry, Reading, assemble, plan_item, within_limits, words_of
+from fleettrio.runs.reading.labels import by_headings, by_labels, by_tool
+from fleettrio.runs.reading.lists import has_order, read_list
+from fleettrio.runs.reading.outline import Outline, read_outline
+from fleettrio.runs.reading.steps import read_steps
+from fleettrio.runs.reading.task_file import TaskFile, TaskFileError, Unclear, as_title, decode_file
 
 __all__ = ("read_plan",)
 
-_PLAN_KEYS = re.compile(r'"(?:tasks|issue_type|userStories|passes|after|blockedBy)"\s*:')
-"""Without these, JSON is a flat list, which is refused for its size before it is all parsed."""
+_HEAD = re.compile(r"(?:.*\n){10000}(?=(?:.*\n){10000})")
+"""The start of a file that takes long to parse."""
+_STATUS = re.compile(r"""(?m)^[ \t-]*status:[ \t"']*(\w*).*""")
+_WHOLE = "Do all that this document asks for, except what it marks as finished, postponed or out of scope."
 
 
-def read_plan(data: bytes, path: str = "", *, as_list: bool = False, in_order: bool = False) -> TaskFile:
+def read_plan(
+    data: bytes, path: str = "", *, file: Path | None = None, as_list: bool = False, in_order: bool = False
+) -> TaskFile:
     """Return the tasks of a file, predecessors first. Raises `TaskFileError`.
 
     `path` is where the model finds the plan, if it can. A task's `after` has its direct predecessors, and the nearest
-    open tasks behind the finished ones. `ticked` also has the records that are left out for now.
+    open tasks behind the finished ones.
     """
     source = decode_file(data)
-    reading = None if as_list else _recognise(source, path)
-    if reading is None and not in_order:
-        return read_list(source)
-    return assemble(reading or read_flat(source), in_order=in_order)
+    try:
+        reading = read_data(source, path, file, as_list=as_list)
+    except Unclear as error:
+        if as_list:
+            raise
+        reading = _document(Outline("", [*source.split("\n")]), path, str(error))
+    if not reading and (head := _HEAD.match(source)):
+        try:
+            within_limits(_read_text(head[0], path, as_list=as_list, in_order=in_order).entries)
+        except TaskFileError as error:
+            if not error.line:  # too many tasks; any other error may come from the cut
+                raise
+    return assemble(reading or _read_text(source, path, as_list=as_list, in_order=in_order), in_order=in_order)
 
 
-def _recognise(source: str, path: str) -> Reading | None:
-    if not is_json(source):
-        return read_document(source, path) or read_marked_list(source)
-    records = read_records(source) if _PLAN_KEYS.search(source) else []
-    return read_tracker(records, path) or read_json_list(records)
+def _read_text(source: str, path: str, *, as_list: bool, in_order: bool) -> Reading:
+    outline = read_outline(source, is_list=as_list)
+    if as_list:
+        return read_list(outline, as_list=True)
+    if re.search(r"(?m)^todos:", outline.matter):
+        return _document(outline, path, "its front matter has todos")
+    if steps := by_tool(outline):
+        return read_steps(outline, steps, path)
+    if has_order(outline):
+        return read_list(outline, as_list=False)
+    try:
+        steps = by_labels(outline)
+        return read_steps(outline, steps, path) if steps else read_list(outline, as_list=False)
+    except Unclear as error:
+        steps = by_headings(outline)
+        if steps and in_order:
+            return read_steps(outline, steps, path)
+        return _document(outline, path, f"{error}{'; --in-order makes steps of its numbered headings' * bool(steps)}")
+
+
+def _document(outline: Outline, path: str, reason: str) -> Reading:
+    body = "\n".join(line for line in outline.lines if line is not None)
+    name = re.search(r"""(?m)^(?:name|title): *["']?(\w.*?)["']?$""", outline.matter)
+    titles = (
+        name[1] if name else "",
+        *(heading.text for heading in outline.headings[:1]),
+        body.strip(),
+        outline.matter,
+    )
+    statuses = {status.lower() for status in _STATUS.findall(outline.matter)}
+    entry = Entry(
+        plan_item(1, (outline.matter + body).strip(), _WHOLE, path),
+        as_title(next(filter(None, titles), "")),
+        words_of(_STATUS.sub("", outline.matter) + body),
+        "finished" if statuses and statuses <= {"completed", "done", "cancelled"} else "open",
+    )
+    return Reading("document", [entry] * bool(entry.words), reason=f"the whole document, because {reason}")

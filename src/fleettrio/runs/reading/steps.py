@@ -1,0 +1,146 @@
+"""Make tasks of the steps of a plan in Markdown: their texts, their keys, and whether they are finished."""
+
+from __future__ import annotations
+
+import bisect
+import itertools
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+
+from fleettrio.runs.reading.graph import Entry, Reading, in_sequence, named, plan_item, words_of
+from fleettrio.runs.reading.labels import LABEL, Part, Steps, plain
+from fleettrio.runs.reading.outline import BOX, MARKER, Outline, without_mark
+from fleettrio.runs.reading.task_file import Item, as_title
+from fleettrio.schema.runs import MAX_TEXT
+
+__all__ = ("read_steps",)
+
+_LAYOUT = re.compile(rf"[\s>#]*(?:{MARKER}(?:\s+|(?=\[)))?(?:{BOX})?\s*")
+_NOT_WORDS = re.compile(r"\bT\d{3}[a-z]?\b|\*\*|[✅✓✔\ufe0f]")
+"""spec-kit's numbers, which also occur in sentences, emphasis, and the ticks that people add to a line."""
+_STATUS = re.compile(r"(?i)(?![#<])[\W_]*(?:status[\W_]+)?(?:✅|done|completed?)(?:\W+\d{4}-\d\d-\d\d)?[^\w:]{0,6}")
+
+
+def read_steps(outline: Outline, steps: Steps, path: str) -> Reading:
+    """Return the steps in order. The last open one also gets the sections below them that have an open box."""
+    spans = _spans([part for part in steps.parts if part.is_step])
+    sent = {part.start: end for part, end in spans if _is_open(outline, part, end)}
+    starts = [*(heading.at for heading in outline.headings if heading.at >= spans[-1][1]), len(outline.lines)]
+    has_work = (span for span in itertools.pairwise(starts) if any(box.is_open for box in outline.boxes_in(*span)))
+    closing = dict(has_work if sent else ())
+    warnings = steps.warnings + outline.unread({at for span in (sent | closing).items() for at in range(*span)})
+    if names := [repr(heading.text) for heading in outline.headings if heading.at in closing]:
+        warnings.append(f"the last step also gets what has checkboxes but no step's label: {named(names)}")
+    if outline.unclosed is not None:
+        warnings.append(f"line {outline.unclosed + 1} opens a block that never ends, so no task starts below it")
+    entries = itertools.chain(in_sequence(_entries(outline, spans, sent, closing, path)), _other_keys(outline, steps))
+    reason = f"one for each numbered {'item' if steps.format == 'steps' else 'heading'}"
+    return Reading(steps.format, entries, warnings, reason)
+
+
+def _spans(parts: list[Part]) -> list[tuple[Part, int]]:
+    """Return each step with its end."""
+    return [*zip(parts, [*(part.start for part in parts[1:]), parts[-1].end], strict=True)]
+
+
+def _entries(
+    outline: Outline, spans: list[tuple[Part, int]], sent: dict[int, int], closing: dict[int, int], path: str
+) -> Iterator[Entry]:
+    context = outline.text(0, spans[0][0].start)
+    for (part, end), below in zip(spans, _shared_texts(outline, [part for part, _ in spans]), strict=True):
+        own = _own_lines(outline, part, end)
+        if part.start in sent:
+            more = closing.items() if part.start == next(reversed(sent)) else ()
+            text = "\n\n".join(outline.text(*span) for span in ((part.start, end), *more))
+            item = plan_item(part.start + 1, text, context, path)._replace(below="\n\n".join(below))
+            yield Entry(item, _title(outline, part.title, own), _words(outline, part, own))
+        else:
+            own = sorted(set(own).difference(_status_lines(outline, part)))
+            words = _words(outline, part._replace(title=without_mark(part.title)), own)
+            yield Entry(Item(part.start + 1, ""), "", words, "finished")
+
+
+def _other_keys(outline: Outline, steps: Steps) -> Iterator[Entry]:
+    """Yield the keys that a stored run may have for a section that is no step, or for a step with its mark."""
+    for part, end in _spans(steps.parts):
+        if not part.is_step or (_is_marked(outline, part) and not _is_open(outline, part, end)):
+            yield Entry(Item(0, ""), "", _words(outline, part, _own_lines(outline, part, end)), "context")
+
+
+def _is_open(outline: Outline, part: Part, end: int) -> bool:
+    boxes = outline.boxes_in(part.start, end)
+    return any(box.is_open for box in boxes) if boxes else not _is_marked(outline, part)
+
+
+def _is_marked(outline: Outline, part: Part) -> bool:
+    return without_mark(part.title) != part.title or bool(_status_lines(outline, part))
+
+
+def _status_lines(outline: Outline, part: Part) -> list[int]:
+    """Return those of a step's first three lines that only say that it is finished."""
+    lines = (at for at in range(part.start + 1, part.end) if outline.lines[at])
+    first = (at for at in itertools.islice(lines, 3) if at not in outline.code and at not in outline.quoted)
+    return [at for at in first if _STATUS.fullmatch(re.sub(r"✅\W*(?=\w)", "", (outline.lines[at] or "")[:80]))]
+
+
+def _own_lines(outline: Outline, part: Part, end: int) -> list[int]:
+    """What stands between two sections would change a key as soon as a step is added below the last one."""
+    own_end = min(part.end, end)
+    return [*range(part.start + 1, own_end), *(box.at for box in outline.boxes_in(own_end, end))]
+
+
+def _shared_texts(outline: Outline, parts: list[Part]) -> list[list[str]]:
+    """Return for each step the texts between and below the steps that apply to it, from its innermost section outwards.
+
+    The text under a heading applies to the steps of the nearest section that has any.
+    """
+    starts = [part.start for part in parts]
+    stops = sorted({*starts, *(heading.at for heading in outline.headings), len(outline.lines)})
+    scopes = [range(len(parts))] * 7  # for each level
+    texts = defaultdict[range, list[str]](list)
+    for (start, level, _), section_end in zip(outline.headings, outline.ends(), strict=True):
+        inside = range(bisect.bisect_left(starts, start), bisect.bisect_left(starts, section_end))
+        scopes[level:] = [inside or scopes[level - 1]] * (7 - level)
+        count = bisect.bisect(starts, start)
+        end = stops[bisect.bisect(stops, start)]
+        is_outside = count and start >= parts[count - 1].end
+        if is_outside and not outline.boxes_in(start, end):  # otherwise it is finished, or a step has it
+            texts[scopes[-1]].append(outline.text(start, end))
+    shared: list[list[str]] = [[] for _ in parts]
+    for scope in sorted(texts, key=len):
+        if "\n" in (text := "\n\n".join(texts[scope])[:MAX_TEXT]):  # more than a heading
+            for at in scope:
+                shared[at].append(text)
+    return shared
+
+
+def _title(outline: Outline, title: str, own: list[int]) -> str:
+    """Return the title, with the first line of the text if it is only a number."""
+    if re.search(r"\w", _without_label(title)):
+        return as_title(title)
+    lines = (_without_layout(outline.lines[at] or "") for at in own if at not in outline.code)
+    first = next((line for line in lines if any(map(str.isalnum, line))), "")
+    return as_title(f"{title} {plain(first)}")
+
+
+def _words(outline: Outline, part: Part, own: list[int]) -> str:
+    """Return a step without its ticks, numbers and layout."""
+    words = [part.title[part.label :] if part.label else _without_label(_without_layout(part.title))]
+    for at in own:
+        line = outline.lines[at] or ""
+        if at in outline.code:
+            words.append(line)
+        elif line.strip("-=*_ "):
+            content = _without_layout(line)
+            is_numbered = re.search(r"[#\]]|\*\*", line[: len(line) - len(content) + 2])  # a heading, a box or a label
+            words.append(_without_label(content) if is_numbered else content)
+    return words_of(_NOT_WORDS.sub("", "\n".join(words)))
+
+
+def _without_layout(line: str) -> str:
+    return _LAYOUT.sub("", line, count=1)
+
+
+def _without_label(text: str) -> str:
+    return text[label.end() :] if (label := LABEL.match(text)) else text
