@@ -226,5 +226,9 @@ def test_a_plans_place_gives_its_name_and_path(project, tmp_path):
     }
     assert {file: place_of(top / file, top).plan_name for file in names} == names
     project.sh("mkdir auth; touch auth/tasks.md; save; touch plan.md")
-    assert place_of(top / "auth/tasks.md", top / "src") == Place("tasks", "auth", "../auth/tasks.md")
-    assert place_of(top / "plan.md", top) == place_of(top / "plan.md", tmp_path) == Place("plan", "plan", "")
+    assert place_of(top / "auth/tasks.md", top / "src")[:3] == ("tasks", "auth", "../auth/tasks.md")
+    assert (
+        place_of(top / "plan.md", top)
+        == place_of(top / "plan.md", tmp_path)
+        == Place("plan", "plan", file=top / "plan.md")
+    )

@@ -39,6 +39,6 @@ def test_a_cut_document_must_be_committed_as_it_is(tmp_path, monkeypatch):
 
     assert "more than 32,000 characters" in dry_run()
     repo.commit(0, "lead")
-    assert re.search(r"(?s)in \.\./login\.md.*1 task, the whole document, because .*--as-list", dry_run())
+    assert re.search(r"(?s)in \.\./login\.md.*1 task, the whole document, because it has no list", dry_run())
     file.write_text(file.read_text() + "More prose.\n")
     assert "has uncommitted changes" in dry_run()

@@ -113,11 +113,14 @@ def own_texts(found):
         ("## Now\n- [ ] A\n- B\n- [-] C\n## Out of scope\n### Ever\n- [ ] D", ["A", "B", "C"]),
         ("- Menu\n  - [x] Art\n- Game\n  - [x] Art\n  - [ ] Code", ["Game"]),
         ("Small fixes\n- [ ] A\n**Owner**: anyone\n- [ ] B", ["A", "B"]),
-        ("- A ✅\n- B (done)\n- DONE C\n- Set the state to DONE", ["Set the state to DONE"]),
+        ("- A ✅\n- B (done)\n- Handle DONE", ["Handle DONE"]),
+        ("- A\n  - [x] Write\n  - Escape\n- [ ] ~~B~~", ["A"]),
+        ("- [ ] A\n\nDone:\n- [x] B\n\nAnd these are for this week:\n- [ ] C", ["A", "C"]),
+        ("- [ ] A\n- [ ] B\n## Notes\n- [x] Agreed\n- Keep the API", ["A", "B"]),
         ("One.\nTwo.\n## Now\n- [ ] A\n## Done\n- [x] B\n- [x] C", ["A"]),
         ("## Now\n## Done\n- [x] A", []),
     ],
-    ids=["notes", "excluded", "groups", "prose", "marks", "log", "finished"],
+    ids=["notes", "excluded", "groups", "prose", "marks", "children", "label", "ticked-note", "log", "finished"],
 )
 def test_only_the_open_items_of_a_checklist_are_tasks(text, titles):
     found = read(text)
@@ -149,9 +152,26 @@ def test_other_lists_are_context_and_do_not_count_as_finished():
         ),
         ("1. Table\n  - [ ] 1.1 Add\n- [ ] 2. Basket\n  - [ ] 2.1 Apply", "steps", ["Add", "Apply"]),
         ("## Setup\n- [x] T001 Start\n- [ ] T002 Add\n## Core\n- [ ] T003 [P] Apply", "steps", ["Add", "Apply"]),
-        ("- [ ] Aufgabe 1: Tabelle\n- [ ] Aufgabe 2: Korb", "steps", ["Tabelle", "Korb"]),
+        ("- [ ] Aufgabe 2: Tabelle\n- [ ] Aufgabe 3: Korb", "steps", ["Tabelle", "Korb"]),
+        ("## Этап 1. Таблица\n- [ ] а\n## Этап 2. Корзина\n- [ ] б", "sections", ["Таблица", "Корзина"]),
+        ("## Phase A: Table\n- [ ] a\n## Phase B: Basket\n- [ ] b", "sections", ["Table", "Basket"]),
+        ("- [ ] 1.0 Table\n  - [ ] 1.1 Add\n- [ ] 2.0 Basket\n  - [ ] 2.1 Apply", "steps", ["Add", "Apply"]),
+        ('## Task 1\n- [x] a\n\n<img src="a.png">\n## Task 2\nApply\n## Task 3\nShow', "sections", ["Apply", "Show"]),
     ],
-    ids=["story", "stories", "spanish", "chinese", "no-main-boxes", "some-main-boxes", "numbers", "german"],
+    ids=[
+        "story",
+        "stories",
+        "spanish",
+        "chinese",
+        "no-main-boxes",
+        "some-main-boxes",
+        "numbers",
+        "german",
+        "russian",
+        "letters",
+        "zero",
+        "image",
+    ],
 )
 def test_labels_make_steps_in_any_language(text, expected, parts):
     found = read(text)
@@ -181,6 +201,11 @@ def test_a_label_is_no_part_of_a_key():
         "# Coupons\nAdd them.\n## Requirements\n- They expire\n- They stack",
         "We sell fruit.\nWe want coupons.\nThey should be simple:\n\n- ten percent off",
         "We sell fruit. We want coupons.\n\nThey expire after a week.",
+        "# Coupons\n\nWe need coupons.\n\nThey expire after a week.",
+        "# Now\nFix the tax\n# Out of scope\nRemove the basket",
+        "# Coupons\nAdd them.\n## Decisions\n- Ten percent\n- One week",
+        "## Now\n- Fix the tax\n## Earlier\n- [x] Sort the basket",
+        "**Phase 1: Table**\n- [ ] a\n\n**Phase 2: Basket**\n- [ ] b",
         "Clean up, but do not\ndelete the scripts.",
         "- Round the tax\n<!-- and then\n- Sort the basket",
         "1. Table\n- with an expiry\n2. Basket",
@@ -227,10 +252,38 @@ def test_a_step_may_be_marked_as_finished(mark):
 
 
 @pytest.mark.parametrize(
-    "mark", [" is set to DONE", " (NOT DONE)", " 80% COMPLETE", " INCOMPLETE", " ✅\n- [ ] One more", "\n**Done:**"]
+    "mark",
+    [
+        " is set to DONE",
+        " (NOT DONE)",
+        " 80% COMPLETE",
+        " INCOMPLETE",
+        " - NOT YET DONE",
+        " (backend DONE)",
+        " - partial ✅",
+        "\n- Completed",
+        "\n❌ Done",
+        " ✅\n- [ ] One more",
+        "\n**Done:**",
+    ],
 )
 def test_other_words_and_open_boxes_keep_a_step_open(mark):
     assert len(read(THREE.format(mark)).tasks) == 3
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("## Bugs\n- Fix the tax\n## Features\n- [ ] Add coupons", 2),
+        ("- [ ] Add coupons\n\n> [!todo]\n> - [ ] Fix the tax", 4),
+        (THREE.format("") + "\n## Out of scope\n- [ ] Fix the tax", 8),
+    ],
+    ids=["no-box", "callout", "excluded"],
+)
+def test_an_item_that_is_only_context_is_named(text, line):
+    found = read(text)
+    assert [warning.endswith(f"line {line}") for warning in found.warnings] == [True]
+    assert "Fix the tax" not in "".join(own_texts(found))
 
 
 def test_ticks_that_contradict_each_other_are_refused():

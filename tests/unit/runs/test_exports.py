@@ -151,8 +151,29 @@ def test_data_without_titles_is_one_task_and_no_list(text, cause):
         read(text, as_list=True)
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "✓,Date,Task\nTRUE,7/9,B\nFALSE,7/9,A\nFALSE,,",
+        "Title,Night,\nOwner,me,\n,,\nTask,Owner,Status\nA,me,Planned\nB,me,Done",
+        "Name,Action item,Progress\nme,A,50%\nme,B,100%",
+        '[{"title": "A", "state": "opened", "closed_at": "2026-02-03"}, {"title": "B", "closed_at": "2026-02-03"}]',
+        '{"tasks": [{"title": "A", "details": "a"}, {"title": "B", "details": "b", "done": true}]}',
+    ],
+)
+def test_only_the_open_record_is_a_task(text):
+    found = read(text)
+    assert ([task.title for task in found.tasks], found.finished, found.warnings) == (["A"], 1, ())
+
+
+def test_the_text_beside_a_list_reaches_its_tasks():
+    (task,) = read('{"rules": ["Keep the API"], "tasks": [{"title": "A"}]}').tasks
+    assert "Keep the API" in task.text
+    assert read('{"todo": [{"title": "A"}], "done": [{"title": "B"}]}').format == "document"
+
+
 def test_a_sheet_has_an_order_and_no_task_for_an_epic():
-    found = read('ID,Type,Title,Depends on\n1,Epic,Shop,\n2,Task,Page,"3, 4"\n3,Task,Table,None\n4,Bug,Tax,')
+    found = read('Task ID,Type,Title,Depends on\n1,Epic,Shop,\n2,Task,Page,"3, Tax"\n3,Task,Table,None\n4,Bug,Tax,')
     assert [(task.title, len(task.after)) for task in found.tasks] == [("Table", 0), ("Tax", 0), ("Page", 2)]
     assert ["line 2 (Epic)" in warning for warning in found.warnings] == [True]
 

@@ -65,7 +65,7 @@ def list_keys(data: bytes) -> list[str]:
 def describe_reading(found: TaskFile) -> str:
     """Say how the file was read and why, and name the option for another reading."""
     count = len(found.tasks)
-    option = "; add --as-list for independent items" * (found.format != "list")
+    option = "; --as-list makes its items tasks" * (found.format not in ("list", "document"))
     if count == 1:
         what = "1 task" if found.format in ("list", "document") else "a plan of 1 step"
     elif not any(_predecessors(found)):

@@ -8,21 +8,36 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
-from fleettrio.runs.reading.graph import Entry, Reading, State, named, plan_item, within_limits
+from fleettrio.runs.reading.graph import Entry, Reading, State, named, plan_item, warning, within_limits
 from fleettrio.runs.reading.json_records import NOT_TEXT, Record, read_records
 from fleettrio.runs.reading.task_file import Item, TaskFileError, Unclear
-from fleettrio.runs.reading.trackers import LEFT_OUT, read_tracker, state_of, tracker_words, warning, without_absent
+from fleettrio.runs.reading.trackers import LEFT_OUT, read_tracker, state_of, tracker_words, without_absent
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT
 
 __all__ = ("is_table", "read_data")
 
 _JSON = re.compile(r'\s*(?:\{\s*["\'“}]|\[\s*(?:[{"]|\]\s*\Z))')
 _LISTS = {"tasks", "issues", "todos", "items", "cards", "tickets", "data", "results", "records", "nodes", "edges"}
-_TITLES = ("title", "summary", "task", "task name", "todo", "to do", "subject", "content", "name", "issue", "story")
+_TITLES = (
+    "title",
+    "summary",
+    "task",
+    "task name",
+    "todo",
+    "to do",
+    "subject",
+    "content",
+    "action item",
+    "name",
+    "issue",
+    "story",
+)
 _DETAILS = ("description", "desc", "details", "notes")
-_STATUSES = ("status", "state")
+_STATUSES = ("status", "state", "task status", "progress")
 _BLOCKERS = ("blocked by", "depends on", "dependencies")
-_FLAG = re.compile(r"(?:is |due )?(?:done|completed?|checked|closed|cancell?ed|archived|passes)(?: at)?")
+_FLAG = re.compile(
+    r"(?:is |due |date )?(?:done|completed?|finished|checked|closed|cancell?ed|archived|passes)(?: at| on| date)?|[✓✔✅]"
+)
 _YES = re.compile(r"(?i)true|yes|[xy1✓✔✅☑]\ufe0f?|.*(?:\d{4}|\d[-/.]\w+[-/.]\d).*")
 """A tick, or the date of one."""
 _INNER = ("fields", "properties", "node", "content")
@@ -32,7 +47,7 @@ _COLUMN = re.compile(r"#?|[^\W\d][\w ()/#.?'%&-]{0,40}")
 
 
 def read_data(source: str, path: str, file: Path | None, *, as_list: bool) -> Reading | None:
-    """Return the tasks of a decoded file, or None if it is no table or JSON. Raises `TaskFileError` or `Unclear`."""
+    """Return the tasks of a decoded file, or None if it is no table or JSON. Raises `TaskFileError`."""
     if not _JSON.match(source):
         return (header := _header(source)) and _read_list(_table(source, *header), path, as_list)
     rest = read_records(source)
@@ -61,14 +76,20 @@ def _task_records(head: list[Record], rest: Iterator[Record]) -> Iterable[Record
             columns = {each.get("id"): each.get("name") for key, records in lists if key == "lists" for each in records}
             for card in known[0] if columns else ():  # a card's status in Trello is its column
                 card["status"] = columns.get(card.text("idList"))
-            return itertools.chain(*known)
-        if not _is_task(_fields(head[0]).keys() - {"description"}):
+            shared = {f"{key} of the file": value for key, value in head[0].items() if _is_remark(key, value)}
+            return (Record(shared | record, record.line) for record in itertools.chain(*known))
+        if others or not _is_task(_fields(head[0]).keys() - {"description"}):
             if len(lists) == 1:
                 return lists[0][1]
             raise unclear
     if head and not any(_is_task(_fields(record)) for record in head):
         raise unclear
     return itertools.chain(head, rest)
+
+
+def _is_remark(key: str, value: object) -> bool:
+    """Return whether a field beside the list of tasks is text that they need. `--dry-run` prints a `format`."""
+    return key != "format" and isinstance(value[0] if isinstance(value, list) and value else value, str)
 
 
 def _lists(parent: Record) -> Iterator[tuple[str, list[Record]]]:
@@ -93,7 +114,9 @@ def _read_list(source: Iterable[Record], path: str, as_list: bool) -> Reading:
 def _entry(record: Record, path: str, unknown: list[str], as_list: bool) -> Entry:
     fields = {key: _plain(value).strip() for key, value in _fields(record).items() if key not in ("n", "after")}
     flags = [fields.pop(key) for key in [*fields] if _FLAG.fullmatch(key)]
-    statuses = [fields.pop(key, "") for key in _STATUSES] + ["done" if _YES.fullmatch(flag) else flag for flag in flags]
+    statuses = [fields.pop(key, "") for key in _STATUSES]
+    is_reopened = any(status and state_of(status) == "open" for status in statuses)  # whatever the dates say
+    statuses += ["done" if _YES.fullmatch(flag) else flag for flag in flags if not (is_reopened and flag[:1].isdigit())]
     statuses += [kind for key in ("issue type", "issuetype", "type") if (kind := fields.get(key, "")).lower() == "epic"]
     states = {state_of(status, has_links=any(map(fields.get, _BLOCKERS))): status for status in statuses}
     state: State = "finished" if "finished" in states else "postponed" if "postponed" in states else "open"
@@ -158,13 +181,15 @@ def _linked(records: list[Record], entries: list[Entry], warnings: list[str]) ->
     if not has_blockers and not any(record.get("after") for record in records):
         return entries
     for record, entry in zip(records, entries, strict=True):
-        entry.id = _id(record, *["number"] * has_blockers, "id", "n", "url", "key")
+        entry.id = _id(record, *["number"] * has_blockers, "id", "n", "url", "key", "task id", "issue key", "#")
     keys = [key for key in ("url", "id", "number") if key in records[0]]  # a blocker may be in another repository
     known = {(key, each.text(key)): entry.id for each, entry in zip(records, entries, strict=True) for key in keys}
+    known |= {("", name): entry.id for entry in entries for name in (entry.title, entry.id)}
     unlisted = {}
     for record, entry in zip(records, entries, strict=True):
         for blocker in (each for each in _blockers(record) if each.text("state").lower() != "closed"):
             listed = next((known.get((key, blocker.text(key))) for key in keys if key in blocker), None)
+            listed = listed or known.get(("", blocker.text("name")))
             entry.after = [*entry.after, name := listed or _id(blocker, "url", "number", "id")]
             if not listed and blocker.text("state").lower() == "open":
                 unlisted[name] = Entry(Item(blocker.line, ""), name, name, "postponed", name)
@@ -181,7 +206,7 @@ def _blockers(record: Record) -> list[Record]:
     if isinstance(value, list) and all(isinstance(each, Record) for each in value):
         return value
     names = (name for each in record.ids(key) for name in re.findall(r"\w(?:[^,;\n]*\w)?", each))
-    return [Record({"number": name, "id": name}, record.line) for name in names if name.lower() != "none"]
+    return [Record({"number": name, "id": name, "name": name}, record.line) for name in names if name.lower() != "none"]
 
 
 def _id(record: Record, *keys: str) -> str:
@@ -199,8 +224,9 @@ def _header(source: str) -> tuple[str, int] | None:
                 break
             names = [_name(cell) for cell in cells if cell.strip()]
             if len(names) > widest and _is_header(cells, names, [row for _, row in rows[at + 1 :]], is_first=not at):
-                found.append((not _is_task(names), line, -(widest := len(names)), -len(cells), separator))
-    return (min(found)[-1], min(found)[1]) if found else None
+                known = _is_task(names) * (1 + any(name in (*_STATUSES, *_DETAILS) for name in names))
+                found.append((-known, line, -(widest := len(names)), -len(cells), separator))
+    return next(((separator, line) for _, line, _, _, separator in sorted(found)), None)
 
 
 def _is_header(cells: list[str], names: list[str], below: list[list[str]], *, is_first: bool) -> bool:
@@ -224,7 +250,7 @@ def _table(source: str, separator: str, start: int) -> Iterator[Record]:
     if not _is_task(names):
         problem = f"starts a table without a column of titles, among {named([*filter(None, header)])}"
         raise Unclear(start, problem, 'name the column that has the tasks "Title"')
-    for line, cells in (row for row in rows if row[1] != header):
+    for line, cells in (row for row in rows if row[1] != header and {*row[1]} - {"", "FALSE"}):  # an unused checkbox
         if any(cells[len(header) :]):
             raise TaskFileError(line, "has more cells than the header", f"put quotes around a cell with {separator!r}")
         fields = dict.fromkeys(names, "")

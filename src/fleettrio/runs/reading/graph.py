@@ -27,6 +27,7 @@ __all__ = (
     "named",
     "plan_error",
     "plan_item",
+    "warning",
     "within_limits",
     "words_of",
 )
@@ -58,7 +59,7 @@ class Reading:
     format: str
     entries: Iterable[Entry] = ()
     warnings: list[str] = field(default_factory=list)
-    reason: str = "one for each open record"
+    reason: str = "one per record"
 
 
 class _Node(NamedTuple):
@@ -94,6 +95,11 @@ def named(names: Sequence[str]) -> str:
     return ", ".join(shorten(name, 80) for name in names[:_MOST_NAMED]) + f" and {rest:,} more" * (rest > 0)
 
 
+def warning(text: str, names: list[str]) -> list[str]:
+    """Return a warning that ends with the names, if there are any."""
+    return [f"{text} {named(names)}"] if names else []
+
+
 def in_sequence(entries: Iterable[Entry]) -> Iterator[Entry]:
     """Make each entry follow the one before."""
     for position, entry in enumerate(entries):
@@ -106,8 +112,8 @@ def assemble(reading: Reading, *, in_order: bool) -> TaskFile:
     """Return the open tasks of a reading. Raises `TaskFileError`."""
     nodes = _link(within_limits(reading.entries))
     order = _sort(nodes)
-    if waiting := _postpone_successors(nodes, order):
-        reading.warnings.append(f"left out, because what they wait for is deferred or not a task: {named(waiting)}")
+    waiting = _postpone_successors(nodes, order)
+    reading.warnings += warning("left out, because what they wait for is deferred or not a task:", waiting)
     order = [at for at in order if nodes[at].entry.state in ("open", "finished")]
     if in_order:
         for earlier, later in itertools.pairwise(order):

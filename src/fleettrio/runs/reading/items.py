@@ -10,13 +10,15 @@ from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from fleettrio.runs.reading.outline import Outline, without_mark
+from fleettrio.runs.reading.marks import without_mark
+from fleettrio.runs.reading.outline import Outline
 from fleettrio.runs.reading.plain_lines import RULE
 from fleettrio.runs.reading.task_file import ITEM, VERB, Item, Unclear, is_wrapped
 from fleettrio.schema.runs import MAX_TEXT
 
-__all__ = ("Block", "Line", "read_blocks", "with_context")
+__all__ = ("LABEL_LEVEL", "Block", "Line", "read_blocks", "with_context")
 
+LABEL_LEVEL = 7
 _LABEL = re.compile(r"(?:\S+ ){0,2}\S+:\**|\*\*(?:\S+ ){0,2}\w+\*\*")
 """A few words that act as a heading of the lowest level."""
 _DISABLED = re.compile(r"# *(?:[-*+] |\d+[.)] .*\.$)")
@@ -124,7 +126,7 @@ def _lines(outline: Outline) -> Iterator[Line]:
             is_quoted = at in outline.quoted or (at in outline.code and not is_start) or RULE.fullmatch(text.strip())
             marker = None if is_quoted or at in levels else ITEM.match(text)
             is_code = at in outline.code and not marker
-            level = levels.get(at, 7 * bool(not (is_code or marker) and _LABEL.fullmatch(text)))
+            level = levels.get(at, LABEL_LEVEL * bool(not (is_code or marker) and _LABEL.fullmatch(text)))
             yield Line(at + 1, text, is_code, marker, level, boxes.get(at))
 
 
@@ -132,8 +134,8 @@ def _item(block: Block, marker: re.Match[str]) -> Item:
     first, *rest = block
     title = first.text[marker.end() :]
     struck = re.fullmatch(r"~~(.+)~~", title)
-    is_marked = "✅" in marker[0] or title.startswith(("DONE ", "DONE:", "[DONE]")) or without_mark(title) != title
-    boxes = {line.is_open for line in rest} - {None}
+    is_marked = "✅" in marker[0] or (title.endswith(("✅", ")", "]")) and without_mark(title) != title)
+    boxes = {line.is_open for line in rest if line.marker}
     is_ticked = (is_marked or boxes == {False}) if first.is_open is None else not first.is_open
     body = textwrap.dedent("\n".join(line.text for line in rest))
     return Item(first.number, f"{struck[1] if struck else title}\n{body}".strip(), is_ticked=bool(struck or is_ticked))

@@ -22,14 +22,16 @@ _OTHER_KIND = re.compile(rf"\W*(?:(?i:final) {_KIND_WORD}|{_KIND_WORD}(?: ?\d+| 
 """`Final Task`, `Task B` and `Fase 2`, which count only once the file is known to be a plan."""
 _OTHER_NUMBER = re.compile(r"\d+[):]")
 _ANY_KIND = re.compile(
-    r"\W*(?!P\d)((?:[^\W\d_]+ )?[^\W\d_]+?|(?=\d+[^\W\da-z]))[ #-]?"
-    r"(\d+[a-z]?(?:\.\d+)*+|[一二三四五六七八九十]+)([^\W\da-z]*)(?: \([^()]{1,40}\))? ?[-–—:：.)、](?=\W*\w)"
+    r"\W*(?!P\d)((?:[^\W\d_]+ )?[^\W\d_][^\s\d#:,(-]*?|(?=\d+[^\W\da-z]))[\s#-]?"
+    r"(\d+[a-z]?(?:\.\d+)*(?!\.?\d)|[一二三四五六七八九十]+|(?<= )[IVX]{1,4}|(?<=ase )[A-Z])([^\W\da-z]*)"
+    r"(?: \([^()]{1,40}\))?\s?[-–—:：.)、](?=\W*\w)"
 )
 """A word, a number and punctuation before a title, in any language. Without those, `Sprint 1` heads part of a list."""
-_BOX_LABELS = (re.compile(r"\**Step 1\b"), re.compile(r"\**T\d{3}\b"), re.compile(r"\**\d+\.1\b"))
+_BOX_LABELS = (re.compile(r"\**Step 1\b"), re.compile(r"[*\[]*T\d{3}\b"), re.compile(r"\**\d+\.1\b"))
 _TOOL_FORMS = ((re.compile(r"(?i)task (?:\d+|[a-z])\b"), 1), (_OTHER_KIND, 2), (_OTHER_NUMBER, 2))
 """For superpowers, spec-kit and OpenSpec: a heading, and how many of them with the box's label prove the tool."""
 _STEP = re.compile(r"[*_]*(\d{1,9})[a-z]?\\?\.(?!\d)")
+_ITEM_NUMBER = re.compile(r"^(?:- (?=\d+\. )|(?:- \[.\] )?(?=\d+\.0 ))(\d+)\.0? ")
 _SUBSTEP = re.compile(r"[*_]*(\d{1,9})[a-z]?\.\d")
 _REQUIREMENTS = re.compile(rf"\s*(?:{MARKER}\s+)?(?:\\?_|\*)(?:Requirements:|[^\W_]+ ?[:：] ?\d+\.\d)")
 """Kiro writes this word in the user's language."""
@@ -96,6 +98,8 @@ def by_labels(outline: Outline) -> Steps | None:
         first.kind != "number" or all(each.box is None for each in sections if each.kind)
     ):
         raise Unclear(0, "its numbered headings lack checkboxes")
+    elif sum(bool(line and line[:2] == line[-2:] == "**" and _ANY_KIND.match(line)) for line in outline.lines) > 1:
+        raise Unclear(0, "its steps are bold lines, and not headings")
     else:
         return None
     if box := next((box for box in outline.boxes if box.is_open and box.at < steps.parts[0].start), None):
@@ -130,7 +134,7 @@ def _numbered(outline: Outline, *, are_boxes: bool) -> list[Part]:
     has_requirements = False
     for at, line in ((at, line) for at, line in enumerate(outline.lines) if line and at not in outline.code):
         box = boxes.get(at)
-        text = (box.text if box and box.indent < 2 else "") if are_boxes else line.removeprefix("- ")
+        text = (box.text if box and box.indent < 2 else "") if are_boxes else _ITEM_NUMBER.sub(r"\1. ", line)
         if step := _STEP.match(text):
             if not are_boxes and int(step[1]) <= number:  # another list
                 if last:
@@ -150,7 +154,7 @@ def _labelled_boxes(outline: Outline) -> list[Part]:
         return _item_parts(outline, steps)
     labels = {at: found for at, text in boxes.items() if (found := _ANY_KIND.match(text))}
     for one, two in itertools.pairwise(labels.values()):
-        if one[1] == two[1] and (one[2][-1], two[2][-1]) == ("1", "2") and "-" not in one.string[: one.start(2)]:
+        if one[1] == two[1] and ord(two[2][-1]) - ord(one[2][-1]) == 1 and "-" not in one.string[: one.start(2)]:
             steps = {at: label.string for at, label in labels.items() if label[1] == one[1]}
             return [*map(_without_any_kind, _item_parts(outline, steps))]
     return []

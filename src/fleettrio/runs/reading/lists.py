@@ -2,31 +2,33 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import re
 from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
-from fleettrio.runs.reading.graph import Entry, Reading, State, named
-from fleettrio.runs.reading.items import Block, read_blocks, with_context
-from fleettrio.runs.reading.outline import MARKER, Outline, without_mark
+from fleettrio.runs.reading.graph import Entry, Reading, State, named, warning
+from fleettrio.runs.reading.items import LABEL_LEVEL, Block, read_blocks, with_context
+from fleettrio.runs.reading.marks import ASIDE, NO_WORK, without_mark
+from fleettrio.runs.reading.outline import MARKER, Outline
 from fleettrio.runs.reading.plain_lines import RULE, plain_items
 from fleettrio.runs.reading.task_file import VERB, Item, TaskFileError, Unclear
 
 __all__ = ("has_order", "read_list")
 
 _AFTER = re.compile(rf"(?i)\s*(?:{MARKER}\s+)?[*_]*After[*_]*:(.*)")
-_POSITIONS = re.compile(r"(?:[\s,;*_]|and\b|#?\d{1,9}\.?(?![^\s,;*_]))*+")
-_NO_WORK = re.compile(
-    r"(?i)\W*(?:out.of.scope|non.?goals|not (?:doing|in scope)|won.?t (?:do|fix)|(?:acceptance|success) criteria"
-    r"|definition of done|(?:done|completed)\W*$)"
-)
-"""The headings whose items nobody is to do, even if they have checkboxes."""
-_PROSE = re.compile(
-    r"(?i)\W*(?:notes?|context|background|current state|goals?|requirements|constraints|rules|risks|assumptions"
-    r"|considerations|references|(?:open )?questions|verification|test plan)\W*$"
-)
-"""The headings whose items alone do not make a file a list of tasks."""
-_YAML = re.compile(r"(?m)^ *- [a-z_]+:(?: .*)?\n +[a-z_]+:(?: |$)")
+_POSITIONS = re.compile(r"(?:[\s,;*_]|and\b|#?\d{1,9}\.?(?![^\s,;*_]))*")
+_YAML = re.compile(r"(?m)^ *- [a-z_]+:(?: .*)?\n +[a-z_]+:(?: |$)|^[a-z_]+: .*\n[a-z_]+:$")
+_NO_LINE = re.compile(r"x \d{4}-|DONE\b|</?\w+>|(?:name|title|goal|description): ")
+
+
+class _List(NamedTuple):
+    items: list[Block]
+    boxes: set[bool]
+    is_barred: bool
+    """Whether a heading above it says that it is no work."""
+    is_aside: bool
 
 
 def has_order(outline: Outline) -> bool:
@@ -38,47 +40,55 @@ def has_order(outline: Outline) -> bool:
 def read_list(outline: Outline, *, as_list: bool) -> Reading:
     """Return the items or lines that are tasks. With `as_list`, all are. Raises `TaskFileError`, such as `Unclear`."""
     if not (blocks := read_blocks(outline)):
-        items = [*plain_items(outline.lines)]
-        if not as_list and _is_prose(items):
-            raise Unclear(0, "it is not one open task on each line")
-        return Reading("list", (Entry(item, item.title, item.words) for item in items), reason="one for each line")
+        items = plain_items(outline.lines) if as_list else _plain_lines(outline)
+        return Reading("list", (Entry(item, item.title, item.words) for item in items), reason="one per line")
     points = {block[0].number: block for block in blocks if block[0].marker}
-    tasks = [*points.values()] if as_list else _tasks(outline, blocks)
+    warnings: list[str] = []
+    tasks = [*points.values()] if as_list else _tasks(outline, blocks, warnings)
     context = points.keys() - {block[0].number for block in tasks}
-    reason = "one for each " + ("open checkbox" if not as_list and _boxes(*tasks) else "item")
-    warnings = outline.unread({line.number - 1 for block in tasks for line in block})
+    reason = "one per " + ("checkbox" if not as_list and _boxes(*tasks) else "item")
+    warnings += outline.unread({line.number - 1 for block in tasks for line in block})
     entries = (_entry(item, points[item.line], item.line in context) for item in with_context(blocks, context))
     return Reading("list", entries if as_list else _in_order(entries, points, warnings), warnings, reason)
 
 
-def _tasks(outline: Outline, blocks: list[Block]) -> list[Block]:
+def _tasks(outline: Outline, blocks: list[Block], warnings: list[str]) -> list[Block]:
     """Return the items of the lists that have a checkbox, or else those of the only list."""
-    has_boxes = any(_boxes(block) for block in blocks if block[0].marker)
-    lists = [(items, above) for items, above in _lists(blocks) if has_boxes == bool(_boxes(*items))]
-    work = [each for each in lists if _boxes(*each[0]) == {False} or not any(map(_NO_WORK.match, each[1]))]
-    tasks = [block for items, _ in work for block in items]
+    lists = [*_lists(blocks)]
+    has_boxes = any(each.boxes for each in lists)
+    work = [each for each in lists if has_boxes == bool(each.boxes) and not each.is_barred]
+    tasks = [block for each in work for block in each.items]
+    others = [each.items[0][0] for each in lists if has_boxes and not (each.boxes or each.is_barred or each.is_aside)]
+    warnings += warning("a list without checkboxes is only context, at line", [str(line.number) for line in others])
     if has_order(outline):
         return tasks
     if not has_boxes and (len(lists) > 1 or _YAML.search(outline.text(0, len(outline.lines)))):
         raise Unclear(0, "it has no checkboxes, and is not one plain list")
+    if others and True not in _boxes(*tasks):
+        raise Unclear(others[0].number, "starts a list without checkboxes, and no checkbox is open")
+    size, rest = _size(tasks), _size(block for block in blocks if not block[0].level) - _size(tasks)
     is_divided = len(outline.headings) > 1 or "html_block" in outline.quoted.values()
-    has_orders = any(VERB.match(line.text, line.marker.end()) for line, *_ in tasks if line.marker)
-    is_minor = 2 * _size(tasks) < _size(block for block in blocks if not block[0].level)
-    is_aside = all(any(map(_PROSE.match, above)) for _, above in work)
-    if is_aside or (is_minor and (is_divided or not (has_boxes or has_orders))):
-        raise Unclear(0, "most of it is no list of tasks")
+    is_plain = not (has_boxes or any(VERB.match(line.text, line.marker.end()) for line, *_ in tasks if line.marker))
+    is_minor = rest > (0 if is_divided and is_plain else size) and (is_divided or is_plain)
+    if is_minor or all(each.is_aside for each in work):
+        raise Unclear(0, "it is more than a list of tasks")
     return tasks
 
 
-def _lists(blocks: list[Block]) -> Iterator[tuple[list[Block], list[str]]]:
-    """Yield the items of each list, and the headings of its sections."""
+def _lists(blocks: list[Block]) -> Iterator[_List]:
     headings: dict[int, str] = {}
     has_text = (block for block in blocks if block[0].text and not RULE.fullmatch(block[0].text))
     for kind, group in itertools.groupby(has_text, lambda block: _kind(block[0].marker)):
         if kind:
-            yield [*group], [*headings.values()]
-        for line, *_ in () if kind else (block for block in group if block[0].level):
-            headings = {level: text for level, text in headings.items() if level < line.level} | {line.level: line.text}
+            boxes = _boxes(*(items := [*group]))
+            is_aside = any(map(ASIDE.match, headings.values()))
+            is_barred = any(map(NO_WORK.match, headings.values())) or (is_aside and boxes == {False})
+            yield _List(items, boxes, is_barred and any(_boxes(item) != {False} for item in items), is_aside)
+            headings.pop(LABEL_LEVEL, None)
+        else:
+            for line in (line for line, *_ in group if line.level):
+                headings = {level: text for level, text in headings.items() if level < line.level}
+                headings[line.level] = line.text
 
 
 def _kind(marker: re.Match[str] | None) -> str:
@@ -94,14 +104,20 @@ def _size(blocks: Iterable[Block]) -> int:
     return sum(any(map(str.isalnum, line.text)) for block in blocks for line in block)
 
 
-def _is_prose(items: list[Item]) -> bool:
-    """Return whether the lines are paragraphs or markup, or some of them are marked as finished."""
-    has_gaps = bool(items) and items[-1].line - items[0].line >= len(items)
-    for text in (item.text for item in items):
-        is_paragraph = has_gaps and re.search(r"\w\w[.!?] +\w|。\w", text) and not VERB.match(text)
-        if is_paragraph or re.match(r"x \d{4}-|DONE\b|</?\w+>", text) or without_mark(text) != text:
-            return True
-    return False
+def _plain_lines(outline: Outline) -> list[Item]:
+    """Return the lines, unless they are paragraphs or markup, or some are marked as finished or excluded."""
+    with contextlib.suppress(Unclear):
+        items = [*plain_items(outline.lines)]
+        texts = [item.text for item in items]
+        sentences = [text for text in texts if text.endswith((".", "。")) and not VERB.match(text)]
+        has_gaps = bool(items) and items[-1].line - items[0].line >= len(items)
+        is_prose = has_gaps and (
+            sentences == texts or any(re.search(r"\w\w[.!?] +\w|。\w", each) for each in sentences)
+        )
+        has_marks = any(_NO_LINE.match(text) or without_mark(text) != text for text in texts)
+        if not (is_prose or has_marks or any(NO_WORK.match(heading.text) for heading in outline.headings)):
+            return items
+    raise Unclear(0, "it has no list, and is not one task on each line")
 
 
 def _positions(text: str) -> list[str]:

@@ -14,10 +14,10 @@ from markdown_it.rules_block import StateBlock
 from markdown_it.token import Token
 
 from fleettrio._util.usertext import strip_invisible
-from fleettrio.runs.reading.graph import named
+from fleettrio.runs.reading.graph import warning
 from fleettrio.runs.reading.task_file import FENCE, ITEM
 
-__all__ = ("BOX", "MARKER", "Box", "Heading", "Outline", "read_outline", "without_mark")
+__all__ = ("BOX", "MARKER", "Box", "Heading", "Outline", "read_outline")
 
 MARKER = r"(?:[-*+•◦▪–—]|\d{1,9}[.)])"
 BOX = (
@@ -28,13 +28,8 @@ _TICKS = frozenset("xX✓✔✅☑☒")
 _OPENER = re.compile(rf" *(?:{MARKER}\s+)?({FENCE.pattern})")
 _FRONT_MATTER = re.compile(r"---[ \t]*\n[a-z][\w-]*:.*\n(?:(?:[\w-]+:|[ \t#]|- ).*\n|\n)*?---[ \t]*(?:\n|\Z)")
 _NUMBERED_SETEXT = re.compile(r"(?m)^(\d+)(?=\. .*\n(?:=+|-{4,})$)")
-_EMPTY_TAG = re.compile(r"(?m)^(?:</details>|<[bh]r ?/?>)$")
-_DONE = r"(?:DONE|COMPLETED?)"
-_MARK = re.compile(
-    rf"(?:✅[\W_]{{0,4}}(?i:{_DONE})?|[(\[](?i:{_DONE})|\b{_DONE})(?:\W{{1,3}}\d{{4}}-\d\d-\d\d)?[\W_]{{0,4}}$"
-)
-_NO_MARK = re.compile(r"(?i)(?:\b(?:not|to|as|is|are|an?|of|or|on|if|when|until|with|half|almost|\w+ly) |[%`'\"/] ?)$")
-"""What precedes a mark that is part of a sentence, or only half true."""
+_ENDED_HTML = re.compile(r"(?m)^ *(?=<[^!])(?!<pre)(?:.*</(?!pre|script|style|textarea)\w+>|<(?:img|br|hr)\b.*>)$")
+"""People leave no empty line below this, and do not mean to quote what follows."""
 _PARSER = MarkdownIt("commonmark").disable("reference")
 
 
@@ -47,7 +42,7 @@ class Heading(NamedTuple):
 
 
 class Box(NamedTuple):
-    """A checkbox, and the index of its line. An optional one is not open."""
+    """A checkbox, and the index of its line. One that is optional or struck through is not open."""
 
     at: int
     indent: int
@@ -88,9 +83,11 @@ class Outline:
 
     def unread(self, sent: Container[int]) -> list[str]:
         """Return a warning about the open boxes outside these lines. Those that are quoted may be meant too."""
-        boxes = (*self.boxes, *filter(None, (_box(at, self.lines[at]) for at in self.quoted)))
-        lines = sorted(box.at + 1 for box in boxes if box.is_open and box.at not in sent)
-        return [f"no task has the open checkbox at line {named([*map(str, lines)])}"] * bool(lines)
+        lines = ((at, line) for at, line in enumerate(self.lines) if line and at not in self.code)
+        quoted = (_box(at, line.lstrip("> ")) for at, line in lines if at in self.quoted or line.lstrip()[0] == ">")
+        boxes = (*self.boxes, *filter(None, quoted))
+        numbers = sorted(box.at + 1 for box in boxes if box.is_open and box.at not in sent)
+        return warning("no task has the open checkbox at line", [*map(str, numbers)])
 
 
 class _State(StateBlock):
@@ -114,7 +111,7 @@ def read_outline(source: str, *, is_list: bool = False) -> Outline:
     lines = [" " * _indent(line) + line.lstrip() if strip_invisible(line) else "" for line in raw]
     outline = Outline(matter, [])
     text = "\n".join(_with_empty_fences(lines, outline.code))
-    state = _State(_EMPTY_TAG.sub("", _NUMBERED_SETEXT.sub(r"\1\\", text)) + "\n", _PARSER, {}, [])
+    state = _State(_ENDED_HTML.sub("", _NUMBERED_SETEXT.sub(r"\1\\", text)) + "\n", _PARSER, {}, [])
     _PARSER.block.tokenize(state, 0, state.lineMax)
     below_heading = state.skipEmptyLines(0)
     for token in state.tokens:
@@ -138,18 +135,6 @@ def read_outline(source: str, *, is_list: bool = False) -> Outline:
     prose = (at for at in texts if at not in outline.code and at not in outline.quoted)
     outline.boxes = [box for at in prose if (box := _box(at, texts[at]))]
     return outline
-
-
-def without_mark(title: str) -> str:
-    """Return a title without the mark at its end that says that it is finished."""
-    found = _MARK.search(title[-60:])
-    rest = title[: -len(found[0])] if found else title
-    is_word = found and found[0][0].isalpha()
-    return (
-        title
-        if not found or (is_word and (rest.isupper() or _NO_MARK.search(rest[-30:])))
-        else rest.rstrip(" -–—:(*_[")
-    )
 
 
 def _has_work(lines: list[str]) -> bool:
@@ -198,7 +183,9 @@ def _remove_comments(outline: Outline) -> None:
 def _box(at: int, line: str | None) -> Box | None:
     if not (line and (box := _BOX.match(line, _indent(line)))):
         return None
-    return Box(at, _indent(line), line[box.end() :], not box["star"] and (box["mark"] or box["sign"]) not in _TICKS)
+    text = line[box.end() :]
+    is_closed = box["star"] or (box["mark"] or box["sign"]) in _TICKS or re.fullmatch(r"~~[^~]+~~", text)
+    return Box(at, _indent(line), text, not is_closed)
 
 
 def _indent(line: str) -> int:

@@ -11,14 +11,14 @@ from fleettrio.runs.reading.labels import by_headings, by_labels, by_tool
 from fleettrio.runs.reading.lists import has_order, read_list
 from fleettrio.runs.reading.outline import Outline, read_outline
 from fleettrio.runs.reading.steps import read_steps
-from fleettrio.runs.reading.task_file import TaskFile, TaskFileError, Unclear, as_title, decode_file
+from fleettrio.runs.reading.task_file import ITEM, TaskFile, TaskFileError, Unclear, as_title, decode_file
 
 __all__ = ("read_plan",)
 
 _HEAD = re.compile(r"(?:.*\n){10000}(?=(?:.*\n){10000})")
 """The start of a file that takes long to parse."""
 _STATUS = re.compile(r"""(?m)^[ \t-]*status:[ \t"']*(\w*).*""")
-_WHOLE = "Do all that this document asks for, except what it marks as finished, postponed or out of scope."
+_WHOLE = "Do all that this document asks, except what it marks as finished, postponed or out of scope. Do not edit it."
 
 
 def read_plan(
@@ -62,7 +62,9 @@ def _read_text(source: str, path: str, *, as_list: bool, in_order: bool) -> Read
         steps = by_headings(outline)
         if steps and in_order:
             return read_steps(outline, steps, path)
-        return _document(outline, path, f"{error}{'; --in-order makes steps of its numbered headings' * bool(steps)}")
+        has_items = any(ITEM.match(line or "") for line in outline.lines)
+        option = "--in-order makes steps of its numbered headings" if steps else "--as-list makes its items tasks"
+        return _document(outline, path, str(error) + f"; {option}" * bool(steps or has_items))
 
 
 def _document(outline: Outline, path: str, reason: str) -> Reading:

@@ -6,11 +6,12 @@ import bisect
 import itertools
 import re
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
-from fleettrio.runs.reading.graph import Entry, Reading, in_sequence, named, plan_item, words_of
+from fleettrio.runs.reading.graph import Entry, Reading, in_sequence, plan_item, warning, words_of
 from fleettrio.runs.reading.labels import LABEL, Part, Steps, plain
-from fleettrio.runs.reading.outline import BOX, MARKER, Outline, without_mark
+from fleettrio.runs.reading.marks import EXCLUDED, is_status, without_mark
+from fleettrio.runs.reading.outline import BOX, MARKER, Outline
 from fleettrio.runs.reading.task_file import Item, as_title
 from fleettrio.schema.runs import MAX_TEXT
 
@@ -19,7 +20,6 @@ __all__ = ("read_steps",)
 _LAYOUT = re.compile(rf"[\s>#]*(?:{MARKER}(?:\s+|(?=\[)))?(?:{BOX})?\s*")
 _NOT_WORDS = re.compile(r"\bT\d{3}[a-z]?\b|\*\*|[✅✓✔\ufe0f]")
 """spec-kit's numbers, which also occur in sentences, emphasis, and the ticks that people add to a line."""
-_STATUS = re.compile(r"(?i)(?![#<])[\W_]*(?:status[\W_]+)?(?:✅|done|completed?)(?:\W+\d{4}-\d\d-\d\d)?[^\w:]{0,6}")
 
 
 def read_steps(outline: Outline, steps: Steps, path: str) -> Reading:
@@ -28,14 +28,14 @@ def read_steps(outline: Outline, steps: Steps, path: str) -> Reading:
     sent = {part.start: end for part, end in spans if _is_open(outline, part, end)}
     starts = [*(heading.at for heading in outline.headings if heading.at >= spans[-1][1]), len(outline.lines)]
     has_work = (span for span in itertools.pairwise(starts) if any(box.is_open for box in outline.boxes_in(*span)))
-    closing = dict(has_work if sent else ())
+    closing = {start: end for start, end in has_work if sent and not EXCLUDED.match(outline.lines[start] or "")}
     warnings = steps.warnings + outline.unread({at for span in (sent | closing).items() for at in range(*span)})
-    if names := [repr(heading.text) for heading in outline.headings if heading.at in closing]:
-        warnings.append(f"the last step also gets what has checkboxes but no step's label: {named(names)}")
+    names = [repr(heading.text) for heading in outline.headings if heading.at in closing]
+    warnings += warning("the last step also gets what has checkboxes but no step's label:", names)
     if outline.unclosed is not None:
         warnings.append(f"line {outline.unclosed + 1} opens a block that never ends, so no task starts below it")
     entries = itertools.chain(in_sequence(_entries(outline, spans, sent, closing, path)), _other_keys(outline, steps))
-    reason = f"one for each numbered {'item' if steps.format == 'steps' else 'heading'}"
+    reason = f"one per {'item' if steps.format == 'steps' else 'heading'}"
     return Reading(steps.format, entries, warnings, reason)
 
 
@@ -48,7 +48,7 @@ def _entries(
     outline: Outline, spans: list[tuple[Part, int]], sent: dict[int, int], closing: dict[int, int], path: str
 ) -> Iterator[Entry]:
     context = outline.text(0, spans[0][0].start)
-    for (part, end), below in zip(spans, _shared_texts(outline, [part for part, _ in spans]), strict=True):
+    for (part, end), below in zip(spans, _shared_texts(outline, [part for part, _ in spans], closing), strict=True):
         own = _own_lines(outline, part, end)
         if part.start in sent:
             more = closing.items() if part.start == next(reversed(sent)) else ()
@@ -70,7 +70,8 @@ def _other_keys(outline: Outline, steps: Steps) -> Iterator[Entry]:
 
 def _is_open(outline: Outline, part: Part, end: int) -> bool:
     boxes = outline.boxes_in(part.start, end)
-    return any(box.is_open for box in boxes) if boxes else not _is_marked(outline, part)
+    is_open = any(box.is_open for box in boxes) if boxes else not _is_marked(outline, part)
+    return is_open and not EXCLUDED.match(part.title)
 
 
 def _is_marked(outline: Outline, part: Part) -> bool:
@@ -81,7 +82,7 @@ def _status_lines(outline: Outline, part: Part) -> list[int]:
     """Return those of a step's first three lines that only say that it is finished."""
     lines = (at for at in range(part.start + 1, part.end) if outline.lines[at])
     first = (at for at in itertools.islice(lines, 3) if at not in outline.code and at not in outline.quoted)
-    return [at for at in first if _STATUS.fullmatch(re.sub(r"✅\W*(?=\w)", "", (outline.lines[at] or "")[:80]))]
+    return [at for at in first if is_status(outline.lines[at] or "")]
 
 
 def _own_lines(outline: Outline, part: Part, end: int) -> list[int]:
@@ -90,7 +91,7 @@ def _own_lines(outline: Outline, part: Part, end: int) -> list[int]:
     return [*range(part.start + 1, own_end), *(box.at for box in outline.boxes_in(own_end, end))]
 
 
-def _shared_texts(outline: Outline, parts: list[Part]) -> list[list[str]]:
+def _shared_texts(outline: Outline, parts: list[Part], closing: Container[int]) -> list[list[str]]:
     """Return for each step the texts between and below the steps that apply to it, from its innermost section outwards.
 
     The text under a heading applies to the steps of the nearest section that has any.
@@ -105,8 +106,11 @@ def _shared_texts(outline: Outline, parts: list[Part]) -> list[list[str]]:
         count = bisect.bisect(starts, start)
         end = stops[bisect.bisect(stops, start)]
         is_outside = count and start >= parts[count - 1].end
-        if is_outside and not outline.boxes_in(start, end):  # otherwise it is finished, or a step has it
-            texts[scopes[-1]].append(outline.text(start, end))
+        boxes = outline.boxes_in(start, end)
+        if is_outside and start not in closing and (count == len(parts) or not boxes):  # otherwise it is a step's own
+            ticked = {box.at for box in boxes if not box.is_open}
+            lines = (outline.lines[at] for at in range(start, end) if at not in ticked)
+            texts[scopes[-1]].append("\n".join(line for line in lines if line is not None).strip())
     shared: list[list[str]] = [[] for _ in parts]
     for scope in sorted(texts, key=len):
         if "\n" in (text := "\n\n".join(texts[scope])[:MAX_TEXT]):  # more than a heading

@@ -23,21 +23,22 @@ from fleettrio.runs.reading.graph import (
     named,
     plan_error,
     plan_item,
+    warning,
     within_limits,
     words_of,
 )
 from fleettrio.runs.reading.json_records import Record
 from fleettrio.runs.reading.task_file import Item, as_title
 
-__all__ = ("LEFT_OUT", "read_tracker", "state_of", "tracker_words", "warning", "without_absent")
+__all__ = ("LEFT_OUT", "read_tracker", "state_of", "tracker_words", "without_absent")
 
 LEFT_OUT = "left out, because of their status or type:"
 _OPEN = re.compile(
     r"|open(ed)?|reopened|new|pending|todo|backlog|ready|(not|un)?started|inprogress|doing|active"
-    r"|selectedfordevelopment|false|no?|0|-|☐"
+    r"|selectedfordevelopment|notdone|incomplete|planned|needsaction|false|no?|\d\d?|-|☐"
 )
 _FINISHED = re.compile(
-    r"done|completed?|finished|review|cancell?ed|closed|resolved|merged|duplicate|wont(do|fix)|tombstone"
+    r"done|completed?|finished|review|cancell?ed|closed|resolved|merged|duplicate|wont(do|fix)|tombstone|100"
 )
 _CONTENT = {
     "description": "",
@@ -105,11 +106,6 @@ def without_absent(entries: list[Entry], warnings: list[str]) -> list[Entry]:
     return entries
 
 
-def warning(text: str, names: list[str]) -> list[str]:
-    """Return a warning that ends with the names, if there are any."""
-    return [f"{text} {named(names)}"] if names else []
-
-
 def _has_records(parent: Record, key: str, fields: set[str]) -> bool:
     """Return whether `key` is a list in which an object has one of the fields."""
     value = parent.get(key)
@@ -144,7 +140,7 @@ def _order_tasks(tasks: list[tuple[Record, Entry]], entries: list[Entry], warnin
     ids = {entry.id for entry in entries}
     after = {}
     for record, entry in tasks:
-        names = record.ids("dependencies")
+        names = [name for key in ("dependencies", "dependsOn", "depends_on", "after") for name in record.ids(key)]
         parents = [name.partition(".")[0] for name in names if name not in ids]  # 3.2 is a subtask of 3
         entry.after = [name for name in names if name in ids] + [name for name in parents if name != entry.id]
         siblings = {each.text("id") for each in _subtasks(record)}
@@ -265,7 +261,8 @@ def _priority(record: Record) -> float:
 
 
 def _state(record: Record) -> State:
-    return state_of(record.text("status"), has_links=bool(record.get("dependencies")))
+    is_done = any(record.get(key) is True for key in ("done", "completed"))
+    return "finished" if is_done else state_of(record.text("status"), has_links=bool(record.get("dependencies")))
 
 
 def _left_out(records: list[Record]) -> list[str]:
