@@ -34,6 +34,7 @@ from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker
 from fleettrio.testing.fleet import Fleet, FleetHost
 from fleettrio.testing.hosts import END_S, Outcome
 from fleettrio.testing.waiting import BOUND_S
+from fleettrio.transports.process import end_command
 
 _HOST = contextvars.ContextVar("the host whose daemon runs this task")
 _PIPE_BYTES = 16_384
@@ -222,7 +223,12 @@ class InProcessFleet(Fleet):
             self._configure(host)
 
     def close(self):
+        """Also end the commands of agents. They outlive their daemon, and each keeps a thread in this process."""
         with self._stack:
+            for host in self:
+                host.kill()
+                for file in host.paths.state_dir.glob("output/*.pid"):
+                    self.portal.call(end_command, file)
             super().close()
 
 
