@@ -9,12 +9,13 @@ import pytest
 from fleettrio.errors import FAILED
 from fleettrio.runs.host import edits, packing, views
 from fleettrio.runs.model.records import now_ms
-from fleettrio.runs.runner import attempts
+from fleettrio.runs.runner import attempts, availability
 from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import PackRun
 from fleettrio.testing.waiting import wait_until
 from tests.support.nights import DONE, Night
+from tests.support.patching import patch_in_module
 from tests.support.run_repository import sh
 
 
@@ -126,7 +127,7 @@ def test_undone_work_does_not_return_through_a_task_that_contains_it(night):
 
 def test_a_passing_fault_of_the_machine_does_not_use_up_the_attempts(night, monkeypatch):
     now = time.time()
-    monkeypatch.setattr(time, "time", lambda: now)
+    patch_in_module(monkeypatch, availability, time, time=lambda: now)
     run = night(tasks=5, setup="false")
     run.work()
     assert [(task.state, len(task.history)) for task in run.store.tasks()] == [("queued", n) for n in (1, 1, 1, 0, 0)]

@@ -7,11 +7,13 @@ import time
 
 import pytest
 
-from fleettrio.bridge import quarantine
+from fleettrio._util import files as file_tools
+from fleettrio.bridge import quarantine, retention
 from fleettrio.bridge.apply import apply, confirm, unconfirmed
 from fleettrio.bridge.envelope import parse
 from fleettrio.bridge.retention import RETENTION_S, prune
 from tests.support.bridge import Host, pair
+from tests.support.patching import patch_in_module, patch_in_thread
 
 
 def results(host, *envelopes):
@@ -146,7 +148,7 @@ def test_full_disk_at_each_write_ends_with_one_delivery(home, monkeypatch):
         shutil.copytree(template.home, far.home)
         with monkeypatch.context() as patch:
             for name in ("open", "mkdir", "fsync", "link", "rename"):
-                patch.setattr(os, name, failing(name, calls, room))
+                patch_in_thread(patch, os, name, failing(name, calls, room))
             code = far("apply-file").code
         if code == 0:
             break
@@ -178,7 +180,8 @@ def test_pruning_keeps_seen_records_and_unsent_messages(home, monkeypatch, age, 
     far.json("drain", "claude")
     unsent, later = far.spool(), time.time() + age
     with monkeypatch.context() as patch:
-        patch.setattr(time, "time", lambda: later)
+        for module in (file_tools, retention):
+            patch_in_module(patch, module, time, time=lambda: later)
         prune(far.root)
     shutil.rmtree(far.root.inbox("claude"))
     assert len(os.listdir(far.root.receipts)) == len(quarantine.files(far.root)) == kept
@@ -197,7 +200,7 @@ def test_transfer_is_synced_before_it_is_seen_and_not_acknowledged_before_it_is_
     near, far = pair(home)
     synced, items = set(), [("item", near.envelope()) for _ in range(3)]
     with monkeypatch.context() as patch:
-        patch.setattr(os, "fsync", lambda handle: synced.add(os.fstat(handle).st_ino))
+        patch_in_module(patch, file_tools, os, fsync=lambda handle: synced.add(os.fstat(handle).st_ino))
         patch.setattr("fleettrio.bridge.apply.failpoint", crash)
         with pytest.raises(Crash):
             apply(far.bridge, items)

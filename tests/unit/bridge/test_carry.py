@@ -7,6 +7,7 @@ import pytest
 
 from fleettrio.bridge.outgoing import outgoing, record_accepted
 from tests.support.bridge import pair
+from tests.support.patching import patch_in_thread
 
 
 def reasons(result):
@@ -139,7 +140,7 @@ def test_failed_export_keeps_the_message(home, monkeypatch, function):
     def fail(*_):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(os, function, fail)
+    patch_in_thread(monkeypatch, os, function, fail)
     assert near("export", "far", "--out", home / "out").code == 3
     assert (path.exists(), os.listdir(home / "out")) == (True, [])
 

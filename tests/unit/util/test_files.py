@@ -4,7 +4,9 @@ import os
 
 import pytest
 
+from fleettrio._util import files
 from fleettrio._util.files import flush_to_disk
+from tests.support.patching import patch_in_module
 
 F_FULLFSYNC = 51
 
@@ -19,9 +21,8 @@ def macos(monkeypatch):
         if state["errno"]:
             raise OSError(state["errno"], "failed")
 
-    monkeypatch.setattr(fcntl, "F_FULLFSYNC", F_FULLFSYNC, raising=False)
-    monkeypatch.setattr(fcntl, "fcntl", full_sync)
-    monkeypatch.setattr(os, "fsync", lambda _: state["calls"].append("fsync"))
+    patch_in_module(monkeypatch, files, fcntl, F_FULLFSYNC=F_FULLFSYNC, fcntl=full_sync)
+    patch_in_module(monkeypatch, files, os, fsync=lambda _: state["calls"].append("fsync"))
     return state
 
 

@@ -7,9 +7,11 @@ import sys
 import pytest
 import trio
 
+from fleettrio._util import processes
 from fleettrio._util.process_trees import end_tree, stamper, tree_mark
 from fleettrio._util.processes import is_running, wait_for_exit
 from fleettrio.panes.processes import end_process, process_of
+from tests.support.patching import patch_in_module
 
 LEAVES_SERVERS = """
 import signal, subprocess
@@ -52,8 +54,7 @@ def test_no_shell_runs_its_next_command(tmp_path, monkeypatch, is_tree):
     nest() { seq 20 | xargs -n1 true; if [ $1 = 0 ]; then echo; exec sleep 300; fi; (nest $(($1 - 1))); : > next; }
     nest 12
     """
-    kill = os.kill
-    monkeypatch.setattr(os, "kill", lambda pid, signum: (kill(pid, signum), wait_for_exit(pid, 0.1)))
+    patch_in_module(monkeypatch, processes, os, kill=lambda pid, how: (os.kill(pid, how), wait_for_exit(pid, 0.1)))
     env = os.environ | tree_mark(str(tmp_path))
     with subprocess.Popen(
         ["sh", "-c", script], cwd=tmp_path, env=env, stdout=subprocess.PIPE, start_new_session=True

@@ -22,6 +22,7 @@ from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.client_program import client_environment
 from tests.support.macos import BOOTED_US, KinfoProc, each_system, macos  # noqa: F401 - fixtures
+from tests.support.patching import patch_in_thread
 from tests.support.processes import signal_each
 
 on_each_system = pytest.mark.usefixtures("each_system")
@@ -100,7 +101,7 @@ def test_client_environment_is_that_of_the_foreground_job():
 @on_each_system
 def test_callers_are_identified_without_a_subprocess(monkeypatch):
     with running(env={"CLAUDECODE": "1"}) as child:
-        monkeypatch.setattr(subprocess, "Popen", None)
+        patch_in_thread(monkeypatch, subprocess, "Popen", lambda *_, **__: pytest.fail("a process was started"))
         ancestors = lineage(child.pid, read_process)
     assert [process.pid for process in ancestors[:3]] == [child.pid, os.getpid(), os.getppid()]
     assert ancestors[0].marks == ("CLAUDECODE",)

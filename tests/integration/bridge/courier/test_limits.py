@@ -1,5 +1,7 @@
 """The courier against a rendezvous that is busy, or at a destination's quota."""
 
+import time
+
 import pytest
 
 from fleettrio.bridge.courier import loop
@@ -8,6 +10,7 @@ from fleettrio.bridge.throttled_log import ThrottledLog
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.testing.rendezvous import RendezvousProcess
 from fleettrio.testing.waiting import wait_until
+from tests.support.patching import patch_in_module
 from tests.support.rendezvous import SMALL_STORE, rendezvous_with, response
 
 
@@ -59,8 +62,7 @@ def test_run_retries_a_destination_at_its_quota_later_and_in_order(hosts, monkey
     turn_until_sent(near.spool())
     assert (held.exists(), later.exists()) == (True, True)
 
-    monotonic = loop.time.monotonic
-    monkeypatch.setattr(loop.time, "monotonic", lambda: monotonic() + 300)
+    patch_in_module(monkeypatch, loop, time, monotonic=lambda: time.monotonic() + 300)
     turn_until_sent(later)
     assert not held.exists()
 

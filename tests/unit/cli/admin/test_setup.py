@@ -22,6 +22,7 @@ from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.undo_log import UndoLog
 from tests.architecture.sources import ROOT
 from tests.support.cli.fake_daemon import Cli
+from tests.support.patching import patch_in_thread
 
 FILES = pathlib.Path(__file__).with_name("dotfiles")
 LOCATIONS = {
@@ -383,7 +384,7 @@ def test_setup_rolls_back_after_partial_failure(user: User, monkeypatch: pytest.
                 raise OSError(28, "No space left on device")
         replace(source, target)
 
-    monkeypatch.setattr(os, "replace", fail_second_write)
+    patch_in_thread(monkeypatch, os, "replace", fail_second_write)
     ended = user.cli("setup", "claude", "--yes")
     assert ended.code == 3
     assert "No space left on device" in " ".join(ended.err.split())

@@ -7,8 +7,11 @@ import time
 
 import pytest
 
+from fleettrio.cli.common import options
 from fleettrio.cli.common.times import parse_due, parse_duration, parse_since
+from fleettrio.cli.messages import send
 from tests.support.cli.canned import NOW, sent, view
+from tests.support.patching import patch_in_module
 
 
 @pytest.fixture(autouse=True)
@@ -126,7 +129,8 @@ def test_time_spent_reading_the_body_does_not_move_the_due_time(cli, daemon, mon
         clock[0] += 600
         return b"x"
 
-    monkeypatch.setattr(time, "time", lambda: clock[0])
+    for module in (options, send):
+        patch_in_module(monkeypatch, module, time, time=lambda: clock[0])
     monkeypatch.setattr("fleettrio.cli.messages.send.read_body", read_slowly)
     daemon.answers["send"] = sent()
     assert cli("send", "w", "-", "--after", "11:00").code == 0

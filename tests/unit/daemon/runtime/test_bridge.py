@@ -9,6 +9,7 @@ import types
 import msgspec
 import pytest
 
+from fleettrio._util import files
 from fleettrio._util.files import list_messages, make_folder
 from fleettrio.bridge.amq.parcel import MAX_PARCEL_BYTES, format_parcel, parse_parcel
 from fleettrio.bridge.amq.spool import transfer_id
@@ -20,6 +21,7 @@ from fleettrio.daemon.runtime.bridge import mailbox, spool, task
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.wire.envelope import decode_envelope
 from tests.support.core.builders import TRACE, agent, fleet_of
+from tests.support.patching import patch_in_module
 from tests.support.runtime_host import running, until, until_stored
 
 
@@ -143,7 +145,7 @@ async def test_full_disk_fails_the_send_and_a_retry_delivers_it_once(tmp_path, m
 
     async with pair(tmp_path) as (alpha, beta):
         with monkeypatch.context() as patch:
-            patch.setattr(os, "fsync", no_space)
+            patch_in_module(patch, files, os, fsync=no_space)
             row = await send(alpha)
         assert (row.state, row.reason) == ("failed", "bridge-unavailable")
         await until(lambda: status(alpha).error)

@@ -26,10 +26,12 @@ from fleettrio import schema
 from fleettrio.client import link
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, CallerRules, Process, hash_token
+from fleettrio.daemon.api.server import admission as admission_module
 from fleettrio.daemon.api.server.admission import REPORT_S, Admission
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler, Limits, serve
 from fleettrio.errors import FleetTrioError, ProtocolMisuse, SessionLost
 from fleettrio.integrations import hook
+from tests.support.patching import patch_in_module, patch_in_thread
 
 HUMAN = "00000000-0000-4000-8000-000000000001"
 OPERATOR = "operator-token"
@@ -411,12 +413,12 @@ async def test_operator_quota_is_bounded_and_refusal_is_reported_for_a_while(pat
         assert [await greet(peer, OPERATOR) async for peer in peers] == [None] * admission.operator.limit + ["busy"]
     assert [(check.ok, check.reason) for check in admission.checks()] == [(False, "connections-refused")]
     later = time.monotonic() + REPORT_S
-    monkeypatch.setattr(time, "monotonic", lambda: later)
+    patch_in_module(monkeypatch, admission_module, time, monotonic=lambda: later)
     assert admission.checks() == []
 
 
 def test_ordinary_clients_leave_the_last_descriptors_to_the_daemon(monkeypatch):
-    monkeypatch.setattr(resource, "getrlimit", lambda _: (1_024, 4_096))
+    patch_in_thread(monkeypatch, resource, "getrlimit", lambda _: (1_024, 4_096))
     admission = Admission()
     has_room = [bool(admission.ordinary(fd, is_token_only=False)) for fd in (767, 768, 1_023, 1_024)]
     assert has_room == [True, False, False, True]
@@ -427,7 +429,7 @@ def test_client_waits_for_room_in_the_backlog(path, monkeypatch):
     with ExitStack() as stack:
         listener = stack.enter_context(socket.create_server(str(path), family=socket.AF_UNIX, backlog=0))
         stack.enter_context(link.open_socket(path, socket.socket))
-        monkeypatch.setattr(time, "sleep", lambda _: stack.enter_context(listener.accept()[0]))
+        patch_in_module(monkeypatch, link, time, sleep=lambda _: stack.enter_context(listener.accept()[0]))
         assert stack.enter_context(link.open_socket(path, socket.socket)).getpeername() == str(path)
 
 
