@@ -6,7 +6,6 @@ import random
 import subprocess
 import time
 import typing
-from pathlib import Path
 
 import pytest
 
@@ -17,6 +16,7 @@ from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import wait_until
 from tests.support import shop_nights as shop
 from tests.support.e2e.teams import new_project
+from tests.support.plugins.forks import RUNNER_CRASHES
 from tests.support.repositories import Repo
 from tests.support.run_repository import sh
 from tests.support.runs import CHECK, PROFILE, await_run, changed, review, run
@@ -30,7 +30,7 @@ CASES = [
 
 
 def crashing(folder, seed):
-    path = f"{Path(__file__).with_name('runner_crashes')}:{clean_environment().get('PYTHONPATH', '')}"
+    path = f"{RUNNER_CRASHES}:{clean_environment().get('PYTHONPATH', '')}"
     return {"PYTHONPATH": path, "CRASHES": str(folder), "CRASH_SEED": str(seed)}
 
 

@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -19,6 +20,8 @@ from tests.support import fork_server
 from tests.support.fork_server import ForkingPopen, fixed_variables
 
 IS_ENABLED = sys.platform == "linux" and os.environ.get("FLEETTRIO_TEST_FORK") != "0"
+RUNNER_CRASHES = str(Path(__file__).parents[2] / "faults/runner_crashes")
+"""Its `sitecustomize` changes only runners, which are never forked."""
 
 _USUAL = fixed_variables(hosts.clean_environment())
 _DAEMON_SERVERS = itertools.cycle(range(3))
@@ -34,7 +37,8 @@ def server_for(words, env):
     """
     fixed = fixed_variables(env)
     path = env.get("PYTHONPATH", "")
-    is_patched = any(os.path.exists(f"{folder}/sitecustomize.py") for folder in path.split(os.pathsep))
+    folders = set(path.split(os.pathsep)) - {RUNNER_CRASHES}
+    is_patched = any(os.path.exists(f"{folder}/sitecustomize.py") for folder in folders)
     if is_patched or fixed != _USUAL | {"PYTHONPATH": path} or env.keys() & HARNESS_MARKS:
         return None
     number = next(_DAEMON_SERVERS) if words == fork_server.DAEMON and fixed == _USUAL else 0
