@@ -284,7 +284,7 @@ class Checkout:
 
     def _forget(self) -> Start:
         """Delete the record, so that a partial reset cannot be taken for work. Return what it said."""
-        previous = self._load()
+        previous = self._load() if mode_of(self.path) or self._record.exists() else Start("")
         delete(self._record)
         return previous
 
