@@ -6,6 +6,7 @@ Each invalid value is reported separately under its key, as in `broker.uris: mus
 from __future__ import annotations
 
 import difflib
+import functools
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Literal, TypeVar, get_args, get_origin
@@ -32,6 +33,7 @@ _LENGTH = re.compile(r"Expected `(?P<type>\w+)` of length (?P<sign>[<>]=?) (?P<b
 _CHOICE = re.compile(r"Expected `str` matching regex '\^\((?P<words>[\w|-]+)\)\$'")
 
 _Section = TypeVar("_Section", bound=msgspec.Struct)
+_fields_of = functools.cache(msgspec.structs.fields)  # it evaluates each annotation
 
 
 def describe_error(problem: msgspec.ValidationError, name: str = "") -> str:
@@ -67,7 +69,7 @@ def _type_names(names: str) -> str:
 
 def decode_section(kind: type[_Section], name: str, table: Mapping[str, Any], problems: list[str]) -> _Section:
     """Build a section from the valid values in `table`, and append an error to `problems` for each other value."""
-    fields = {field.name: field for field in msgspec.structs.fields(kind)}
+    fields = {field.name: field for field in _fields_of(kind)}
     valid: dict[str, Any] = {}
     for key, value in table.items():
         place = f"{name}.{key}" if name else key
