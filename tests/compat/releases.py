@@ -36,6 +36,13 @@ def each_of(*selected):
     return pytest.mark.parametrize("released", selected, indirect=True)
 
 
+def sampled(releases, *values):
+    """Return a case with `values` for each release. CI runs only the oldest and the newest."""
+    first, *between, last = releases
+    marks = dict.fromkeys(between, pytest.mark.release)
+    return [pytest.param(each, *values, marks=marks.get(each, ())) for each in (first, *between, last)]
+
+
 def since(release, *, all_in_ci=True):
     """Run a test with this release and each later one. Without `all_in_ci`, CI runs only the latest."""
     skipped = () if all_in_ci else pytest.mark.release

@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import RELEASES, each_of
+from tests.compat.releases import RELEASES, each_of, sampled
 from tests.support.e2e.calls import attach, send, take_texts
 from tests.support.e2e.machines import free_port, invite, kill_services, machine, stopped
 from tests.support.e2e.teams import new_project
@@ -34,7 +34,7 @@ def test_released_backup_restores_next_to_a_copy_of_the_keys(released, tmp_path)
 
 @pytest.mark.parametrize(
     ("released", "is_its_own"),
-    [*((release, False) for release in RELEASES), *((release, True) for release in [*RELEASES][2:])],
+    [*sampled(RELEASES, False), *sampled([*RELEASES][2:], True)],
     indirect=["released"],
 )
 def test_home_of_a_release_is_rebuilt_from_its_own_backup_or_a_new_one(released, is_its_own, current, tmp_path):

@@ -10,7 +10,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.architecture.sources import ROOT
-from tests.compat.releases import BODY, RELEASES, ReleasedFleet, restart_with, since
+from tests.compat.releases import BODY, RELEASES, ReleasedFleet, each_of, restart_with, sampled
 from tests.support.e2e.calls import attach, send, take, take_texts, wait_state
 
 
@@ -96,7 +96,7 @@ def test_the_wheel_contains_every_module(wheel):
     }
 
 
-@since("0.1")
+@each_of(*sampled(RELEASES))
 def test_command_lines_written_by_the_released_setup_still_work(released, wheel):
     with Fleet(None, "alpha", env={"PYTHONPATH": str(wheel)}) as fleet:
         alpha = fleet["alpha"]

@@ -3,12 +3,12 @@
 import pytest
 
 from fleettrio.testing.fleet import Fleet
-from tests.compat.releases import RELEASES
+from tests.compat.releases import RELEASES, sampled
 
 
 @pytest.mark.parametrize(
     ("released", "is_set_up_again"),
-    [("0.1", False), *((release, True) for release in RELEASES)],
+    [("0.1", False), *sampled(RELEASES, True)],
     indirect=["released"],
 )
 def test_released_setup_is_recognised(released, wheel, tmp_path, is_set_up_again):
