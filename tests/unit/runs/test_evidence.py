@@ -1,5 +1,7 @@
 """A file is split only on evidence of where its tasks are. Otherwise it is one task."""
 
+import random
+
 import pytest
 
 from fleettrio.runs.reading import outline
@@ -309,6 +311,26 @@ def test_a_long_text_is_cut_only_if_the_agent_can_read_the_file(text):
     with pytest.raises(TaskFileError) as caught:
         read(text)
     assert "commit" in caught.value.hint
+
+
+def test_no_open_checkbox_is_lost_in_silence():
+    forms = (
+        *("", "# Title", "## Task {n}: A", "### Step {n}: B DONE", "## Phase {n}: C", "## Etapa {n}: D", "## {n}. E"),
+        *("## Notes", "## Done", "Done:", "## Out of scope", "Status: done", "Prose.", "---", "<div>", "</div>"),
+        *("- [ ] {w}", "  - [ ] {w}", "\t- [ ] {w}", "[ ] {w}", "> - [ ] {w}", "- [ ] T00{n} {w}", "- [ ] {n}. {w}"),
+        *("  - [ ] {n}.1 {w}", "- [x] a", "  - [x] b", "- c", "{n}. d", "```\n- [x] e\n```", "<!-- f -->"),
+    )
+    choices = random.Random(1)
+    for _ in range(2_000):
+        pool = choices.sample(forms, 7)
+        lines = [choices.choice(pool).format(n=choices.randint(1, 3), w=f"w{at}w") for at in range(9)]
+        try:
+            found = read("\n".join(lines))
+            sent, said = "".join(own_texts(found)), " ".join(found.warnings)
+        except TaskFileError as error:
+            sent, said = "", str(error)
+        lost = [at for at, line in enumerate(lines) if f"w{at}w" in line and f"w{at}w" not in sent]
+        assert not lost or "open checkbox" in said, lines
 
 
 def test_too_many_items_are_refused_from_the_start_of_the_file(monkeypatch):

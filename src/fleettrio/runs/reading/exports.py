@@ -35,9 +35,8 @@ _TITLES = (
 _DETAILS = ("description", "desc", "details", "notes")
 _STATUSES = ("status", "state", "task status", "progress")
 _BLOCKERS = ("blocked by", "depends on", "dependencies")
-_FLAG = re.compile(
-    r"(?:is |due |date )?(?:done|completed?|finished|checked|closed|cancell?ed|archived|passes)(?: at| on| date)?|[✓✔✅]"
-)
+_DONE = r"done|completed?|finished|checked|closed|cancell?ed|archived|passes|[✓✔✅]"
+_FLAG = re.compile(rf"(?:is |due |date )?(?:{_DONE})(?: at| on| date)?")
 _YES = re.compile(r"(?i)true|yes|[xy1✓✔✅☑]\ufe0f?|.*(?:\d{4}|\d[-/.]\w+[-/.]\d).*")
 """A tick, or the date of one."""
 _INNER = ("fields", "properties", "node", "content")

@@ -66,11 +66,11 @@ def _tasks(outline: Outline, blocks: list[Block], warnings: list[str]) -> list[B
         raise Unclear(0, "it has no checkboxes, and is not one plain list")
     if others and True not in _boxes(*tasks):
         raise Unclear(others[0].number, "starts a list without checkboxes, and no checkbox is open")
-    size, rest = _size(tasks), _size(block for block in blocks if not block[0].level) - _size(tasks)
+    size, total = _size(tasks), _size(block for block in blocks if not block[0].level)
     is_divided = len(outline.headings) > 1 or "html_block" in outline.quoted.values()
     is_plain = not (has_boxes or any(VERB.match(line.text, line.marker.end()) for line, *_ in tasks if line.marker))
-    is_minor = rest > (0 if is_divided and is_plain else size) and (is_divided or is_plain)
-    if is_minor or all(each.is_aside for each in work):
+    needed = (is_divided + is_plain) / 2  # either sign of a document asks for half of the text, and both for all
+    if size < needed * total or all(each.is_aside for each in work):
         raise Unclear(0, "it is more than a list of tasks")
     return tasks
 
@@ -111,9 +111,8 @@ def _plain_lines(outline: Outline) -> list[Item]:
         texts = [item.text for item in items]
         sentences = [text for text in texts if text.endswith((".", "。")) and not VERB.match(text)]
         has_gaps = bool(items) and items[-1].line - items[0].line >= len(items)
-        is_prose = has_gaps and (
-            sentences == texts or any(re.search(r"\w\w[.!?] +\w|。\w", each) for each in sentences)
-        )
+        has_paragraph = any(re.search(r"\w\w[.!?] +\w|。\w", each) for each in sentences)
+        is_prose = has_gaps and (has_paragraph or sentences == texts)
         has_marks = any(_NO_LINE.match(text) or without_mark(text) != text for text in texts)
         if not (is_prose or has_marks or any(NO_WORK.match(heading.text) for heading in outline.headings)):
             return items

@@ -70,16 +70,11 @@ def _read_text(source: str, path: str, *, as_list: bool, in_order: bool) -> Read
 def _document(outline: Outline, path: str, reason: str) -> Reading:
     body = "\n".join(line for line in outline.lines if line is not None)
     name = re.search(r"""(?m)^(?:name|title): *["']?(\w.*?)["']?$""", outline.matter)
-    titles = (
-        name[1] if name else "",
-        *(heading.text for heading in outline.headings[:1]),
-        body.strip(),
-        outline.matter,
-    )
+    heading = next((heading.text for heading in outline.headings), "")
     statuses = {status.lower() for status in _STATUS.findall(outline.matter)}
     entry = Entry(
         plan_item(1, (outline.matter + body).strip(), _WHOLE, path),
-        as_title(next(filter(None, titles), "")),
+        as_title(name[1] if name else heading or body.strip() or outline.matter),
         words_of(_STATUS.sub("", outline.matter) + body),
         "finished" if statuses and statuses <= {"completed", "done", "cancelled"} else "open",
     )
