@@ -47,7 +47,7 @@ def read_list(outline: Outline, *, as_list: bool) -> Reading:
     tasks = [*points.values()] if as_list else _tasks(outline, blocks, warnings)
     context = points.keys() - {block[0].number for block in tasks}
     reason = "one per " + ("checkbox" if not as_list and _boxes(*tasks) else "item")
-    warnings += outline.unread({line.number - 1 for block in tasks for line in block})
+    warnings += outline.unread({line.number - 1 for block in tasks if _boxes(block) != {False} for line in block})
     entries = (_entry(item, points[item.line], item.line in context) for item in with_context(blocks, context))
     return Reading("list", entries if as_list else _in_order(entries, points, warnings), warnings, reason)
 
