@@ -118,7 +118,7 @@ def test_neither_a_moved_file_nor_a_task_that_removes_another_brings_merged_work
 
 
 def test_removing_one_of_two_equal_items_drops_its_own_task(host, repo, run):
-    item = "- DO: for x in Server Client; do case $prompt in *'## '$x*) touch $x;; esac; done\n"
+    item = "- [ ] DO: for x in Server Client; do case $prompt in *'## '$x*) touch $x;; esac; done\n"
     assert run(f"## Server\n\n{item}\n## Client\n\n{item}", "--with", "scripted").code == 0
     assert run(f"## Client\n\n{item}").code == 0
     assert changed(repo, "HEAD", "run/tasks/all") == ["Client"]
