@@ -170,12 +170,15 @@ def test_a_host_without_landlock_refuses_a_new_run_and_stalls_an_earlier_one(tmp
         ("codex", ".codex/config.toml", "", [".codex/auth.json"]),
         ("codex", ".codex/config.toml", 'model_provider = "amazon-bedrock"', [*SECRETS[1:3]]),
         ("opencode", ".config/opencode/opencode.json", json.dumps({"model": "amazon-bedrock/x"}), [SECRETS[1]]),
+        ("opencode", ".config/opencode/opencode.json", '{"provider": {"amazon-bedrock": {}}}', [SECRETS[1]]),
         ("opencode", ".config/opencode/opencode.json", "{}", []),
     ],
 )
 def test_a_client_reads_only_its_own_login_and_that_of_its_provider(home, client, file, settings, readable):
     (home / file).parent.mkdir(parents=True, exist_ok=True)
     (home / file).write_text(settings)
+    (state := home / ".local/state/opencode").mkdir(parents=True)  # an agent can write this too
+    (state / "model.json").write_text('{"recent": [{"providerID": "amazon-bedrock", "modelID": "x"}]}')
     (checkout := home / "run/checkouts/one").mkdir(parents=True)
     for name, planted in PROJECT_PROVIDERS.items():
         (checkout / name).parent.mkdir(exist_ok=True)

@@ -50,10 +50,15 @@ def model_problem(selected: str, given: str, env: Mapping[str, str], cwd: Path) 
 
 
 def providers(session: Unattended) -> list[str]:
-    """Return the provider of the model that its user has chosen or, without one, those in the user's settings."""
+    """Return the provider of the model that its user has chosen or, without one, those in the user's settings.
+
+    The last used model can only narrow those down, because an agent can write its file.
+    """
     own = session.without_project()
-    model = own.permit.model or own.setting("model", RESUME.files) or _recent_model(own.env)
-    return [str(model).partition("/")[0]] if model else own.merged("provider", RESUME.files)
+    if model := own.permit.model or own.setting("model", RESUME.files):
+        return [str(model).partition("/")[0]]
+    recent = _recent_model(own.env).partition("/")[0]
+    return [name for name in own.merged("provider", RESUME.files) if recent in ("", name)]
 
 
 def _recent_model(env: Mapping[str, str]) -> str:
