@@ -1,4 +1,4 @@
-"""What a later `run` takes over from an earlier one, and that each hint for it works."""
+"""What a later `run` inherits from an earlier one, and that each hint for it works."""
 
 import re
 import shlex
