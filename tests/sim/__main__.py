@@ -24,7 +24,7 @@ from tests.sim.regions.run import run_regions
 from tests.sim.report import describe_exemptions, describe_meetings, describe_tiers
 from tests.sim.run import Run, run_seed
 from tests.sim.ssh_links import run_ssh_links
-from tests.sim.steering.run import run_steering
+from tests.sim.steering.run import run_shared_turns, run_steering
 from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
 from tests.sim.tiers import Tier
 from tests.sim.workers import run_worker_seed
@@ -43,6 +43,7 @@ SCENARIOS = {
     "ssh-links": (run_ssh_links, 20),
     "files": (run_files, 20),
     "steering": (run_steering, 20),
+    "shared-turns": (run_shared_turns, 20),
     "tasks": (run_tasks, 20),
     "outages": (run_outages, 20),
     "attempts": (run_attempts, 20),

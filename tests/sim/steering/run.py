@@ -40,8 +40,16 @@ def run_steering(seed):
     return run_features(World(seed, has_files=False), (Steering,))
 
 
+def run_shared_turns(seed):
+    world = World(seed, has_files=False)
+    world.has_hooks = True
+    return run_features(world, (SharedTurns,))
+
+
 class Steering(Feature):
     name = "steering"
+    sends = 30
+    grants = STEER_GRANTS
     excluded_faults = frozenset({"cloned-state"})  # a clone has agents of its own under the same gids
     grace_s = 10.0
 
@@ -50,15 +58,15 @@ class Steering(Feature):
         kinds = (*STEERING_CHANCES, "store-failure", "revocation")
         self.world.faults.enabled |= {kind for kind in kinds if self.world.rng.random() < 0.5}
         self._checker = Checker(self.world)
-        for name, grants in _random_grants(stage).items():
+        for name, grants in _random_grants(stage, self.grants).items():
             stage.grants[name] |= grants
 
     def host_part(self, name):
         return SteeredHost, {"checker": self._checker}
 
     def schedule(self):
-        load = _Workload(self.stage, self._checker)
-        steps = {load.send: 30, load.peek: 25, load.interrupt: 15, load.host_call: 8, load.change_fleet: 2}
+        load = _Workload(self.stage, self._checker, self.grants)
+        steps = {load.send: self.sends, load.peek: 25, load.interrupt: 15, load.host_call: 8, load.change_fleet: 2}
         for step, count in steps.items():
             for _ in range(count):
                 self.stage.at_random(step)
@@ -79,15 +87,24 @@ class Steering(Feature):
         return message.key in self._checker.steered
 
 
-def _random_grants(stage):
-    chances = dict.fromkeys(STEER_GRANTS, 0.4) | {f"manage:{name}": 0.15 for name in stage.names}
+class SharedTurns(Steering):
+    """Three times the messages, hooks in every run, and no grant that lets a host read another's turn."""
+
+    sends = 90
+    grants = ("interrupt", "approve")
+
+
+def _random_grants(stage, grants):
+    managers = {f"manage:{name}": 0.15 for name in stage.names} if "peek" in grants else {}
+    chances = dict.fromkeys(grants, 0.4) | managers
     return {name: {one for one, chance in chances.items() if stage.world.rng.random() < chance} for name in stage.names}
 
 
 class _Workload:
     """Requests as `fleettrio.daemon.api.agents.steering` makes them, but without its own check for an operator."""
 
-    def __init__(self, stage, checker):
+    def __init__(self, stage, checker, grants):
+        self._grants = grants
         self._stage, self._world, self._rng, self._checker = stage, stage.world, stage.world.rng, checker
         self._hosts, self._sender = stage.hosts, stage.sender
         agents = (agent for host in stage.hosts.values() for agent in host.agents.values())
@@ -181,5 +198,5 @@ class _Workload:
             revoked = {stage.names[-1]}
         self._world.history.record_revocations(revoked)
         await stage.owner.revise(
-            {*STEER_GRANTS, *(f"manage:{name}" for name in stage.names)}, _random_grants(stage), revoked
+            {*STEER_GRANTS, *(f"manage:{name}" for name in stage.names)}, _random_grants(stage, self._grants), revoked
         )
