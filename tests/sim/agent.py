@@ -31,6 +31,10 @@ class Agent:
         self.state = AgentState.IDLE
         self.has_draft = False
         self.polls = True
+        self.polled: Process | None = None
+        """The process that has yet to answer its poll."""
+        self.has_missed_report = False
+        """Whether a hook of it has ever been lost, late or killed."""
         self.shows_work = party.name == "w1"
         self.reply: Callable[[Party, int], Awaitable[None]]
         """Sends a reply to the message with this number."""
@@ -44,7 +48,7 @@ class Agent:
         self.state = AgentState.WORKING
         self._world.after(self._world.rng.uniform(0.5, 4.0), lambda: self._end_turn(text))
 
-    def receive_from_hook(self, text: str, msg_id: str) -> None:
+    def receive_from_hook(self, text: str, msg_id: str, *, leads: bool) -> None:
         self.receive(text)
 
     async def _end_turn(self, text: str) -> None:
@@ -110,6 +114,7 @@ class AgentTransport:
         self._process.step()
         if rng.random() < 0.1:
             return Delivery(DeliveryOutcome.NOTHING_WRITTEN, "the pane was in copy mode")
+        await self._after_poll()
         self._world.history.record_injection(body, self._agent.party, self._process.host.store_number)
         self._process.step()
         await self._world.pass_time(rng.uniform(0.05, 0.5))
@@ -118,6 +123,12 @@ class AgentTransport:
         if rng.random() < 0.15:
             return Delivery(DeliveryOutcome.UNCONFIRMED, "no turn started")
         return Delivery(DeliveryOutcome.SUBMITTED, saw_work=self._agent.shows_work)
+
+    async def _after_poll(self) -> None:
+        """Wait for the result of the agent's poll. A poll is a tool call, during which a client reads nothing else."""
+        while self._agent.polled is self._process:
+            await self._world.pass_time(0.01)
+            self._process.step()
 
     async def close(self) -> None:
         """Leave the agent running."""

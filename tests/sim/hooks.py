@@ -67,17 +67,20 @@ class Hooks:
         self._calls += 1
         call, gid = process.calls.new(), self._agent.party.gid
         session = f"{self._agent.party.address}-{self._calls}"
+        ends_turn = via == "hook" and self._agent.state is AgentState.IDLE
 
         async def callback(result: object) -> None:
             if self._waiting == (process, call):
                 self._waiting = None
-            if is_store_failure(result):
-                return
-            assert isinstance(result, Offered)
-            await self._show(process, result, session, via)
+            if not is_store_failure(result):
+                assert isinstance(result, Offered)
+                await self._show(process, result, session, via, ends_turn=ends_turn)
+            if via == POLL:
+                self._agent.polled = None
 
         process.calls.callbacks[call] = callback
         if via == POLL:
+            self._agent.polled = process
             await process.executor.handle(ask.PullRequested(call, session, gid, 20, wait=False))
             return
         if via == REWAKE:
@@ -90,6 +93,7 @@ class Hooks:
             max_chars=9_000,
             max_messages=3,
             via=via,
+            ends_turn=ends_turn,
             wait=via == REWAKE,
         )
         await process.executor.handle(request)
@@ -100,29 +104,30 @@ class Hooks:
         _, call = self._waiting
         self._waiting = None
         if process.calls.callbacks.pop(call, None):
+            self._agent.has_missed_report = True
             self._world.history.record_fault("aborted call", self._agent.party.gid)
             await process.executor.handle(ask.CallEnded(call, "", gone=False))
 
-    async def _show(self, process: Process, offered: Offered, session: str, via: str) -> None:
-        rows = await process.store.lookup_inbox(offered.keys)
+    async def _show(self, process: Process, offered: Offered, session: str, via: str, *, ends_turn: bool) -> None:
         stored = await process.store.messages(offered.keys)
         process.step()
         is_killed = self._rng.random() < 0.15
         if is_killed and offered.keys:
+            self._agent.has_missed_report = True
             self._world.history.record_fault("aborted call", self._agent.party.gid)
         if is_killed and via == POLL:
             await process.executor.handle(ask.CallEnded(None, session, gone=True))
         if is_killed:
             return
-        for row, message in zip(rows, stored, strict=True):
-            assert row is not None
+        leads = ends_turn or (via == REWAKE and not self._agent.has_missed_report)
+        for (msg_id, _), message in zip(offered.keys, stored, strict=True):
             assert message is not None
             self._world.faults.fault_counts[HOOK_DELIVERY] += 1
             text = message.body.decode()
             self._world.history.record_injection(
                 text, self._agent.party, self._host.store_number, is_polled=via == POLL
             )
-            self._agent.receive_from_hook(text, row.msg_id)
-            self._shown.append(row.msg_id)
+            self._agent.receive_from_hook(text, msg_id, leads=leads)
+            self._shown.append(msg_id)
         if via == POLL and offered.keys and self._rng.random() < 0.8:
             await process.executor.handle(ask.Confirmed(process.calls.new(), session, offered.cursor))

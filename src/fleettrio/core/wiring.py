@@ -862,11 +862,11 @@ class Components:
     def current_turn(self, gid: Gid) -> str:
         return self.turns[gid].name
 
-    def unreported_host(self, gid: Gid) -> HostId | None:
-        return self.turns[gid].unreported_host()
+    def unseen_hosts(self, gid: Gid) -> set[HostId]:
+        return {row.from_host for row in self.turns[gid].unseen.values()}
 
     def hook_returned(self, row: InboxRow) -> None:
-        self.turns[row.gid].on_returned(row)
+        self.turns[row.gid].on_handed(row)
 
     def message_injected(self, row: InboxRow, now: Now, turn: str) -> list[Action]:
         return self.task_tracker.on_delivered(row, now, turn)

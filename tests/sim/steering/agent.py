@@ -34,6 +34,8 @@ class Turn:
     """The process that wrote each of `messages`."""
     begun_by: str = ""
     """The host whose notice or automatic reply began it. `messages` has neither."""
+    is_led: bool = False
+    """Its first message was handed over between turns, and the daemon could be sure of that."""
     request: str = ""
     """The open permission request."""
     idle_seen_by: object = None
@@ -59,13 +61,14 @@ class SteeredAgent(Agent):
     def transport(self, process):
         return SteerableTransport(self, process)
 
-    def receive(self, text, prompt_id=None):
+    def receive(self, text, prompt_id=None, *, leads=False):
         """Add a message to the running turn, or start one. `prompt_id` is the id that a prompt hook reports."""
-        turn = self.running or self._begin()
+        turn = self.running or self._begin(is_led=leads)
         if is_warning(text):
             if prompt_id and not (turn.messages or turn.prompts):
                 turn.begun_by = self._world.history.arrivals[prompt_id, self.party.gid].row.from_host
         else:
+            turn.is_led &= leads or bool(turn.messages)
             turn.messages.append(self._world.history.find(message_number(text), self.party))
             turn.writers.append(self.host.process)
             self.on_message(turn.messages[-1], self)
@@ -73,9 +76,9 @@ class SteeredAgent(Agent):
             turn.prompts.append(prompt_id)
             self._hook(turn, EventType.PROMPT, (prompt_id,), FRAME)
 
-    def receive_from_hook(self, text, msg_id):
+    def receive_from_hook(self, text, msg_id, *, leads):
         """A client that names its turns also reports which one has received a hook's message."""
-        self.receive(text, msg_id if self.style == HOOKS else None)
+        self.receive(text, msg_id if self.style == HOOKS else None, leads=leads)
 
     async def change_state(self):
         """Let the operator at the agent's terminal type a prompt now and then."""
@@ -86,8 +89,8 @@ class SteeredAgent(Agent):
             self._hook(self._begin(), EventType.PROMPT, prompt="mine")
         self._world.after(self._rng.uniform(2.0, 15.0), self.change_state)
 
-    def _begin(self):
-        turn = self.running = Turn(f"t{len(self.turns) + 1}")
+    def _begin(self, *, is_led=False):
+        turn = self.running = Turn(f"t{len(self.turns) + 1}", is_led=is_led)
         self.turns.append(turn)
         self.state, seconds = AgentState.WORKING, self._rng.choice(TURN_S)
         self._world.after(seconds / 3, lambda: self._use_tool(turn))
@@ -134,6 +137,7 @@ class SteeredAgent(Agent):
     def _hook(self, turn, kind, ids=(), prompt=""):
         faults = self._world.faults
         if self.style != HOOKS or faults.fires("lost-hook"):
+            self.has_missed_report = True
             return
         output = f"{self.party.address} {turn.name}"  # like a warning, it has no message number
         problem = OUTPUT_LIMIT if kind is EventType.TURN_ENDED and self.turns.index(turn) % 5 == 4 else ""
@@ -148,7 +152,9 @@ class SteeredAgent(Agent):
             else:  # the hook has saved its event for the next daemon
                 self._world.after(0.5, arrive)
 
-        self._world.after(self._rng.uniform(0.5, 6.0) if faults.fires("late-hook") else 0.001, arrive)
+        is_late = faults.fires("late-hook")
+        self.has_missed_report |= is_late
+        self._world.after(self._rng.uniform(0.5, 6.0) if is_late else 0.001, arrive)
 
     async def _apply(self, process, turn, event, at, ids):
         """Report an event in the order of `fleettrio.daemon.api.hooks.handler`."""
@@ -192,24 +198,25 @@ class SteerableTransport(AgentTransport):
         process.step()
         if world.rng.random() < 0.1:
             return Delivery.nothing("the pane was in copy mode")
+        await self._after_poll()
         world.history.record_injection(body, agent.party, process.host.store_number)
         row = world.history.arrivals[text.ids[0], agent.party.gid].row  # a stop may have ended the injection
         if agent.style == COMMAND:
-            self._submit(body, row)
+            self._submit(body, row, reserved)
         await world.pass_time(world.rng.uniform(0.05, 0.5))
         process.step()
         if agent.style != COMMAND:
-            self._submit(body, row)
+            self._submit(body, row, reserved)
         await world.pass_time(world.rng.uniform(0.01, 0.3))
         process.step()
         return Delivery(DeliveryOutcome.SUBMITTED, saw_work=True)
 
-    def _submit(self, body, row):
+    def _submit(self, body, row, reserved):
         agent = self._agent
         self._process.host.checker.on_written(self._process, agent)
         if agent.running is None and (row.when != "now" or agent.style != HOOKS):
             agent.record_end_known(self._process, agent.turns)
-        agent.receive(body, row.msg_id)
+        agent.receive(body, row.msg_id, leads=reserved.state is AgentState.IDLE)
 
     async def output(self, lines):
         return f"#0 OUTPUT of {self._agent.party.address} {SECRET}"

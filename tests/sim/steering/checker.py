@@ -10,7 +10,8 @@ S5. An interrupt succeeds only if it ended a turn. It ends the open tasks that i
     unless the daemon ends before it has stored it.
 S6. No store contains a STEER, a STEERED or any output. `tests.sim.wiretap` checks that both kinds are sealed.
 S7. Without the grant, nobody ends a turn that has someone else's open task, or gets the final message of a turn that
-    began with another host's task. In tier C, the host of that first task gets it.
+    began with another host's task. In tier C, the host of that first task gets it, if the task was handed over
+    between turns.
 
 S1, S2 and S7 have one exception. If a turn is followed by one that the daemon did not start from idle, and neither a
 hook nor the screen has shown the running process a sign of that, it cannot tell the two apart.
@@ -113,7 +114,7 @@ class Checker:
                 self._report(f"S7 {message.name} was answered with unfinished output")
             if row.detail == END_DETAILS["joined"]:
                 self._counts["reply-withheld"] += 1
-                if self._world.tier is Tier.C and message is first and turn.begun_by in ("", there):
+                if self._world.tier is Tier.C and message is first and turn.is_led and turn.begun_by in ("", there):
                     self._report(f"S7 {message.name} was denied the final message of its own turn")
             elif has_output and not is_first and first.kind != "REPLY":
                 self._counts["reply-shared"] += 1

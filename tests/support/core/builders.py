@@ -459,8 +459,11 @@ class Host:
     # --- transport events
 
     def ready(self, msg_id: MsgId, name: str, drift: Drift | None = None) -> list[do.Action]:
-        """Report that the agent is ready for the message to be written."""
-        return self.run(ev.AgentReserved(self.gid(name), msg_id, drift))
+        """Report that the agent is ready for the message to be written. Only a `now` message finds it busy."""
+        gid = self.gid(name)
+        entity, row = self.gateway.roster.entities.get(gid), self.gateway.ledger.get((msg_id, gid))
+        is_busy = bool(entity and row and entity.status == "working" and row.when == "now")
+        return self.run(ev.AgentReserved(gid, msg_id, drift, is_busy))
 
     def finish_drift_check(self, drift: Drift | None = None) -> list[do.Action]:
         """Complete the oldest pending drift check, with the same result for all its messages."""

@@ -30,6 +30,7 @@ class HookClient:
         max_messages: int = 20,
         wait: bool = False,
         session: str = "h",
+        ends_turn: bool = False,
     ) -> int:
         """Request messages from a hook and return the call id."""
         call, gid = self.host.call(), self.host.gid(self.name)
@@ -44,6 +45,7 @@ class HookClient:
                 max_messages=max_messages,
                 via=via,
                 wait=wait,
+                ends_turn=ends_turn,
             )
         )
         return call

@@ -335,7 +335,8 @@ class Steering:
             return _NO_OWN_TASK
         writing = (row for row in self._inbox.rows.values() if row.gid == gid and row.state is InboxState.INJECTING)
         in_hooks = (row for row in writing if row.wants_reply and not self._turns[gid].is_receiving())
-        affected = (*self._tasks.in_progress(gid), *in_hooks, *filter(None, map(self._turns[gid].joined_by, own)))
+        earlier = itertools.takewhile(lambda row: row is not own[0], turn.rows())
+        affected = (*self._tasks.in_progress(gid), *in_hooks, *earlier)
         if turn.name in self._turns[gid].typed or not all(map(is_own, affected)):
             return "it is working for someone else in the same turn"
         return ""

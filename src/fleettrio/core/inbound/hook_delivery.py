@@ -21,8 +21,9 @@ Invariants:
 7. What continues a waiting task needs a turn of its own (`core.inbound.shared_turn`). The hook of a running turn takes
    it only if the agent cannot be woken.
 8. No call takes a task that needs a new conversation, and no wake-up overlaps the start of one.
-9. A turn's first message decides who may read its final message. Until that message is reported, a hook takes none
-   from another host, which could be reported before it.
+9. While a write is in flight, a hook takes nothing from another host, which could reach the agent before it.
+10. The first host's messages lead (`core.tasks.ownership`) if the hook runs at the end of a turn, or wakes the agent.
+    The agent only seems idle if its hooks are late, so a wake-up leads no turn behind another host's unseen message.
 """
 
 from __future__ import annotations
@@ -120,6 +121,7 @@ class HookDelivery:
             event.via,
             wait=event.wait,
             accepts_task=event.accepts_task,
+            ends_turn=event.ends_turn,
         )
         return self.begin(call, now)
 
@@ -190,7 +192,7 @@ class HookDelivery:
         queued = self._ledger.queue(call.gid).in_order(call.sender)
         first = self._push_delivery.current_injection(call.gid)
         blocked = {(row.sender, row.when) for row in (first, *self._push_delivery.companions(first))} if first else ()
-        host = self._callbacks.unreported_host(call.gid) if call.via == HOOK else None
+        host = first.from_host if first and call.via == HOOK else None
         rows = (row for row in queued if row.when in call.whens and host in (None, row.from_host))
         return (row for row in rows if (row.sender, row.when) not in blocked)
 
@@ -203,14 +205,25 @@ class HookDelivery:
     def _deliver(self, call: HookDeliveryCall, rows: list[InboxRow], now: Now) -> list[Action]:
         is_working = self._roster.entities[call.gid].status == "working"
         self._on_delivered(*rows)
-        taken = [self._ledger.dequeue(row, now, InboxState.INJECTING, self._drift_checks.note(row)) for row in rows]
+        first = rows[0].from_host
+        leader = (
+            first
+            if call.ends_turn or (call.via == REWAKE and self._callbacks.unseen_hosts(call.gid) <= {first})
+            else None
+        )
+        taken = [
+            self._ledger.dequeue(
+                row, now, InboxState.INJECTING, self._drift_checks.note(row), leads=row.from_host == leader
+            )
+            for row in rows
+        ]
         pending = {row.key: "mid-turn" if is_working and row.when == "now" else "not-observed" for row in rows}
         cursor = self._next_cursor()
         self._batches[cursor] = _Batch(
             call.gid, call.call, call.session, call.via, pending, self._callbacks.current_turn(call.gid)
         )
-        if call.via != POLL:
-            self._callbacks.hook_returned(rows[0])
+        for row in taken if call.via != POLL else ():
+            self._callbacks.hook_returned(row)
         limit = LEASE_S if call.via == POLL else CONFIRM_TIMEOUT_S
         self._timers.set(("handout", str(cursor)), Seconds(now.mono + limit))
         records = [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
@@ -221,7 +234,7 @@ class HookDelivery:
 
     def _on_observed(self, event: HookDeliveryObserved, now: Now) -> list[Action]:
         keys = [(msg_id, event.gid) for msg_id in event.ids]
-        if len(keys) > 1:  # the turn belongs to the message that the agent got first
+        if len(keys) > 1:  # in the order in which the agent got them
             order = {key: index for batch in self._batches.values() for index, key in enumerate(batch.pending)}
             keys.sort(key=lambda key: order.get(key, -1))
         actions = self._confirm_all(keys, now, event.turn)

@@ -197,7 +197,7 @@ class PushDelivery:
         if row is None or row.state is not InboxState.WAITING or self._roster.delivery_mode(gid) != "push":
             return self._next(gid, now)
         agent = self._agent(gid)
-        if self.is_suspended(gid, now):
+        if self.is_suspended(gid, now) or self._has_hook_delivery(gid):  # a hook may have come since the check
             agent.in_flight = None
             return []
         dropped = drop_if_stale(row, event.drift)  # first, so that a dropped message acquires no claim
@@ -217,7 +217,7 @@ class PushDelivery:
             claim_actions = [*claim_actions, *self.begin_conversation(entity)]
         if row.re is not None and is_result(row) and entity.is_model:
             claim_actions = [*claim_actions, *self._take_companions(row, now)]
-        marked = self._ledger.dequeue(row, now, InboxState.INJECTING, stale)
+        marked = self._ledger.dequeue(row, now, InboxState.INJECTING, stale, leads=not event.is_busy)
         return [*claim_actions, RecordInbox(marked, row), Inject(marked)]  # a task follows its last recorded result
 
     def begin_conversation(self, entity: Entity) -> list[Action]:

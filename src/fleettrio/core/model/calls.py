@@ -163,6 +163,7 @@ class HookDeliveryCall(msgspec.Struct, frozen=True):
     sender: Gid | None = None
     wait: bool = True
     accepts_task: bool = True
+    ends_turn: bool = False
 
 
 @dataclasses.dataclass(slots=True, eq=False)

@@ -40,7 +40,7 @@ END_DETAILS = {
     "interrupt": "the turn was interrupted",
     "error": "the turn ended in an error",
     "typed": "the operator typed during the turn",
-    "joined": "the message joined another host's turn, whose final message is private; send it again with --when idle",
+    "joined": "the message may have joined another's turn, whose final message is private; resend it with --when idle",
     "session": SESSION_ENDED_DETAIL,
     "detached": "the agent was detached, but its program was not ended and may still do the task",
     "unreported": "the turn was interrupted, or its end was not reported",

@@ -376,6 +376,8 @@ class TurnEnded(Event, frozen=True):
     """Whether hooks may have been missed, and the transcript cannot show whose turn it was."""
     begun_for: tuple[MsgId, ...] = ()
     """The waiting tasks whose notice, result or work began the turn, according to the transcript."""
+    first_task: MsgId | None = None
+    """The task with which the turn began, according to the transcript, if its prompt has no other message."""
     is_for_new_task: bool = False
     """Whether the transcript shows that the turn began with a task, and so continued no earlier one."""
     missed_start: bool = False
@@ -461,6 +463,8 @@ class AgentReserved(Event, frozen=True):
     gid: Gid
     msg_id: MsgId
     drift: Drift | None = None
+    is_busy: bool = False
+    """The agent is in a turn, which the message may join."""
 
 
 class AgentNotReady(Event, frozen=True):

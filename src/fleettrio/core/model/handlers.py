@@ -61,11 +61,11 @@ class CoreCallbacks(Protocol):
     def current_turn(self, gid: Gid) -> str:
         """Return the id of the agent's current turn, or an empty string if it is unknown."""
 
-    def unreported_host(self, gid: Gid) -> HostId | None:
-        """Return the host whose message may have started the agent's turn, if no hook has reported that yet."""
+    def unseen_hosts(self, gid: Gid) -> set[HostId]:
+        """Return the hosts whose messages the agent may be working on, although no hook has reported them."""
 
     def hook_returned(self, row: InboxRow) -> None:
-        """Report the first of the messages that a hook is returning to an agent."""
+        """Report a message that a hook is returning to an agent."""
 
     def message_injected(self, row: InboxRow, now: Now, turn: str) -> list[Action]:
         """Report that a message entered an agent's context during `turn`."""

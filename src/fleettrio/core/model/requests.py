@@ -455,6 +455,8 @@ class HookDeliveryRequested(Request, frozen=True, kw_only=True):
     max_chars: int
     max_messages: int
     via: str
+    ends_turn: bool = False
+    """The hook runs at the end of a turn, so its messages begin the next."""
     wait: bool = False
     accepts_task: bool = True
     """False if the turn already has a message to answer."""

@@ -200,6 +200,8 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """For a notice from this gateway about a task, what it concerns (`core.model.notices`)."""
     fresh: bool = False
     """Its sender asked for a new conversation."""
+    leads: bool = False
+    """It was handed to an agent between turns (`core.tasks.ownership`). This is stored with `injecting`."""
 
     if TYPE_CHECKING:
 

@@ -250,14 +250,14 @@ class Ledger:
             return self.finish(row, now, InboxState.UNCONFIRMED, reason=DELIVERIES)
         return self.requeue(row, now, repeat=True, disconnects=row.disconnects + 1)
 
-    def dequeue(self, row: InboxRow, now: Now, state: InboxState, stale: str = "") -> InboxRow:
+    def dequeue(self, row: InboxRow, now: Now, state: InboxState, stale: str = "", *, leads: bool = False) -> InboxRow:
         """Move a row from its queue to `injecting` or `offered`, with `stale` as its drift note.
 
         The caller must store the returned row.
         """
         key = row.key
         self.queue(row.gid).remove(row)
-        taken = msgspec.structs.replace(row, state=state, stale=stale, at=now.wall)
+        taken = msgspec.structs.replace(row, state=state, stale=stale, at=now.wall, leads=leads)
         self.rows[key] = taken
         return taken
 

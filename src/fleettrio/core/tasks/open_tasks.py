@@ -26,7 +26,7 @@ from fleettrio.core.state.receipt_queue import MAX_SINGLE_DETAIL, ReceiptQueue
 from fleettrio.core.state.recent import Recent
 from fleettrio.core.tasks.pending import Pending
 from fleettrio.core.tasks.states import TRANSITIONS, TaskState, Trigger
-from fleettrio.ids import Gid, HostId, MsgId, Now
+from fleettrio.ids import Gid, MsgId, Now
 
 __all__ = ("LAPSE_TIMER", "MAX_OPEN_TASKS", "WAKE_TIMER", "OpenTasks", "Task", "was_received")
 
@@ -51,8 +51,6 @@ class Task(msgspec.Struct, eq=False):
     turn: str = ""
     worked: bool = False
     """The agent was seen working since the delivery."""
-    joined: HostId | None = None
-    """The host of the earlier message whose turn it has joined."""
     hop: HopContext | None = None
     """The depth and trace of its first turn, once that has ended."""
     is_ending: bool = False

@@ -5,8 +5,8 @@ Rules:
    concerns only the tasks of the turn that it names.
 2. A task with pending work outlives its turn (`core.tasks.waiting`). A later turn belongs to it only if its own result,
    notice or background work starts that turn.
-3. `core.tasks.completion` decides the result. The final message belongs to the host whose message came first in the
-   turn. A reply that goes to several tasks says so. The reply mode `nag` reminds the agent once of each task.
+3. `core.tasks.completion` decides the result, and `core.tasks.ownership` who may read the final message. A reply that
+   goes to several tasks says so. The reply mode `nag` reminds the agent once of each task.
 4. If no end is reported, the task ends without an answer: `GRACE_S` after the agent became idle or began another turn.
    An agent without hooks must have been seen working first, since many programs never show that they work; it then has
    to stay idle for `SETTLED_S`. An unconfirmed task ends likewise, but late evidence still lets a turn answer it.
@@ -15,7 +15,6 @@ Rules:
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Callable, Iterable
 
 from fleettrio.core.fleet.roster import Roster
@@ -42,8 +41,9 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.tasks.availability import Availability
 from fleettrio.core.tasks.completion import Answer, Facts, Fail, Wait, decide
 from fleettrio.core.tasks.open_tasks import LAPSE_TIMER, OpenTasks, Task
+from fleettrio.core.tasks.ownership import claims_turn, owner_of
 from fleettrio.core.tasks.states import TaskState, Trigger
-from fleettrio.core.tasks.turns import MAX_WORK, Turn, Turns, may_join
+from fleettrio.core.tasks.turns import MAX_WORK, Turn, Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 
@@ -129,7 +129,6 @@ class TaskTracker:
             task.state = TaskState.OVERDUE if row.answer else TaskState.WAITING
         else:
             task.turn = row.turn_id
-            task.joined = agent.inherited_host(row, row.turn_id)
             agent.restore_task(row)
 
     # --- queries
@@ -168,14 +167,22 @@ class TaskTracker:
             return [task for task in tasks if task.pending.is_set_aside or task in written]
         is_explained = any(task.turn and not task.is_ending and (task.hop or task.row.when != "now") for task in owners)
         is_foreign = (turn := agent.running) and (turn.name in agent.typed or turn.woken_by)
-        is_explained |= bool(turn and turn.name and any(one.wants_reply and _starts_turn(one) for one in turn.rows()))
+        first = [one for one in turn.rows() if _starts_turn(one)] if turn and turn.name else []
         tasks = () if is_foreign or is_explained else self._tasks.of(gid)
-        return [task for task in tasks if task not in owners and task.may_have_turn]
+        others = (task for task in tasks if task not in owners and task.may_have_turn)
+        return [task for task in others if not first or any(_may_be_for(task, one) for one in first)]
 
     def possible_answers(self, gid: Gid, turn: str, output: bytes) -> list[tuple[InboxRow, bytes]]:
         """Return the tasks that a turn may answer if it ends now with this final message, each with its answer."""
         tasks = self._tasks_of(gid, turn)
         return [(self._tasks.row(task), _answer(output, len(tasks))) for task in tasks if not task.pending.has_work]
+
+    def needs_explicit_reply(self, row: InboxRow) -> bool:
+        """Return whether the task that is being handed over joins a turn whose final message its host may not read."""
+        if row.state is not InboxState.INJECTING or row.leads or self._may_peek(row.from_host):
+            return False
+        agent = self._turns[row.gid]
+        return row.from_host != owner_of(self._tasks_of(row.gid, agent.name), agent.leader(agent.name))
 
     def awaits_turn(self, gid: Gid, msg_id: MsgId) -> bool:
         """Return whether a delivered task has yet to be reported by a hook."""
@@ -205,7 +212,11 @@ class TaskTracker:
             actions += self._deliver(self._open(row), row, turn, now)
         elif tasks:
             actions += self._continue(self._waiting.continued_by(row), row, turn, now)
-        return [*actions, *agent.store_host(turn), *self._tasks.trim(row.gid, now)]
+        return [
+            *actions,
+            *(agent.own(turn, row.from_host) if claims_turn(row) else ()),
+            *self._tasks.trim(row.gid, now),
+        ]
 
     def _overtakes(self, row: InboxRow, task: Task) -> bool:
         """Return whether a message has started a later turn than that of a task, which no hook has named."""
@@ -231,8 +242,6 @@ class TaskTracker:
     def on_unconfirmed(self, row: InboxRow, now: Now) -> None:
         """Track a task that may have been delivered."""
         entity = self._roster.entities.get(row.gid)
-        if entity:
-            self._turns[row.gid].on_unconfirmed(row)
         if entity and entity.takes == "push" and row.wants_reply and not row.answer:
             task = self._open(row)
             if self._tasks.advance(task, Trigger.DOUBT) and entity.status == "idle":
@@ -248,8 +257,6 @@ class TaskTracker:
     def _deliver(self, task: Task, row: InboxRow, turn: str, now: Now) -> list[Action]:
         if task.hop or task.pending.carrier or task.state is TaskState.WAITING or row.reason == STILL_RUNNING:
             return []  # late evidence about its first turn
-        if not task.turn:
-            task.joined = self._joined_by(row, turn)
         return self._enter_turn(task, turn, now)
 
     def _continue(self, tasks: list[Task], row: InboxRow, turn: str, now: Now) -> list[Action]:
@@ -270,10 +277,10 @@ class TaskTracker:
 
     def _resume(self, task: Task, turn: str, now: Now) -> list[Action]:
         row = task.row
-        actions = list[Action]()
+        actions = [] if self._is_taken(row.gid, turn) else self._turns[row.gid].own(turn, row.from_host)
         if task.is_between_turns:
             task.worked = self._turns[row.gid].is_working
-            actions = self._tasks.withdraw_notice(task, now)
+            actions += self._tasks.withdraw_notice(task, now)
             task.pending.resume()
         self._depths.resume(row.gid, task.hop or HopContext(row.depth, row.trace_id))
         self._turns[row.gid].on_resumed(row, turn)
@@ -288,32 +295,7 @@ class TaskTracker:
             self._set_deadline(task, None if turn == agent.name else GRACE_S, now)
         if task.turn in agent.typed:
             task.pending.withheld = "typed"
-        elif task.turn and not self._may_read(task, task):
-            task.pending.withheld = "joined"
         return self._tasks.save(task, now, "" if task.pending.withheld else task.turn)
-
-    def _joined_by(self, row: InboxRow, turn: str) -> HostId | None:
-        """Return the host whose turn a task has joined.
-
-        A hook may have failed to report that host's message: the last one written, or any earlier open task. One
-        whose turn was typed in is not: that turn has a stored owner for as long as it runs.
-        """
-        agent = self._turns[row.gid]
-        if host := agent.inherited_host(row, turn):
-            return host
-        if joined := agent.joined_by(row):
-            return joined.from_host
-        if not may_join(row):
-            return None
-        earlier = itertools.takewhile(lambda task: task.row.key != row.key, self._tasks.of(row.gid))
-        running = (t for t in earlier if t.is_in_turn and t.turn in ("", turn) and not t.is_ending)
-        hosts = (t.row.from_host for t in running if t.turn or t.pending.withheld != "typed")
-        presumed = agent.presumed_host if agent.unreported else None
-        return next((host for host in hosts if host != row.from_host), presumed)
-
-    def _may_read(self, task: Task, first: Task) -> bool:
-        """Return whether a task may be answered with the final message of the turn whose first task is `first`."""
-        return task.row.from_host == (first.joined or first.row.from_host) or self._may_peek(task.row.from_host)
 
     # --- background work
 
@@ -451,6 +433,7 @@ class TaskTracker:
         turn = event.turn or agent.name
         tasks = self._tasks_of(event.gid, event.turn)
         is_typed = turn in agent.typed
+        owner = owner_of(tasks, agent.leader(turn), event.first_task)
         stalls, recorded = self._availability.on_turn_ended(event, now)
         actions += recorded
         if event.outage and (tasks or is_typed or turn == agent.name):  # or else it was reported twice
@@ -459,11 +442,12 @@ class TaskTracker:
         actions += self._waiting.drop_new_doubts(event.gid, now) if event.is_for_new_task else []
         ids = iter(event.ids)
         for task in tasks:
+            may_peek = self._may_peek(task.row.from_host)
             facts = Facts(
                 is_auto=self._reply_mode(event.gid) == AUTO,
                 is_typed=is_typed,
-                may_read=self._may_read(task, tasks[0]) and self._may_read(task, task),  # either owner may be a guess
-                may_peek=self._may_peek(task.row.from_host),
+                may_read=may_peek or task.row.from_host == owner,
+                may_peek=may_peek,
                 has_work=task.pending.has_work or bool(task.pending.missed),
                 stalls=stalls,
             )
@@ -556,6 +540,12 @@ def _has_session_hooks(entity: Entity) -> bool:
 
 def _answer(output: bytes, task_count: int) -> bytes:
     return SHARED_REPLY_HEADER % task_count + output if task_count > 1 else output
+
+
+def _may_be_for(task: Task, row: InboxRow) -> bool:
+    """Return whether a message may continue a task: as its notice or result, or the result of a doubtful request."""
+    is_result = row.re is not None and any(name.startswith(row.re) for name in task.pending.doubtful)
+    return is_result or row.msg_id == task.pending.carrier
 
 
 def _starts_turn(row: InboxRow) -> bool:

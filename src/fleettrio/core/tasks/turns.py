@@ -5,8 +5,8 @@ Rules:
 2. When in doubt, a turn counts as a new one. An interrupt may then be refused, but never reaches a later turn.
 3. If the agent has hooks, a message belongs to the turn that reported it. Otherwise each message that its transport
    writes starts a turn. A message that it polls belongs to none, since the confirmation may come in a later turn.
-4. A message that waited for the agent to be idle starts a turn, whatever its hooks have reported. So may any other, if
-   the turn has none yet. Until they report that message, any other that they report may be from an earlier turn.
+4. A message that waited for the agent to be idle starts a turn, whatever its hooks have reported. Until they report a
+   message that leads, any earlier one that they report is from an earlier turn.
 5. Without hooks, a `now` message that is written to a busy agent may continue the previous turn's work.
 6. A turn's owner is stored, so that a restart does not give its final message to a task that joins it.
 """
@@ -19,25 +19,18 @@ from collections.abc import Callable, Iterable, Iterator
 import msgspec
 
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.hook_delivery import HOOK, POLL, REWAKE
-from fleettrio.core.inbound.shared_turn import is_result
 from fleettrio.core.model.actions import Action, RecordEntity
 from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnSeen
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity, InboxRow, InboxState
 from fleettrio.ids import Gid, HostId, MsgId, Now, WallMs
 
-__all__ = ("MAX_WORK", "AgentTurn", "Turn", "Turns", "may_join")
+__all__ = ("MAX_WORK", "AgentTurn", "Turn", "Turns")
 
 MAX_MESSAGES = 256
 MAX_TYPED_TURNS = 8
 MAX_WORK = 256
-_NO_HOST = HostId("?")
+_SEVERAL = HostId("?")
 _BUSY = ("working", "blocked")
-
-
-def may_join(row: InboxRow) -> bool:
-    """Return whether a message may have entered a running turn. Only a transport checks that the agent is idle."""
-    return row.when == "now" or row.via in (HOOK, POLL, REWAKE)
 
 
 class Turn(msgspec.Struct):
@@ -58,7 +51,7 @@ class Turn(msgspec.Struct):
 
 
 class _Owner(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The contents of `Entity.turn_owner`. `host` sent the turn's first message."""
+    """The contents of `Entity.turn_owner`. `host` leads the turn (`core.tasks.ownership`)."""
 
     turn: str = ""
     host: HostId | None = None
@@ -85,15 +78,9 @@ class AgentTurn(msgspec.Struct):
     is_working: bool = False
     is_left_running: bool = False
     """Its latest absence is a detach that did not end its program."""
-    _inherited: _Owner | None = None
-    """The owner of the running turn, if that began under an earlier daemon."""
+    unseen: dict[MsgId, InboxRow] = {}
+    """The messages handed over since the agent was found idle, in order, until a hook reports each or a later one."""
     _written: InboxRow | None = None
-    _returned: dict[MsgId, InboxRow] = {}
-    """The first message of each hook's output since the agent was idle, until a turn reports it."""
-    unreported: MsgId | None = None
-    """The message that started the running turn, until a hook reports it."""
-    presumed_host: HostId | None = None
-    """Its host, or `_NO_HOST` if another host's message may have started that turn instead."""
 
     def restore(self, entity: Entity) -> None:
         owner = self.owner
@@ -101,7 +88,6 @@ class AgentTurn(msgspec.Struct):
             self._begin(entity.since)
         self.is_working = entity.shown and is_busy
         self.work = dict.fromkeys(entity.background)
-        self._inherited = owner if is_busy or owner.turn else None
         self.name = owner.turn if owner.is_typed or owner.has_queued_prompt else ""
         self.typed = [owner.turn] if owner.is_typed else []
 
@@ -139,36 +125,11 @@ class AgentTurn(msgspec.Struct):
             return False
         return not (self.running and self.running.name and row.msg_id in self.running.messages)
 
-    def joined_by(self, row: InboxRow) -> InboxRow | None:
-        """Return the earlier message whose turn `row` has joined. A result or notice from its own host comes last."""
-        rows = self.running.rows() if self.running and row.msg_id in self.running.messages else []
-        earlier = itertools.takewhile(lambda each: each.msg_id != row.msg_id, rows)
-        joined = [each for each in earlier if each.wants_reply or may_join(row)]
-        others = (each for each in joined if each.from_host != row.from_host or not (each.subject or is_result(each)))
-        return next(itertools.chain(others, joined), None)
-
-    def inherited_host(self, row: InboxRow, name: str) -> HostId | None:
-        """Return the host whose turn a message has joined, if that turn began under an earlier daemon."""
-        return self._inherited.host if self._inherited and self._inherited.turn == name and may_join(row) else None
-
-    def unreported_host(self) -> HostId | None:
-        """Return the host whose message may be the first of the turn, until a hook reports that message."""
-        if self.unreported:
-            return self.presumed_host
-        row = self.being_injected(self.gid)
-        return row.from_host if row and self.is_receiving() and self._may_start_turn(row) else None
-
-    def on_returned(self, row: InboxRow) -> None:
-        """Record the first of the messages that a hook is returning."""
-        self._returned[row.msg_id] = row
-        if not self._has_message():
-            self._presume(row)
-
-    def on_unconfirmed(self, row: InboxRow) -> None:
-        """Forget a message that has started no turn by its timeout."""
-        if self.running is None and self.unreported == row.msg_id:
-            self.unreported = None
-            self._returned.clear()
+    def on_handed(self, row: InboxRow) -> None:
+        """Record a message that is on its way to the agent."""
+        self.unseen[row.msg_id] = row
+        if len(self.unseen) > MAX_MESSAGES:
+            del self.unseen[next(iter(self.unseen))]
 
     def on_write(self, now: Now) -> None:
         """Apply the write that is in progress, if there is one. Call this before its result is recorded."""
@@ -178,8 +139,9 @@ class AgentTurn(msgspec.Struct):
         self._written = row
         if (turn := self.running) and row.msg_id in turn.messages:
             return
-        if self._may_start_turn(row):
-            self._presume(row)
+        if row.leads:
+            self.unseen.clear()
+        self.on_handed(row)
         if not self.has_hooks:
             begun = self._begin(now.wall)
             begun.messages[row.msg_id] = row
@@ -194,36 +156,34 @@ class AgentTurn(msgspec.Struct):
             turn.name = event.turn
         else:
             self._begin(now.wall, event.turn)
-            if self._returned and not self.unreported:  # the previous turn may have ended unseen
-                self._presume(next(iter(self._returned.values())))
         return self._update_owner(event.turn)
 
     def on_delivered(self, row: InboxRow, name: str) -> None:
         """Record the result of a delivery, or evidence that the turn `name` received the message."""
         turn = self.running
-        if name or row.state is InboxState.WAITING:
-            self._returned.pop(row.msg_id, None)
         if row.state is InboxState.WAITING:
-            if turn and row.msg_id in (*turn.messages, self.unreported):
-                self.running = self.unreported = None
-        elif turn and name and name == turn.name:
-            if self.unreported not in (None, row.msg_id):
-                self.presumed_host = row.from_host if row.from_host == self.presumed_host else _NO_HOST
-                return
-            self.unreported = None
+            handed = self.unseen.pop(row.msg_id, None)
+            if turn and (row.msg_id in turn.messages or (handed and handed is self._written and row.when != "now")):
+                self.running = None
+        elif name:
             if (written := self.being_injected(self.gid)) and written.key == row.key:
                 self._written = written  # the turn may end before the transport has a result
-            if len(turn.messages) < MAX_MESSAGES:
+                self.unseen.clear()
+            is_earlier = row.msg_id not in self.unseen and any(each.leads for each in self.unseen.values())
+            while row.msg_id in self.unseen:
+                del self.unseen[next(iter(self.unseen))]
+            if turn and name == turn.name and not is_earlier and len(turn.messages) < MAX_MESSAGES:
                 turn.messages.setdefault(row.msg_id, row)
 
-    def store_host(self, name: str) -> list[Action]:
-        """Store the host of a model's turn. A script's turn is one process, which no other message joins."""
-        rows = self.running.rows() if self.running and self.running.name == name else None
-        if rows is None or (self.has_hooks and not name) or (rows and self.inherited_host(rows[0], name)):
+    def own(self, name: str, host: HostId) -> list[Action]:
+        """Store that a message or task of `host` leads the running turn `name`."""
+        if not name or name != self.name:
             return []
-        host = rows[0].from_host if rows else self.unreported and self.presumed_host
-        entity = self.roster.entities.get(self.gid)
-        return self._update_owner(name, host=host) if host and entity and entity.is_model else []
+        return self._update_owner(name, host=host if self.leader(name) in (None, host) else _SEVERAL)
+
+    def leader(self, name: str) -> HostId | None:
+        """Return the stored host of the turn `name`."""
+        return owner.host if name and (owner := self.owner).turn == name else None
 
     def on_resumed(self, task: InboxRow, name: str) -> None:
         """Record that the turn `name` continues a task. The task counts as its first message."""
@@ -239,12 +199,9 @@ class AgentTurn(msgspec.Struct):
 
     def on_status(self, event: AgentSeen, now: Now) -> None:
         if event.status not in _BUSY:
-            self.running = self.unreported = None
-            self._returned.clear()
+            self.running = None
         elif self.running is None:
             self._begin(now.wall)
-        if event.status == "idle" and self._inherited and not self._inherited.turn:
-            self._inherited = None
         if event.status != "blocked":
             self.is_working = event.observed and event.status == "working"
 
@@ -263,24 +220,10 @@ class AgentTurn(msgspec.Struct):
         if name == self.name:
             self.name = ""
             self.is_working = False
-        if self._inherited and self._inherited.turn == name:
-            self._inherited = None
         actions = self._store("background", tuple(work for work, began in self.work.items() if began is None))
         if (owner := self.owner).turn == name:
             actions += self._update_owner("", host=None, is_typed=False, has_queued_prompt=owner.has_queued_prompt)
         return actions
-
-    def _may_start_turn(self, written: InboxRow) -> bool:
-        return written.when != "now" or not self._has_message()
-
-    def _has_message(self) -> bool:
-        turn = self.running
-        is_inherited = turn and self._inherited and self._inherited.turn == turn.name
-        return bool(self.unreported or is_inherited or (turn and turn.rows()))
-
-    def _presume(self, row: InboxRow) -> None:
-        self.unreported = row.msg_id
-        self.presumed_host = row.from_host
 
     def _begin(self, at: WallMs, name: str = "") -> Turn:
         self.running = Turn(next(self.ids), at, name)

@@ -100,7 +100,6 @@ class WaitingTasks:
         self._tasks.advance(task, Trigger.SUSPEND)
         task.pending.went_idle = False
         task.turn = ""
-        task.joined = None
         task.pending.carrier = task.late_carrier
         task.pending.withheld = ""
         if task.pending.has_only_commands and task.pending.reminders >= MAX_REMINDERS:

@@ -285,7 +285,14 @@ _V9: Migration = (
     "DELETE FROM search",  # words are folded differently
 )
 
-MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7, _V8, _V9)
+_V10: Migration = (
+    "ALTER TABLE ledger ADD COLUMN leads INTEGER NOT NULL DEFAULT 0",
+    # Schema 9 stored a task's turn only if that turn could answer it.
+    """UPDATE ledger SET leads = 1 WHERE wants_reply = 1 AND answer = '' AND state IN ('injected', 'unconfirmed')
+        AND (turn_id <> '' OR ("when" <> 'now' AND via NOT IN ('hook', 'poll')))""",
+)
+
+MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7, _V8, _V9, _V10)
 
 OF_AGENT = "(msg_id, gid) IN (SELECT msg_id, gid FROM ledger WHERE gid = ?1)"
 """Selects one agent's rows through a covering index, without reading any other row."""

@@ -174,7 +174,7 @@ LEDGER = MessageTable(
     InboxRow,
     mutable=(
         *("state", "reason", "detail", "via", "at", "repeat", "notified", "held", "stale"),
-        *("answer", "turn_id", "pending", "waits_for", "progress", "files", "disconnects"),
+        *("answer", "turn_id", "pending", "waits_for", "progress", "files", "disconnects", "leads"),
     ),
 )
 OUTBOX = MessageTable(

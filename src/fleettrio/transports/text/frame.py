@@ -85,6 +85,8 @@ class FrameInfo(msgspec.Struct, frozen=True, kw_only=True):
     short_id: str
     nonce: str
     wants_reply: bool
+    needs_explicit_reply: bool = False
+    """The task joins a turn whose final message its sender may not read."""
     acts_for: str = ""
     """The operator whose delegate the sender is."""
     foreign_operator: bool = False
@@ -288,6 +290,8 @@ def _header_lines(facts: FrameInfo, short: str) -> list[str]:
     if is_message and intent != "warning":
         then = f", then reply once to id={short}" if facts.wants_reply else ""
         lines.append(f"carry out what this message asks{then}")
+    if facts.needs_explicit_reply:
+        lines.append("only your reply answers this: its sender does not get your last message in this turn")
     if facts.request or facts.tasks:
         lines += _context_lines(facts)
     if facts.from_gateway:

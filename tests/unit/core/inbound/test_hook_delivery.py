@@ -285,12 +285,13 @@ def test_normal_end_of_turn_confirms_polled_messages(fleet: Fleet, how: str, sta
     assert beta.state(msg_id, "worker") == state
 
 
-def test_polled_message_gets_automatic_reply(fleet: Fleet) -> None:
+def test_polled_message_gets_automatic_reply_in_a_turn_of_its_own_host(fleet: Fleet) -> None:
     world, alpha, beta, client = fleet
+    beta.inject(send_task(alpha, beta)[0], "worker")
     msg_id, _ = send_task(alpha, beta, sender="lead")
     client.poll()
     beta.run(ReplyReminderRequested(beta.call(), beta.gid("worker")))
-    beta.run(ev.TurnEnded(beta.gid("worker"), b"all is well", "done", (beta.new_id(),)))
+    beta.run(ev.TurnEnded(beta.gid("worker"), b"all is well", "done", (beta.new_id(), beta.new_id())))
     world.settle()
     assert (alpha.sent_state(msg_id), alpha.sent(msg_id).answer) == ("injected", "auto")
 

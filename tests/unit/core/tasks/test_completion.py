@@ -11,6 +11,7 @@ from fleettrio.core.tasks import open_tasks
 from fleettrio.core.tasks.completion import Answer, Facts, Fail, Wait, decide
 from fleettrio.core.tasks.tracker import GRACE_S
 from fleettrio.core.tasks.waiting import RESUME_S
+from tests.support.core.builders import pair
 from tests.support.core.models import Model
 from tests.unit.core.tasks.scene import Scene
 
@@ -86,11 +87,44 @@ def test_work_of_an_unreported_turn_keeps_a_task_open_but_does_not_answer_it(kin
     assert b"private" not in scene.replies[0][1]
 
 
+def test_a_command_that_follows_a_finished_tasks_late_reply_does_not_hold_a_waiting_task():
+    scene = Scene()
+    worker, helper = scene.worker, Model(scene.world, scene.beta, "helper")
+    worker.send("helper")
+    worker.end(None, "error")
+    scene.task = scene.give()
+    worker.start("a")
+    worker.end(b"Started.")
+    helper.take()
+    helper.end(b"late")
+    worker.take()
+    worker.start("server", ev.COMMAND)
+    worker.end(b"For the first task.")
+    worker.notified("a")
+    worker.end(b"42")
+    assert scene.answer == b"42"
+
+
+def test_without_hooks_a_task_whose_turn_was_missed_stays_open_until_the_next_turn_ends():
+    world, alpha, beta = pair()
+    gid, task = beta.gid("worker"), alpha.send("worker@beta")
+    world.settle()
+    beta.inject(task, "worker")
+    beta.run(ev.AgentSeen(gid, "idle", True))
+    beta.wait(2 * GRACE_S)
+    world.settle()
+    assert (alpha.sent_state(task), alpha.sent(task).answer) == ("injected", "")
+    beta.run(ev.AgentSeen(gid, "working", True), ev.AgentSeen(gid, "idle", True))
+    beta.wait(GRACE_S)
+    world.settle()
+    assert (alpha.sent(task).answer, alpha.sent(task).detail) == ("ended", END_DETAILS["done"])
+
+
 def test_a_task_that_has_joined_does_not_own_the_turn_after_a_restart():
     scene = Scene()
     worker = scene.worker
     joiner = scene.beta.send("worker", when="now")
-    worker.run(ev.AgentReserved(worker.gid, joiner), ev.Injected(worker.gid, joiner, "submitted", "tmux"))
+    worker.run(ev.AgentReserved(worker.gid, joiner, is_busy=True), ev.Injected(worker.gid, joiner, "submitted", "tmux"))
     worker.run(ev.HookDeliveryObserved(worker.gid, (joiner,), worker.turn))
     row = scene.beta.ledger[joiner, worker.gid]
     scene.beta.ledger[row.key] = msgspec.structs.replace(row, at=row.at - 5_000)  # the clock was set back

@@ -260,19 +260,108 @@ def test_another_hosts_turn_stays_private_after_a_restart(name, wants_reply):
     assert replies(turn.guest, own) == [b"private"]
 
 
-@pytest.mark.parametrize("is_end_reported", [False, True])
-def test_a_now_task_gets_no_answer_while_another_hosts_task_is_unreported(is_end_reported):
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_a_now_task_behind_another_hosts_unreported_task_is_answered_only_if_the_agent_was_idle(is_idle):
     turn = Turn("t0")
     turn.beta.run(ev.TurnSeen(WORKER, "t0"))
     turn.name = ""
     turn.receive(turn.desk)  # no hook reports it
-    if is_end_reported:
+    if is_idle:
         turn.name = "t0"
         turn.end()
     turn.name = "t1"
     task = turn.receive(turn.guest)
     turn.end()
-    assert (replies(turn.guest, task), turn.guest.sent(task).detail) == ([], END_DETAILS["joined"])
+    expected = ([b"private"], "") if is_idle else ([], END_DETAILS["joined"])
+    assert (replies(turn.guest, task), turn.guest.sent(task).detail) == expected
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("wants_reply", [False, True])
+@pytest.mark.parametrize("reported", ["joined first", "only joined", "in order"])
+def test_the_order_of_reports_does_not_decide_whose_turn_it_is(reported, wants_reply, restarts):
+    turn = Turn("t0")
+    turn.beta.run(ev.TurnSeen(WORKER, "t0"))
+    turn.end()
+    turn.name = ""
+    first, joined = turn.receive(turn.desk, "now", wants_reply=wants_reply), turn.receive(turn.guest)
+    if restarts:
+        restart(turn)
+    turn.name = "t1"
+    for msg_id in {"joined first": (joined, first), "only joined": (joined,), "in order": (first, joined)}[reported]:
+        turn.report(msg_id)
+    turn.end()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["joined"])
+    assert replies(turn.desk, first) == ([ANSWER] if wants_reply and reported != "only joined" else [])
+
+
+def test_a_turn_that_two_hosts_lead_answers_neither():
+    turn = Turn("t1")
+    first = turn.receive(turn.desk, "idle")
+    second = turn.receive(turn.guest, "idle")  # the transport took the agent for idle
+    turn.end()
+    assert (turn.desk.sent(first).detail, turn.guest.sent(second).detail) == (END_DETAILS["joined"],) * 2
+
+
+@pytest.mark.parametrize("is_shown", [False, True])
+def test_a_task_for_a_busy_agent_owns_the_next_turn_only_if_the_transcript_shows_that(is_shown):
+    turn = Turn("t1")
+    turn.receive(turn.desk, "idle")
+    task = turn.send(turn.guest, "now")
+    turn.beta.inject(task, "worker")  # the client queues it
+    turn.end()
+    turn.name = "t2"
+    turn.report(task)
+    first = task if is_shown else None
+    turn.beta.run(ev.TurnEnded(WORKER, b"its own", "done", (turn.beta.new_id(),), "t2", first_task=first))
+    turn.world.settle()
+    expected = ([b"its own"], "") if is_shown else ([], END_DETAILS["joined"])
+    assert (replies(turn.guest, task), turn.guest.sent(task).detail) == expected
+
+
+@pytest.mark.parametrize("sender", ["guest", "desk"])
+def test_a_wake_up_behind_another_hosts_unseen_message_leads_no_turn(sender):
+    turn = Turn("t0")
+    turn.beta.run(ev.TurnSeen(WORKER, "t0"))
+    turn.name = ""
+    turn.receive(turn.desk, wants_reply=False)  # it begins t1, of which no hook reports
+    turn.name = "t0"
+    turn.end()  # a late hook, after which the agent seems idle
+    task = turn.send(host := getattr(turn, sender))
+    assert HookClient(turn.beta).fetch(via="rewake") == [task]
+    turn.name = "t1"
+    turn.report(task)
+    turn.end()
+    assert replies(host, task) == ([b"private"] if host is turn.desk else [])
+
+
+def test_the_transport_writes_nothing_if_a_hook_has_taken_a_message_since_its_check():
+    turn = Turn("t1")
+    turn.beta.run(ev.AgentSeen(WORKER, "idle", observed=True))
+    checked = turn.send(turn.guest)
+    taken = turn.send(turn.desk, "turn")
+    assert HookClient(turn.beta).fetch(whens=frozenset({"turn"}), ends_turn=True) == [taken]
+    turn.beta.ready(checked, "worker")
+    assert turn.beta.state(checked, "worker") == "waiting"
+    turn.report(taken)
+    turn.end()
+    turn.beta.inject(checked, "worker")
+    turn.name = "t2"
+    turn.report(checked)
+    turn.end()
+    assert replies(turn.desk, taken) == replies(turn.guest, checked) == [b"private"]
+
+
+@pytest.mark.parametrize(
+    ("sender", "grants", "is_needed"), [("guest", [], True), ("guest", ["peek"], False), ("desk", [], False)]
+)
+def test_only_a_task_that_may_not_read_the_turn_needs_an_explicit_reply(sender, grants, is_needed):
+    turn = Turn("t1", guest=grants)
+    turn.receive(turn.desk, "idle")
+    task = turn.send(getattr(turn, sender), "now")
+    turn.beta.ready(task, "worker")
+    tracker = turn.beta.gateway.components.task_tracker
+    assert tracker.needs_explicit_reply(turn.beta.ledger[task, WORKER]) is is_needed
 
 
 def test_a_guess_that_its_unreported_task_began_a_turn_does_not_give_a_host_that_turn():
@@ -334,27 +423,24 @@ def test_a_task_behind_another_hosts_note_gets_a_turn_of_its_own(via, when):
     later = turn.send(turn.guest, when, wants_reply=False)
     client = HookClient(turn.beta)
     for turn.name, msg_id in (("t1", note), ("t2", task), ("t3", later)):
-        assert client.fetch(via=via) == [msg_id]
+        assert client.fetch(via=via, ends_turn=via == "hook") == [msg_id]
         turn.report(msg_id)
         turn.end()
     assert replies(turn.guest, task) == [b"private"]
 
 
-@pytest.mark.parametrize("via", ["rewake", "hook", "transport"])
-def test_a_hook_takes_nothing_from_another_host_until_the_first_message_is_reported(via):
+def test_a_hook_takes_nothing_from_another_host_while_a_write_is_in_flight():
     turn = Turn("t1")
     turn.beta.run(ev.TurnSeen(WORKER, "t0"), ev.AgentSeen(WORKER, "idle", observed=True))
     client = HookClient(turn.beta)
     first = turn.send(turn.desk, "now")
-    if via == "transport":
-        turn.beta.run(ev.AgentReserved(WORKER, first))
-    else:
-        assert client.fetch(via=via) == [first]
+    turn.beta.ready(first, "worker")
     joined = turn.send(turn.guest, "now")
-    assert client.fetch() == []
-    turn.report(first)
+    assert client.fetch(ends_turn=True) == []
+    turn.beta.run(ev.Injected(WORKER, first, "submitted", "tmux"))
     assert client.fetch() == [joined]
     turn.report(joined)
+    turn.report(first)
     turn.end()
     assert (replies(turn.desk, first), replies(turn.guest, joined)) == ([ANSWER], [])
 

@@ -131,7 +131,7 @@ def test_tasks_of_one_turn_get_a_reply_marked_as_shared() -> None:
     hooks = HookClient(beta)
     ids = [alpha.send("worker@beta", sender="lead", when="now") for _ in range(5)]
     world.settle()
-    hooks.fetch()
+    hooks.fetch(ends_turn=True)
     hooks.confirm()
     end_turn(beta)
     world.settle()
@@ -144,7 +144,7 @@ def test_hook_delivery_confirmed_at_turn_end_gets_auto_reply() -> None:
     hooks = HookClient(beta)
     task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    hooks.fetch()
+    hooks.fetch(ends_turn=True)
     beta.wait(60)
     hooks.confirm()
     end_turn(beta)

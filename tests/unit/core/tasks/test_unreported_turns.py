@@ -15,7 +15,7 @@ def write(worker):
     """Write the next message, of which no hook reports."""
     worker.world.settle()
     msg_id = worker.queued()[0].msg_id
-    worker.host.run(ev.AgentReserved(worker.gid, msg_id))
+    worker.host.ready(msg_id, worker.name)
     worker.run(ev.AgentSeen(worker.gid, "working", True), ev.Injected(worker.gid, msg_id, "submitted", "tmux"))
 
 

@@ -64,6 +64,7 @@ class HookDeliverer:
         connection: Connection,
         wait_scope: trio.CancelScope | None = None,
         takes_task: bool = True,
+        ends_turn: bool = False,
     ) -> list[FramedMessage]:
         """Return up to `limit` deliverable messages for `gid`, in about `budget` characters.
 
@@ -86,6 +87,7 @@ class HookDeliverer:
             via=via,
             wait=wait,
             accepts_task=takes_task,
+            ends_turn=ends_turn,
         )
         await executor.handle(request)
         offered = await result_within(

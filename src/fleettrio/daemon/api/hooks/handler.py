@@ -652,6 +652,7 @@ class HookMethods:
             via=HOOK,
             connection=call.connection,
             takes_task=event.kind is not EventType.PROMPT or is_typed(event.prompt),
+            ends_turn=event.kind is EventType.TURN_ENDED,
         )
         if messages and event.transcript and (marks := call.dialect.input_marks):
             self._transcripts.watch(gid, event.transcript, marks, [message.nonce for message in messages], step.turn)

@@ -249,7 +249,8 @@ async def reserve(
         )
         return None
     failpoint("R3-before-injecting", msg_id=row.msg_id)
-    await executor.handle(AgentReserved(row.gid, row.msg_id, drift))
+    is_busy = found.state is AgentState.WORKING or executor.agent_states.not_ready(row.gid, "idle") is not None
+    await executor.handle(AgentReserved(row.gid, row.msg_id, drift, is_busy))
     return found
 
 

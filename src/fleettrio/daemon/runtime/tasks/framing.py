@@ -115,6 +115,7 @@ def frame_metadata(row: InboxRow, executor: Executor, now: Now, nonce: str, *, s
         short_id=short_id(row.msg_id),
         nonce=nonce,
         wants_reply=row.wants_reply,
+        needs_explicit_reply=row.wants_reply and gateway.components.task_tracker.needs_explicit_reply(row),
         foreign_operator=is_from_foreign_operator(row, gateway),
         from_gateway=row.sender == gateway.settings.me.gid,
         request=short_id(row.re) if row.re and row.kind == Kind.REPLY else "",

@@ -20,7 +20,6 @@ import trio
 from fleettrio._util.answers import omission
 from fleettrio._util.files import read_backwards
 from fleettrio._util.processes import environment_of
-from fleettrio.core.inbound.hook_delivery import POLL
 from fleettrio.core.model.events import ConversationChecked, Event, PromptTyped
 from fleettrio.core.model.rows import Conversation, Entity, InboxState
 from fleettrio.daemon.runtime.executor import Executor
@@ -76,7 +75,7 @@ async def end_checked_turn(
         has_gap = True
         if not end.is_unrecorded:  # or else the prompt may be an earlier turn's
             await executor.handle(PromptTyped(gid, turn))
-    missed_start = has_start and _missed_start(gid, end, turn, executor)
+    missed_start = has_start and _missed_start(gid, end, executor)
     if end.lacks_start and end.final_output:
         await executor.handle(ConversationChecked(gid, is_empty=False))
     is_unrecorded = end.is_unrecorded or end.lacks_start
@@ -86,7 +85,8 @@ async def end_checked_turn(
     if has_start and not is_unrecorded:
         begun_for = tuple(_begun_for(gid, end.prompts[0], executor))
         is_for_new_task = not begun_for and _is_new_task(gid, turn, end.prompts[0], executor)
-        ended = msgspec.structs.replace(ended, begun_for=begun_for, is_for_new_task=is_for_new_task)
+        first = _first_task(gid, end.prompts[0], executor)
+        ended = msgspec.structs.replace(ended, begun_for=begun_for, is_for_new_task=is_for_new_task, first_task=first)
     await report_end(ended, executor, *then)
 
 
@@ -155,24 +155,19 @@ def _is_new_task(gid: Gid, turn: str, first: Prompt, executor: Executor) -> bool
     return any(row.wants_reply and short_id(row.msg_id) in short_ids_in(first.text or "") for row in rows)
 
 
-def _joined_unseen(gid: Gid, turn: str, first_prompt: str, executor: Executor) -> bool:
-    """Return whether a `now` or polled task counts as the turn's first message, but the transcript shows another."""
-    task = next((task for task in executor.gateway.tasks.of(gid) if task.turn == turn), None)
-    if task is None or (task.row.when != "now" and task.row.via != POLL) or task.joined or task.hop:
-        return False
-    shown = short_ids_in(first_prompt)
-    return bool(shown) and short_id(task.row.msg_id) not in shown
+def _first_task(gid: Gid, first: Prompt, executor: Executor) -> MsgId | None:
+    shown, ids = short_ids_in(first.text or ""), (task.row.msg_id for task in executor.gateway.tasks.of(gid))
+    return next((msg_id for msg_id in ids if shown == {short_id(msg_id)}), None)
 
 
-def _missed_start(gid: Gid, end: HookEvent, turn: str, executor: Executor) -> bool:
+def _missed_start(gid: Gid, end: HookEvent, executor: Executor) -> bool:
     gateway = executor.gateway
     text = end.prompts[0].text or ""
     ended = {*end.prompts[0].ended_work} - {*(end.work.running or () if end.work else ())}
     rows = filter(None, (gateway.ledger.get((one, gid)) for one in executor.nonces.delivered(nonces_in(text), gid)))
     unopened = (row for row in rows if row.wants_reply and not (row.answer or gateway.tasks.get(gid, row.msg_id)))
     return (
-        (not end.is_unrecorded and _joined_unseen(gid, turn, text, executor))
-        or any(not ended.isdisjoint(task.pending.work) for task in gateway.tasks.of(gid))
+        any(not ended.isdisjoint(task.pending.work) for task in gateway.tasks.of(gid))
         or not short_ids_in(text).isdisjoint(map(short_id, gateway.unreported_messages(gid)))
         or any(row.state is InboxState.INJECTING for row in unopened)
     )

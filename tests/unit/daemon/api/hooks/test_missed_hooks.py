@@ -196,11 +196,13 @@ async def test_a_turn_whose_notification_was_missed_answers_no_task_that_joins_i
 
 @pytest.mark.parametrize("has_joined", [False, True])
 @pytest.mark.parametrize(("when", "via"), [("now", "hook"), ("idle", "poll")])
+@pytest.mark.usefixtures("without_peek")
 async def test_a_turn_that_a_forgotten_message_began_answers_no_task_that_joins_it(turn, when, via, has_joined):
-    """A restart forgets a note whose hook was missed."""
+    """A restart forgets a note whose hook was missed. Only the transcript shows that the task began the turn."""
     own = await turn.begin(when, via)
     note = json.loads(json.dumps(own).replace(short_id(turn.task), "0" * len(short_id(turn.task))))
-    assert await turn.stop(note if has_joined else own, REST) == ("unverified" if has_joined else "Tests pass.")
+    assert "only your reply answers this" in json.dumps(own)
+    assert await turn.stop(note if has_joined else own, REST) == ("joined" if has_joined else "Tests pass.")
 
 
 @pytest.mark.parametrize(("prompts", "result"), [([user(TOLD), JOINED], "typed"), ([user("private")], None)])
