@@ -6,8 +6,9 @@
 Invariants:
 1. A digest of each delivery's header is recorded before the delivery is parsed. This costs one small write per batch
    and no fsync: written data survives a process crash, and a power cut is not caused by a message.
-2. A delivery that was in flight during one crash is then processed alone, so that another crash identifies it. After
-   two crashes it is dead-lettered. After three it is not even parsed to notify its sender.
+2. A delivery that was in flight during one crash is then processed alone, while all other consumers wait, so that
+   another crash identifies it. After two crashes it is dead-lettered. After three it is not even parsed to notify its
+   sender.
 3. After three crashes within a minute that implicate no message, the daemon starts in *safe mode* until the operator
    clears it. A clean shutdown does not count as a crash.
 """
@@ -17,7 +18,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -67,6 +68,8 @@ class InFlightSlot:
     def __init__(self, file: int, number: int) -> None:
         self._file = file
         self._offset = len(_RUNNING) + number * _SLOT_BYTES
+        self.lock = trio.Lock()
+        """Held while the slot is in use, if there are suspects. Those arise only at start-up."""
 
     def begin(self, digests: Sequence[bytes]) -> None:
         """Record up to `MAX_IN_FLIGHT` deliveries as in flight."""
@@ -97,6 +100,14 @@ class CrashGuard:
     def crash_count(self, digest: bytes) -> int:
         """Return the number of crashes during which this delivery was in flight."""
         return self._history.found.get(digest.hex(), 0)
+
+    @contextlib.asynccontextmanager
+    async def alone(self) -> AsyncIterator[None]:
+        """Wait until no delivery is in flight, and keep all other consumers waiting during the block."""
+        async with contextlib.AsyncExitStack() as stack:
+            for slot in self.slots:
+                await stack.enter_async_context(slot.lock)
+            yield
 
     def clear_suspect(self, digest: bytes) -> None:
         """Stop suspecting a delivery that was processed alone without a crash."""

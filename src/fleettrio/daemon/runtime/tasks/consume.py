@@ -75,16 +75,20 @@ class _PoisonFilter:
         The end of the session clears the in-flight marks. Any other exception leaves them, because it stops the daemon.
         """
         names = [header_digest(raw.headers.fleet) for raw in batch]
-        if not self._guard.has_suspects or not any(map(self._guard.crash_count, names)):
+        if not self._guard.has_suspects:
             await self._run_marked(names, partial(handle, batch))
-            return
-        for raw, name in zip(batch, names, strict=True):
-            crashes = self._guard.crash_count(name)
-            if crashes < 2:
-                await self._run_marked([name], partial(handle, [raw]))
-                self._guard.clear_suspect(name)
-            elif (owner := owner_of(raw.queue)) is not None:
-                await self._run_marked([name], partial(self._dead_letter, raw, owner, crashes, is_known))
+        elif not any(map(self._guard.crash_count, names)):
+            async with self._slot.lock:
+                await self._run_marked(names, partial(handle, batch))
+        else:
+            for raw, name in zip(batch, names, strict=True):
+                async with self._guard.alone():
+                    crashes = self._guard.crash_count(name)
+                    if crashes < 2:
+                        await self._run_marked([name], partial(handle, [raw]))
+                        self._guard.clear_suspect(name)
+                    elif (owner := owner_of(raw.queue)) is not None:
+                        await self._run_marked([name], partial(self._dead_letter, raw, owner, crashes, is_known))
 
     async def _run_marked(self, names: list[bytes], handle: Callable[[], Awaitable[None]]) -> None:
         self._slot.begin(names)
