@@ -26,8 +26,8 @@ _POLL_S = 0.05
 
 
 def question_on(view: View, harness: Harness) -> str:
-    """Return the question without the mark of the selected answer, or "" if there is none that keys would reach."""
-    return textwrap.dedent(re.sub(r"(?m)^( *)[❯›]", r"\1 ", _as_shown(view, harness)))
+    """Return the question without the marks of its selection, or "" if there is none that keys would reach."""
+    return textwrap.dedent(re.sub(r"(?m)^( *)[❯›↑↓]", r"\1 ", _as_shown(view, harness)))
 
 
 async def answer(keyboard: Keyboard, enter: Callable[[], Awaitable[bool]], harness: Harness, *, allow: bool) -> None:

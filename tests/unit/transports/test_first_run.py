@@ -17,28 +17,31 @@ OPENING_S = 0.15
 class Question:
     """Like Claude Code 2.1.358, it animates its logo, and ignores answers and resets its selection while it opens."""
 
-    def __init__(self, lag_s):
+    def __init__(self, lag_s, *, is_preselected=True):
         self.lag_s = lag_s
+        self.is_preselected = is_preselected
+        """In 2.1.359, no answer is selected until an arrow key is pressed."""
         self.keys = []
+        self.open_at = trio.current_time() + OPENING_S
 
     def replay(self, until):
         """Return whether the approving answer is selected, and the answers that have arrived."""
         is_yes = False
         answers = []
-        for at, key in sorted([*self.keys, (OPENING_S, "reset")]):
+        for at, key in sorted([*self.keys, (self.open_at, "reset")]):
             if at > until:
                 break
             if key in ("Down", "reset"):
                 is_yes = key == "Down" and not is_yes
-            elif at > OPENING_S:
+            elif at > self.open_at:
                 answers.append(key == "Enter" and is_yes)
         return is_yes, answers
 
     async def view(self):
         is_yes, answers = self.replay(trio.current_time())
-        no, yes = " ❯" if is_yes else "❯ "
+        no, yes = " ❯" if is_yes else "❯ " if self.is_preselected else "↑↓"
         text = f" Trust this folder?\n {no} No, exit\n {yes} Yes, I trust this folder\n"
-        text += " enter to confirm · esc to cancel"
+        text += f" {'↑/↓ to choose' if no == '↑' else 'enter to confirm'} · esc to cancel"
         return View(AgentState.BLOCKED, None, f"logo {trio.current_time()}\n{'' if answers else text}")
 
     async def send_key(self, key="Enter"):
@@ -49,9 +52,10 @@ class Question:
 @pytest.mark.parametrize("lag_s", [0.01, 0.08, 0.3, 1.8])
 @pytest.mark.parametrize("allow", [True, False])
 async def test_question_is_answered_once(autojump_clock, lag_s, allow):
-    question = Question(lag_s)
-    await answer(question, question.send_key, load_harness("claude"), allow=allow)
-    assert question.replay(math.inf)[1] == [allow]
+    for is_preselected in (True, False):
+        question = Question(lag_s, is_preselected=is_preselected)
+        await answer(question, question.send_key, load_harness("claude"), allow=allow)
+        assert question.replay(math.inf)[1] == [allow]
 
 
 @pytest.mark.parametrize("allow", [True, False])
