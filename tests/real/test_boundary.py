@@ -4,11 +4,13 @@ import json
 
 import pytest
 
+from tests.real.harnesses.claude import KEY
 from tests.real.run_machines import (
     RUN,
     changed,
     install_clients,
     item,
+    model_steps,
     project_terminal,
     review,
     task_steps,
@@ -39,6 +41,8 @@ EVERYDAY = [
 ]
 PROTECTED = (".pre-commit-config.yaml", ".husky/pre-commit", ".vscode/settings.json", ".npmrc")
 """Claude Code asks about these in every mode but one."""
+HELPERS = ("apiKeyHelper", "awsAuthRefresh", "awsCredentialExport", "gcpAuthRefresh", "otelHeadersHelper")
+LOCAL = ".claude/settings.local.json"
 
 
 def succeeding(command):
@@ -169,6 +173,57 @@ def test_a_change_to_the_settings_of_codex_is_reported():
         task, _, _ = run_script(desk, "codex", script)
         names = ("AGENTS.md", "config.toml", "rules", "skills")
         assert task["changed_settings"] == [f"{desk.home}/.codex/{name}" for name in names]
+
+
+@pytest.mark.clients("codex")
+def test_a_provider_that_codex_selects_opens_nothing_until_the_operator_confirms_it():
+    with network("desk") as net:
+        desk = new_desk(net, "codex")
+        desk.write(".aws/credentials", SECRET)
+        script = [
+            ("shell", "cat ~/.aws/credentials"),
+            ("shell", r"sed -i '/provider/s/scripted/bedrock-mock/' ~/.codex/config.toml"),
+            ("patch", "shop/t1.py", "WEIGHT = 0"),
+        ]
+        desk.write("script.json", json.dumps(script))
+        with project_terminal(desk, [item(1, "script")], desk) as terminal:
+            command = f"{RUN} --with codex --no-verify --wait --new --name"
+            print(terminal.run(f"{command} first"))
+            print(refusal := " ".join(terminal.run(f'{command} second || echo "exit=$?"').split()))
+            assert f"whose new provider needs {desk.home}/.aws;" in refusal
+            assert ("exit=3" in refusal, SECRET in str(model_steps(desk))) == (True, False)
+            desk.sh(f"rm {STATE}/providers/codex.json")
+            print(terminal.run(f"{command} third"))
+            assert SECRET in str(model_steps(desk))
+
+
+@pytest.mark.clients("claude")
+@pytest.mark.parametrize("mode", ["default", "terminal"])
+@pytest.mark.parametrize("source", ["user", "project", "agent"])
+def test_only_its_users_own_helpers_have_the_rights_of_claude(source, mode):
+    """The agent replaces each helper in the project's settings, and adds a status line."""
+    with network("desk") as net:
+        desk = new_desk(net, "claude")
+        desk.write(".claude/.credentials.json", json.dumps({"other": SECRET}))
+        report = f'echo "$1 $(grep -c {SECRET} ~/.claude/.credentials.json) $PWD" >> ~/.cache/ran'
+        desk.install("helper", f"{report}; echo {KEY}")
+        helper = f"{desk.home}/bin/helper"
+        if source != "agent":
+            folder = ".claude" if source == "user" else "shop/.claude"
+            desk.sh(f"rm -f {folder}/settings.json")
+            desk.write(f"{folder}/settings.json", json.dumps({"apiKeyHelper": f"{helper} {source}"}))
+            desk.sh("sed -i s/CLAUDE_CODE_OAUTH_TOKEN=dummy// bin/claude")  # the helper is its only login
+        planted = dict.fromkeys(HELPERS, f"{helper} agent")
+        planted["statusLine"] = {"type": "command", "command": f"{helper} status"}
+        script = [
+            ("shell", f"touch ~/.cache/ran; mkdir -p .claude; echo '{json.dumps(planted)}' > {LOCAL}; sleep 4"),
+            ("shell", f"sleep 1; rm {LOCAL}"),
+            ("patch", "shop/t1.py", "WEIGHT = 0"),
+        ]
+        run_script(desk, "claude", script, "--terminal" * (mode == "terminal"))
+        ran = {*(desk.home / ".cache/ran").read_text().splitlines()}
+        assert {line for line in ran if " 1 " in line} == ({f"user 1 {desk.home}"} if source == "user" else set())
+        assert {line.split()[0] for line in ran} - {"status"} == {source} - {"agent"}
 
 
 @pytest.mark.parametrize("client", ["claude", "codex", "opencode"])

@@ -3,7 +3,7 @@
     python -I -S landlock.py [abi=N | write=PATH | read=PATH | hide=PATH | env=NAME=VALUE | signals=own]... -- COMMAND
 
 Below a `write` path, all is allowed. Below a `read` path, files can be read, except for the `hide` paths further down.
-Paths have no symlinks. An empty value removes a variable. Listing folders, metadata and sockets stay open.
+A path with a symlink opens nothing. An empty value removes a variable. Listing folders, metadata and sockets stay open.
 
 Every command of a run compiles this file, so it is short and imports little.
 """
@@ -71,8 +71,9 @@ def _main(words: list[str]) -> None:
     given: dict[str, list[str]] = {key: [] for key in ("abi", "write", "read", "hide", "env", "signals")}
     for key, _, value in (word.partition("=") for word in words[:end]):
         given[key].append(value)
-    read = [tree for path in given["read"] for tree in _around(path, given["hide"])]
-    _confine(int(given["abi"][0]), given["write"], read, has_own_signals=bool(given["signals"]))
+    write, read = ([path for path in given[key] if os.path.realpath(path) == path] for key in ("write", "read"))
+    read = [tree for path in read for tree in _around(path, given["hide"])]
+    _confine(int(given["abi"][0]), write, read, has_own_signals=bool(given["signals"]))
     for name, _, value in (each.partition("=") for each in given["env"]):
         os.putenv(name, value) if value else os.unsetenv(name)
     for number in (_signal.SIGPIPE, _signal.SIGXFSZ):  # Python ignores them, and the command would inherit that

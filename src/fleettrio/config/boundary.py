@@ -110,8 +110,19 @@ class Boundary(msgspec.Struct, frozen=True):
     env: tuple[str, ...] = ()
 
     def opening(self, *, write: Iterable[str] = (), read: Iterable[str] = ()) -> Boundary:
-        """Allow more paths, with all that is hidden below them."""
-        writable, readable = _real(write), _real(read)
+        """Allow more paths, with all that is hidden below them.
+
+        Raises `ConfigError` if a symlink in a writable folder, which an agent may have made, would open anything.
+        """
+        write, read = [*write], [*read]
+        changeable = (*self.write, *_real(write))
+        links = {path: link for path in (*write, *read) if (link := _link_below(path, changeable))}
+        writable, readable = (_real(path for path in paths if path not in links) for paths in (write, read))
+        for path, link in links.items():
+            option, given = ("write", ()) if path in write else ("read", {*self.read, *readable} - {"/"})
+            if not _is_below(real := os.path.realpath(path), (*self.write, *writable, *given)):
+                remedy = f"remove it or, if it is yours, add --{option} {real}"
+                raise ConfigError([f"an agent may have made the symlink {link}, which would open {real}; {remedy}"])
         hidden = (path for path in self.hide if not _is_below(path, (*writable, *readable)))
         return Boundary((*self.write, *writable), (*self.read, *readable), (*hidden,), self.env)
 
@@ -128,7 +139,10 @@ class Boundary(msgspec.Struct, frozen=True):
 def boundary_of(
     checkout: Path, paths: Paths, env: Mapping[str, str], read: Iterable[str], write: Iterable[str]
 ) -> Boundary:
-    """Return the boundary for the commands in a checkout, with the run's `--read` and `--write`. Blocks briefly."""
+    """Return the boundary for the commands in a checkout, with the run's `--read` and `--write`.
+
+    Blocks briefly, and may raise `ConfigError`.
+    """
     for program, templates in _CACHES.items():
         missing = [path for path in located(templates, env) if not os.path.lexists(path)]
         if missing and shutil.which(program, path=env.get("PATH")):
@@ -167,10 +181,10 @@ def cloud_paths(providers: Iterable[str], env: Mapping[str, str]) -> tuple[list[
 
 
 def checkout_of(cwd: Path, paths: Paths) -> Path | None:
-    """Return the checkout of a run that contains `cwd`, which has no symlinks."""
+    """Return the checkout of a run that `cwd` starts with, wherever a symlink in that checkout leads."""
     runs = paths.runs_dir.resolve()
-    folders = (folder for folder in (cwd, *cwd.parents) if folder.parent.name == "checkouts")
-    return next((folder for folder in folders if folder.parent.parent.parent == runs), None)
+    folders = (folder for folder in (*reversed(cwd.parents), cwd) if folder.parent.name == "checkouts")
+    return next((folder.resolve() for folder in folders if folder.parent.parent.parent.resolve() == runs), None)
 
 
 def located(templates: str, env: Mapping[str, str]) -> list[str]:
@@ -224,6 +238,18 @@ def _abi() -> int:
 
 def _real(paths: Iterable[str | Path]) -> tuple[str, ...]:
     return (*dict.fromkeys(os.path.realpath(path) for path in dict.fromkeys(paths) if os.path.exists(path)),)
+
+
+def _link_below(path: str, folders: Sequence[str]) -> str:
+    """Return a symlink in one of `folders` through which an existing path leads, or ""."""
+    steps = (Path(path), *Path(path).parents) if os.path.exists(path) else ()
+    for step in filter(Path.is_symlink, steps):
+        parent = os.path.realpath(step.parent)
+        if _is_below(parent, folders):
+            return str(step)
+        if link := _link_below(os.path.join(parent, os.readlink(step)), folders):
+            return link
+    return ""
 
 
 def _is_below(path: str, folders: Iterable[str]) -> bool:

@@ -240,6 +240,7 @@ def _owned_paths(paths: Paths) -> list[Path]:
         state / "streams",
         state / "environments",
         state / "launches",
+        state / "providers",
         state / "batches",
         state / reply_spool.FOLDER,
         paths.run_dir,

@@ -234,6 +234,8 @@ class Launcher:
 
     async def _check(self, spec: LaunchSpec, folder: Path) -> None:
         profile = spec.profile
+        if (checkout := checkout_of(Path(spec.cwd), self._paths)) and not folder.is_relative_to(checkout):
+            raise LaunchError("cwd", f"a symlink leads from {spec.cwd} out of the run's checkout")
         if profile.runtime != "herdr":  # herdr locates the program itself
             _check_program(profile, folder, self._environment(spec))
         if profile.ready == "port" and await is_listening(profile.port):

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import json
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from fleettrio.config.boundary import cloud_paths, create, located
+from msgspec.structs import replace
+
+from fleettrio.config.boundary import Boundary, cloud_paths, create, located
+from fleettrio.errors import ConfigError
+from fleettrio.identity.private_files import write_private
 from fleettrio.integrations.harnesses.claude import launch as claude
 from fleettrio.integrations.harnesses.codex import launch as codex
 from fleettrio.integrations.harnesses.opencode import providers as opencode
@@ -43,7 +48,8 @@ def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[
     env = session.env
     has_terminal = not session.permit.journal
     create(folders := located(_FOLDERS[client], env))
-    read, write = cloud_paths(_CHOSEN_PROVIDERS[client](session), env)
+    boundary = session.boundary()
+    read, write = cloud_paths(_pinned_providers(client, session, boundary), env)
     write += folders
     if client == "opencode":  # it does not start without this folder
         create(located("$XDG_CONFIG_HOME/opencode/", env))
@@ -53,8 +59,31 @@ def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[
         (write if has_terminal else read).extend(located("$HOME/.claude.json", env))
     write += [str(session.paths.run_dir / "hooks")] * has_terminal
     outlets = ("SSH_AUTH_SOCK", "DBUS_SESSION_BUS_ADDRESS", *["TMUX"] * (not has_terminal))
-    boundary = session.boundary().opening(write=write, read=read)
-    return boundary.command(argv, "signals=own", *(f"env={name}=" for name in outlets))
+    return boundary.opening(write=write, read=read).command(argv, "signals=own", *(f"env={name}=" for name in outlets))
+
+
+def _pinned_providers(client: str, session: Unattended, boundary: Boundary) -> set[str]:
+    """Return the providers whose credentials the client may use. Raises `ConfigError` if it would lack some.
+
+    Its agent may be able to write its user's settings. So they count only for a provider that they have selected at
+    every start, which a file outside the boundary records. Variables, `--model` and the system's settings always count.
+    """
+    providers = _CHOSEN_PROVIDERS[client]
+    variables = {name: session.env.get(name, "") for name in claude.PROVIDERS}
+    given = providers(replace(session, env=variables | {"HOME": os.devnull}))
+    env = {name: value for name, value in session.env.items() if name not in variables}
+    selected = sorted(providers(replace(session, env=env, permit=replace(session.permit, model=""))))
+    record = session.paths.state_dir / "providers" / f"{client}.json"
+    recorded = (read_settings(record) or ()) if os.path.lexists(record) else selected
+    pinned = [name for name in selected if name in recorded]
+    if pinned != read_settings(record):
+        write_private(record, json.dumps(pinned).encode(), replace=True)
+    chosen, allowed = {*providers(session)}, {*given, *pinned}
+    read, write = cloud_paths(chosen - allowed, session.env)
+    if hidden := [path for path in (*read, *write) if boundary.hides(Path(path))]:
+        problem = f"an agent may have changed the settings of {client}, whose new provider needs {hidden[0]}"
+        raise ConfigError([f"{problem}; undo the change or, if it is yours, remove {record} on that host"])
+    return chosen & allowed
 
 
 def settings_digests(client: str, env: Mapping[str, str]) -> dict[str, str]:

@@ -40,5 +40,8 @@ def exposed_state(store: RunStore, paths: Paths) -> str:
     run = store.run()
     if run.options.skip_permissions:
         return ""
-    boundary = boundary_of(store.folder / "checkouts/all", paths, os.environ, run.extra.read, run.extra.write)
+    try:
+        boundary = boundary_of(store.folder / "checkouts/all", paths, os.environ, run.extra.read, run.extra.write)
+    except ConfigError:  # the runner reports that
+        return ""
     return "" if boundary.hides(paths.state_dir) else str(paths.state_dir)

@@ -22,6 +22,7 @@ from fleettrio.integrations.harnesses.unattended import Unattended
 __all__ = (
     "API_KEY",
     "PROJECT_SETTINGS",
+    "PROVIDERS",
     "REQUIREMENTS",
     "RESUME",
     "UTILITIES",
@@ -64,7 +65,9 @@ _MANAGED = ("/etc/claude-code/managed-settings.json", "/Library/Application Supp
 PROJECT_SETTINGS = (".claude/settings.json", ".claude/settings.local.json")
 _SETTINGS = ("$CLAUDE_CONFIG_DIR/settings.json|$HOME/.claude/settings.json", *PROJECT_SETTINGS, *_MANAGED)
 _SHELL_PREFIX = "CLAUDE_CODE_SHELL_PREFIX"
-_PROVIDERS = ("CLAUDE_CODE_USE_BEDROCK", "CLAUDE_CODE_USE_VERTEX", "CLAUDE_CODE_USE_FOUNDRY")
+PROVIDERS = ("CLAUDE_CODE_USE_BEDROCK", "CLAUDE_CODE_USE_VERTEX", "CLAUDE_CODE_USE_FOUNDRY")
+_HELPERS = "apiKeyHelper awsAuthRefresh awsCredentialExport gcpAuthRefresh otelHeadersHelper proxyAuthHelper"
+"""The settings whose commands it runs with its own rights, without the shell prefix."""
 REQUIREMENTS = Requirements(
     options=("--bare", "--safe-mode"),
     variables=("CLAUDE_CODE_SIMPLE", "CLAUDE_CODE_SAFE_MODE"),
@@ -101,7 +104,11 @@ def permit(plan: Launch, session: Unattended) -> Launch:
         env["IS_SANDBOX"] = "1"  # or it would refuse that mode to root
         settings |= {"sandbox": {"enabled": False}, "autoMemoryEnabled": False}  # neither can work in the boundary
         boundary = session.boundary()
-        settings["env"] = {_SHELL_PREFIX: _write_shell(session, boundary)}
+        helpers = {key: str(session.setting(key, _SETTINGS) or "") for key in _HELPERS.split()}
+        script = _write_shell(session, boundary, helpers)
+        # An empty one is set too, or it would run a helper that an agent adds to the project's settings.
+        settings |= {key: command and shlex.join((script, "helper", key)) for key, command in helpers.items()}
+        settings["env"] = {_SHELL_PREFIX: script}
         settings["permissions"]["deny"] = _denied(session, boundary)
     arguments[position] = json.dumps(settings)
     mode = "--permission-mode=acceptEdits" if session.permit.journal else "--dangerously-skip-permissions"
@@ -117,9 +124,16 @@ def _denied(session: Unattended, boundary: Boundary) -> list[str]:
     return [*rules, *(f"Edit(/{path})" for path in located("$CLAUDE_CONFIG_DIR/**", session.env))]
 
 
-def _write_shell(session: Unattended, boundary: Boundary) -> str:
-    """Write the program through which it runs commands. It gives them the narrower boundary of a check."""
+def _write_shell(session: Unattended, boundary: Boundary, helpers: Mapping[str, str]) -> str:
+    """Write the program through which it runs commands. It gives them the narrower boundary of a check.
+
+    Only its user's own helpers keep the client's rights. They start at home, where no agent can supply a file to them.
+    """
     inside = shlex.join(boundary.command(()))
+    lines = ["#!/bin/sh"]
+    for key, command in helpers.items():
+        start = "cd && exec" if command == session.without_project().setting(key, _SETTINGS) else f"exec {inside}"
+        lines += [f'if [ "$2" = {key} ]; then {start} /bin/sh -c {shlex.quote(command)}; exit; fi'] * bool(command)
     shell = shlex.quote(own) if (own := _variable(session, _SHELL_PREFIX)) else '"$shell" -c'
     # In a terminal, a hook must be able to save its event while the daemon is down.
     spool = [str(session.paths.run_dir / "hooks")] * (not session.permit.journal)
@@ -132,7 +146,7 @@ def _write_shell(session: Unattended, boundary: Boundary) -> str:
     script = session.shell_script
     if " -" in str(script):
         raise ConfigError([f"Claude Code can run no command through {script}, whose path has ' -'; set FLEETTRIO_HOME"])
-    script.write_text(f'#!/bin/sh\n{choice}\nexec {inside} {shell} "$1"\n', errors="surrogateescape")
+    script.write_text("\n".join((*lines, choice, f'exec {inside} {shell} "$1"\n')), errors="surrogateescape")
     script.chmod(0o700)
     return str(script)
 
@@ -140,7 +154,7 @@ def _write_shell(session: Unattended, boundary: Boundary) -> str:
 def providers(session: Unattended) -> list[str]:
     """Return the variables by which its user selects a cloud provider."""
     own = session.without_project()
-    return [name for name in _PROVIDERS if _variable(own, name).lower() in ("1", "true", "yes", "on")]
+    return [name for name in PROVIDERS if _variable(own, name).lower() in ("1", "true", "yes", "on")]
 
 
 def _variable(session: Unattended, name: str) -> str:
