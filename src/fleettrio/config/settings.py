@@ -120,9 +120,9 @@ class HostSection(msgspec.Struct, frozen=True):
 
     id: str = ""
     """The host's name in the fleet. If empty, it is derived from the machine's host name."""
-    encryption: Literal["auto", "required"] = "auto"
-    """Messages are encrypted with either value. `required` also keeps a client's error text out of the unencrypted
-    announcement that an agent is unavailable.
+    encryption: Literal["auto", "required"] = "required"
+    """Messages are encrypted with either value. `auto` adds a client's error text to the unencrypted announcement that
+    an agent is unavailable, so that other hosts can show it.
     """
     same_project: bool = False
     """Make `send --same-project` the default for senders that are in a git repository."""

@@ -131,6 +131,11 @@ def test_the_file_is_read_into_broker_settings(home: Path) -> None:
     )
 
 
+def test_encryption_is_required_unless_the_file_says_auto(home: Path) -> None:
+    assert load(home, "").host.encryption == "required"
+    assert load(home, '[host]\nencryption = "auto"\n').host.encryption == "auto"
+
+
 def test_the_environment_overrides_the_file(home: Path) -> None:
     config = load(
         home,

@@ -52,7 +52,7 @@ def overnight(lead: Lead) -> None:
         for address, reason in (("ada@beta", USAGE_LIMIT), ("bob@beta", LOGIN)):
             outage = narrator.until(f"{address} to fail", partial(_outage, stage.alpha, address), SYNC_TIMEOUT_S)
             expect_equal(f"why {address} is unavailable", outage.reason, reason)
-            narrator.say(f"{address} is unavailable ({reason}): {outage.text}")
+            narrator.say(f"{address} is unavailable ({reason})")
         os.kill(int((_folder(stage, "cy") / acp.PID_FILE).read_text("utf-8")), signal.SIGKILL)
         killed.abandon()
         narrator.say("killed the program of cy@alpha (SIGKILL) in the middle of its task")
