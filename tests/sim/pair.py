@@ -1,6 +1,7 @@
 """A driver for scripted scenarios with one message."""
 
 import sqlite3
+import tempfile
 
 import msgspec
 import trio
@@ -8,6 +9,10 @@ import trio
 from fleettrio.core.model.requests import CancelRequested
 from fleettrio.core.model.topology import MSG
 from fleettrio.core.receipts.refused_copies import RETRY_MARK
+from fleettrio.core.state.clock_guard import RECEIVED_SETTING
+from fleettrio.daemon.store.health import StoreHealth
+from fleettrio.daemon.store.rollback import BACKUP_SETTING, CommitCounter, read_setting, write_setting
+from tests.sim.disk import DUMMY_PATH
 from tests.sim.host import Host
 from tests.sim.run import DISCOVERY_S, NAMES, run_world, start_workload
 from tests.sim.world import World
@@ -18,13 +23,39 @@ AGENT = 2
 """Positions in `Host.parties`."""
 
 
+class RestorableHost(Host):
+    """A host that also has the file next to its store, and opens a backup as the daemon does."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._writes = []
+
+    def record_write(self, action):
+        super().record_write(action)
+        self._writes.append(action)
+
+    def restore(self, copy):
+        self.process.die()
+        write_setting(copy, BACKUP_SETTING, self.name)
+        with tempfile.TemporaryFile() as file:
+            counter = CommitCounter(file.fileno())
+            counter.note(self._writes)
+            counter.check(copy, StoreHealth(DUMMY_PATH), self.clock.now().wall, is_new=False)
+        self.replace_store(copy)
+
+    def settings(self):
+        settings, restored = super().settings()
+        received_until = int(read_setting(self.disk, RECEIVED_SETTING) or 0)
+        return msgspec.structs.replace(settings, received_until=received_until), restored
+
+
 class Pair:
     """Two hosts without random faults, and one message from alpha to beta, which the broker can replay."""
 
     def __init__(self, world):
         self.world = world
         self.wait = world.pass_time
-        self.alpha, self.beta = (Host(world, name, fleet_of(NAMES[:2])) for name in NAMES[:2])
+        self.alpha, self.beta = (RestorableHost(world, name, fleet_of(NAMES[:2])) for name in NAMES[:2])
         self._sender = start_workload(world, [self.alpha, self.beta])
         self._sender.cancel_chance = 0
         self._published = []
@@ -53,7 +84,10 @@ class Pair:
     async def cancel(self):
         process = self.alpha.process
         row = await process.store.sent(self.message.msg_id, self.message.to.gid)
-        await process.enter(lambda: process.executor.handle(CancelRequested(process.calls.new(), row)))
+        await self.handle(self.alpha, CancelRequested(process.calls.new(), row))
+
+    async def handle(self, host, event):
+        await host.process.enter(lambda: host.process.executor.handle(event))
         await self.wait(0.2)
 
     def back_up(self):

@@ -1,7 +1,10 @@
 """The cases in docs/guarantees.md that make an outcome false or repeat a message. Each still keeps tier A."""
 
+import pytest
+
+from fleettrio.core.model.events import ClockAccepted
 from tests.sim.pair import AGENT, CLIENT, run_script
-from tests.sim.tasks.losses import disconnect, restore_store
+from tests.sim.tasks.losses import restore_store
 from tests.sim.tiers import Tier
 
 
@@ -10,21 +13,6 @@ def limit(script):
         assert run_script(script, Tier.A).violations == []
 
     return test
-
-
-@limit
-async def test_a_replay_revises_the_failure_of_a_message_that_a_rebuild_lost(pair):
-    disconnect(pair.beta)
-    await pair.send(CLIENT, wait_s=40)
-    disconnect(pair.alpha)
-    await pair.wait(1)
-    pair.world.broker.rebuild()
-    for host in pair.world.hosts:
-        host.is_partitioned = False
-    await pair.wait(60)
-    assert (pair.status, pair.deliveries) == (("failed", "broker-rebuilt"), 0)
-    await pair.replay()
-    assert (pair.status, pair.deliveries) == (("drained", ""), 1)
 
 
 @limit
@@ -38,15 +26,51 @@ async def test_a_copy_of_the_machine_injects_a_replayed_message_again(pair):
     assert pair.deliveries == 2
 
 
+@pytest.mark.parametrize(
+    ("at_delivery", "at_restore", "at_replay"),
+    [(0, -12_000, -12_000), (-12_000, -12_000, 0), (0, -3_600_000, 0)],
+    ids=["set back", "corrected afterwards", "far behind at boot"],
+)
+def test_a_store_restored_under_a_slow_clock_injects_nothing_twice(at_delivery, at_restore, at_replay):
+    async def script(pair):
+        pair.beta.clock.set_skew(at_delivery)
+        copy = pair.back_up()
+        await pair.wait(20)
+        await pair.send(AGENT, wait_s=5)
+        assert pair.deliveries == 1
+        pair.beta.clock.set_skew(at_restore)
+        pair.beta.restore(copy)
+        pair.beta.clock.set_skew(at_replay)
+        await pair.wait(20)
+        await pair.replay()
+        assert pair.deliveries == 1
+        await pair.send(AGENT, wait_s=60)
+        assert pair.deliveries == 1
+
+    assert run_script(script, Tier.A).violations == []
+
+
 @limit
-async def test_a_store_restored_under_a_slow_clock_injects_a_replayed_message_again(pair):
+async def test_a_clock_that_was_far_ahead_blocks_a_restored_store_only_until_it_is_accepted(pair):
     copy = pair.back_up()
+    for host in pair.world.hosts:
+        host.clock.set_skew(365 * 86_400_000)
     await pair.wait(20)
-    await pair.send(AGENT, wait_s=5)
-    pair.beta.clock.set_skew(-12_000)
-    restore_store(pair.beta, copy)
-    await pair.replay()
-    assert pair.deliveries == 2
+    await pair.send(AGENT)
+    for host in pair.world.hosts:
+        host.clock.set_skew(0)
+    pair.beta.restore(copy)
+    await pair.wait(20)
+    assert pair.beta.process.executor.gateway.clock_guard.is_clock_behind(pair.beta.clock.now())
+    for host in pair.world.hosts:
+        await pair.handle(host, ClockAccepted())
+    await pair.wait(60)
+    await pair.send(AGENT, wait_s=60)
+    assert pair.deliveries == 1
+    pair.beta.restore(pair.back_up())
+    await pair.wait(20)
+    await pair.send(AGENT, wait_s=60)
+    assert pair.deliveries == 1
 
 
 @limit

@@ -194,7 +194,7 @@ class Components:
         self.timers = Timers()
         self.retries = HostRetries(self.timers)
         self.calls = CallRegistry(self._send_began)
-        self.clock_guard = ClockGuard(settings.highest_wall, settings.store_created_at)
+        self.clock_guard = ClockGuard(settings.highest_wall, settings.store_created_at, settings.received_until)
         self.roster = Roster(
             me,
             restored.entities,

@@ -401,6 +401,7 @@ def build_gateway(
             store_created_at=contents.created_at,
             is_restored=clock_guard.RESTORED_SETTING in contents.settings,
             highest_wall=WallMs(int(contents.settings.get(clock_guard.SETTING, "0"))),
+            received_until=WallMs(int(contents.settings.get(clock_guard.RECEIVED_SETTING, "0"))),
             paused=contents.settings.get(pause.SETTING, ""),
             operator_seen_at=WallMs(int(contents.settings.get(operator.SETTING, "0"))),
             notify_on=config.notify.on,

@@ -259,13 +259,13 @@ class Intake:
     def predates_store(self, ts: int, host: HostId, *, is_published: bool = False) -> bool:
         """Return whether a message sent at `ts` predates this store and so may have been delivered already.
 
-        `ts` is corrected for the clock offset of `host`. Local messages are written straight to this store, so one
-        qualifies only if it `is_published`: the broker returns a broadcast to its sender's host too.
+        For the creation time, `ts` is corrected for the clock offset of `host`. Local messages are written straight to
+        this store, so one qualifies only if it `is_published`: the broker returns a broadcast to its sender's host too.
         """
         if not (is_published or self._receipts.is_remote(host)):
             return False
-        peer = self._roster.peers.get(host)
-        return ts - (peer.offset_ms if peer else 0) < self._clock_guard.store_created_at
+        peer, guard = self._roster.peers.get(host), self._clock_guard
+        return ts <= guard.received_until or ts - (peer.offset_ms if peer else 0) < guard.store_created_at
 
     def end_possibly_injected(self, gid: Gid, now: Now) -> list[Action]:
         """Finish the queued messages that predate the store, because their recipient has changed to push delivery."""

@@ -75,6 +75,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the store took the place of another at that time."""
     highest_wall: WallMs = WallMs(0)
     """The highest wall time seen by earlier processes (`core.state.clock_guard`)."""
+    received_until: WallMs = WallMs(0)
+    """The latest `ts` of a message that a replaced store had received (`core.state.clock_guard`)."""
     paused: str = ""
     """The pauses in force when the previous process ended (`core.control.pause`)."""
     pool_standings: str = ""
@@ -88,7 +90,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The budgets of single traces when the previous process ended (`core.inbound.budgets`)."""
     refused_copies: tuple[str, ...] = ()
     """The refusals that earlier processes stored (`core.receipts.refused_copies`)."""
-    requires_encryption: bool = False
+    requires_encryption: bool = True
     """Whether to keep clients' error texts out of presence, which is not encrypted."""
     same_project: bool = False
     """Whether a role or group selects only agents in the sender's repository, unless a send says otherwise."""

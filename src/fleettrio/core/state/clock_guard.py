@@ -6,6 +6,9 @@ were already delivered. Push delivery stops until the clock catches up or the op
 That confirmation also moves a store creation time in the future back to the present, because messages older than the
 store are treated as possibly injected already (`ledger-lost`). If the clock was more than a day ahead, pruning may have
 deleted deduplication records early, so the creation time moves forward to the present.
+
+The creation time is only as good as the clock that gave it. A store that replaces another therefore also has the latest
+`ts` that the other had received (`store.rollback`), and the confirmation moves that back too.
 """
 
 from __future__ import annotations
@@ -14,13 +17,15 @@ from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.core.model.timers import at_wall
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = ("CREATED_SETTING", "LEDGER_LOST", "RESTORED_SETTING", "SETTING", "ClockGuard")
+__all__ = ("CREATED_SETTING", "LEDGER_LOST", "RECEIVED_SETTING", "RESTORED_SETTING", "SETTING", "ClockGuard")
 
 SETTING = "highest-wall"
 CREATED_SETTING = "born"
 """The keys of the high-water mark and the store creation time in the `setting` table."""
 RESTORED_SETTING = "restored"
 """Present if the store has taken the place of one that knew more."""
+RECEIVED_SETTING = "received-until"
+"""The latest `ts` of a message that such a store had received."""
 LEDGER_LOST = "ledger-lost"
 """Reason code: the message predates this store, so an earlier delivery cannot be ruled out."""
 SLACK_MS = 30_000
@@ -31,9 +36,10 @@ FAR_AHEAD_MS = 86_400_000
 class ClockGuard:
     """Tracks the highest wall time seen and the time at which the store was created."""
 
-    def __init__(self, highest: WallMs, store_created_at: WallMs) -> None:
+    def __init__(self, highest: WallMs, store_created_at: WallMs, received_until: WallMs) -> None:
         self.highest = highest
         self.store_created_at = store_created_at
+        self.received_until = received_until
         self._recorded = highest
 
     def observe(self, now: Now) -> list[Action]:
@@ -64,4 +70,7 @@ class ClockGuard:
         if was_far_ahead or self.store_created_at > now.wall:
             self.store_created_at = now.wall
             accepted.append(RecordSetting(CREATED_SETTING, str(now.wall)))
+        if self.received_until > now.wall:
+            self.received_until = now.wall
+            accepted.append(RecordSetting(RECEIVED_SETTING, str(now.wall)))
         return accepted

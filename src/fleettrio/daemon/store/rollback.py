@@ -4,7 +4,8 @@ Every commit increments a counter in the store. The new value is then written to
 effect of the commit. That file can lag after a power cut but is never ahead, so a store with a lower count has lost
 commits. The file is hidden, so that `cp store.db* …` does not roll it back too.
 
-Such a store has forgotten deliveries that took place, so everything from before now counts as possibly done.
+Such a store has forgotten deliveries that took place, so everything from before now counts as possibly done. The
+clock may be behind, so the same write keeps the latest `ts` of a received message, which every duplicate has too.
 """
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
@@ -14,15 +15,17 @@ from __future__ import annotations
 import contextlib
 import os
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from fleettrio.core.model.actions import RecordSetting, StoreAction, StoreMessage
 from fleettrio.core.model.rows import CALL, STARTING, Owed
 from fleettrio.core.outbound.pool import TASK
-from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, RESTORED_SETTING, SETTING
+from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, RECEIVED_SETTING, RESTORED_SETTING, SETTING
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.lock import open_store_file
 from fleettrio.ids import WallMs
+from fleettrio.wire.signing import SKEW_MS
 
 __all__ = (
     "BACKUP_SETTING",
@@ -104,8 +107,8 @@ class CommitCounter:
 
     def __init__(self, file: int) -> None:
         self._file = file
-        text = os.pread(file, _DIGITS, 0)
-        self._count = int(text) if text.isdigit() else 0
+        fields = (os.pread(file, _DIGITS, offset) for offset in (0, _DIGITS))
+        self._count, self._received_until = (int(text) if text.isdigit() else 0 for text in fields)
 
     def check(self, connection: sqlite3.Connection, health: StoreHealth, now: WallMs, *, is_new: bool) -> None:
         """Compare the two counts after opening the store, and make a store safe that is older than its history."""
@@ -120,10 +123,21 @@ class CommitCounter:
             with connection:
                 connection.execute("BEGIN IMMEDIATE")
                 make_safe(connection, now)
+                for key in (RECEIVED_SETTING, SETTING):  # with the second, `doctor` reports a clock that is far behind
+                    write_setting(connection, key, max(int(read_setting(connection, key) or 0), self._received_until))
                 connection.execute("DELETE FROM setting WHERE key = ?", (BACKUP_SETTING,))
                 drop_files(connection)
                 self.increment(connection)
         self.committed()
+
+    def note(self, actions: Sequence[StoreAction]) -> None:
+        """Follow the latest `ts` received. It moves back with the high-water mark, once the clock is corrected."""
+        for action in actions:
+            if type(action) is StoreMessage:
+                if action.row.ts > self._received_until:  # noqa: PLR1730 (`max` is slower)
+                    self._received_until = action.row.ts
+            elif type(action) is RecordSetting and action.key == SETTING:
+                self._received_until = min(self._received_until, int(action.value) + SKEW_MS)
 
     def increment(self, connection: sqlite3.Connection) -> None:
         """Count the open transaction. If it is rolled back, the next one skips a number."""
@@ -133,7 +147,7 @@ class CommitCounter:
     def committed(self) -> None:
         """Copy the count to the file. Call this only after the transaction that `increment` counted has committed."""
         with contextlib.suppress(OSError):  # a lagging count is safe
-            os.pwrite(self._file, b"%0*d" % (_DIGITS, self._count), 0)
+            os.pwrite(self._file, b"%0*d%0*d" % (_DIGITS, self._count, _DIGITS, self._received_until), 0)
 
 
 @contextlib.contextmanager

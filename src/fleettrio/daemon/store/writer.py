@@ -176,6 +176,8 @@ class Writer:
     def _admit(self, ticket: Ticket) -> list[Ticket]:
         """Return the tickets that join the next commit when `ticket` arrives."""
         actions = ticket.work.actions if isinstance(ticket.work, Transaction) else ()
+        if self._counter:
+            self._counter.note(actions)
         return self._delayed.add(ticket, actions, ticket.due if ticket.may_wait else None)
 
     def _commit(self, group: list[Ticket]) -> None:

@@ -97,6 +97,16 @@ async def test_missing_or_empty_store_is_reported(path, lose):
     assert incidents(path) == ["recreated"]
 
 
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_latest_time_received_outlives_the_store(path, tmp_path, is_deleted):
+    await write(path, commit(1))
+    back_up(path, tmp_path / "backup.db", "beta")
+    await write(path, commit(2, ts=LATER + DAY), commit(3))
+    path.unlink() if is_deleted else restore(path, tmp_path / "backup.db", "beta")
+    settings = (await load(path)).settings
+    assert settings["received-until"] == settings["highest-wall"] == str(LATER + DAY)
+
+
 @pytest.mark.parametrize("count", [None, b"", b"\0" * 20, b"1"], ids=["intact", "empty", "garbage", "lagging"])
 async def test_current_store_is_not_mistaken_for_an_older_one(path, tmp_path, count):
     for number in range(3):
