@@ -49,7 +49,7 @@ from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster, announced_limit
 from fleettrio.core.fleet.ssh import SshRoutes, announced_words
 from fleettrio.core.inbound.fleet_files import FleetFileCarrier
-from fleettrio.core.inbound.gate import Decision, Gate, Policy, check_expiry
+from fleettrio.core.inbound.gate import Decision, Gate, Policy
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.supervision import Supervision
@@ -154,7 +154,7 @@ class Components:
         self.dispatcher = self._dispatcher(settings)
         # The first policy that holds or ends a message decides, so a paused message is never checked for drift.
         self.policies: Sequence[Policy] = (
-            check_expiry,
+            self.inbox.check_expiry,
             self.trust.check,
             self.late_replies.check,
             self.pauses.check,
@@ -226,7 +226,9 @@ class Components:
             callbacks=self,
             delay_s=settings.receipt_delay_s,
         )
-        self.ledger = Ledger(self.roster, self.receipts, self.timers, settings.limits, self._delivery_unconfirmed)
+        self.ledger = Ledger(
+            me.human, self.roster, self.receipts, self.timers, settings.limits, self._delivery_unconfirmed
+        )
         self.loader = RowLoader(self.ledger, self.outbox)
 
     def _build_inbound(self, settings: Settings, restored: RestoredState) -> None:

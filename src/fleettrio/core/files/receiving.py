@@ -291,7 +291,10 @@ class FileReceiver:
             return []
         source.requested, source.awaited = {}, {}
         self._wait(host, min(max(STALL_S, 2 * source.patience_s), MAX_STALL_S), now)
-        return self._request(host, now)
+        rows = filter(None, map(self._ledger.rows.get, source.waiting))
+        overdue = [row.key for row in rows if row.expires_at <= now.wall]  # the sender has stopped, but it is kept
+        failed = [action for key in overdue for action in self._fail(key, FILE_MISSING, "", now)]
+        return [*failed, *self._request(host, now)]
 
     def _wait(self, host: HostId, patience_s: float, now: Now) -> None:
         self._sources[host].patience_s = patience_s

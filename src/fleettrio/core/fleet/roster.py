@@ -29,7 +29,7 @@ from fleettrio._util.versions import is_below_floor
 from fleettrio.core.fleet.inactive import InactiveAgents
 from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.delegates import ROLE
-from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
+from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of
 from fleettrio.core.model.rows import Entity, Peer, PeerEntity, SentRow
 from fleettrio.core.model.topology import inbox_of
 from fleettrio.errors import FAILED
@@ -259,6 +259,9 @@ class Roster:
 
     def is_local(self, host: HostId) -> bool:
         return host == self._me.host
+
+    def operator_of(self, host: HostId) -> Gid:
+        return human_of(self._me.fleet_id, host)
 
     def is_cut_off(self, host: HostId) -> bool:
         """Return whether a revocation of either host separates `host` from this one."""

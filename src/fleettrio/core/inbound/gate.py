@@ -27,7 +27,6 @@ __all__ = (
     "NeedsDriftCheck",
     "NeedsNewConversation",
     "Policy",
-    "check_expiry",
     "is_barred",
     "is_withheld",
 )
@@ -87,11 +86,6 @@ class DeliveryPolicies(Protocol):
 
     def tasks_of(self, row: InboxRow) -> frozenset[MsgId]:
         """Return the open tasks that the message continues, as a result or a wake-up."""
-
-
-def check_expiry(row: InboxRow, now: Now) -> Decision | None:
-    """End the message if `expiresAt` has passed by this host's clock."""
-    return End(InboxState.EXPIRED) if row.expires_at <= now.wall else None
 
 
 def is_barred(decision: Decision | None) -> TypeGuard[End]:

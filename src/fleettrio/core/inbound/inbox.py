@@ -209,13 +209,17 @@ class Inbox:
 
     # --- expiry, cancellation and recovery
 
+    def check_expiry(self, row: InboxRow, now: Now) -> End | None:
+        """End an expired message. This is a delivery policy."""
+        return End(InboxState.EXPIRED) if row.expires_at <= now.wall and self.ledger.has_expired(row, now) else None
+
     def expire(self, gid: Gid, now: Now) -> list[Action]:
         """Handle an inbox's expiry timer: finish the messages that have expired by the wall clock, then re-arm it."""
         queue, actions = self.ledger.queue(gid), list[Action]()
-        for row in [row for row in queue if row.expires_at <= now.wall]:
+        for row in [row for row in queue if self.ledger.has_expired(row, now)]:
             actions += self.ledger.finish_undelivered(row, now, InboxState.EXPIRED)
-        if queue.count:
-            self._timers.set(("expiry", gid), at_wall(min(row.expires_at for row in queue), now))
+        if later := [row.expires_at for row in queue if row.expires_at > now.wall]:
+            self._timers.set(("expiry", gid), at_wall(min(later), now))
         return [*actions, *self.ledger.check_full(gid, now)]
 
     def recall(self, row: InboxRow, now: Now) -> tuple[InboxRow, list[Action]]:
@@ -226,6 +230,9 @@ class Inbox:
         row = self.ledger.get(row.key) or row
         if row.kind in CONTROL_KINDS:
             return row, []  # already executing; only another control request can undo it
+        is_overdue = row.expires_at <= now.wall and self._receipts.is_remote(row.from_host)
+        if is_overdue and not self.ledger.has_expired(row, now):
+            return row, []  # a sender's host recalls by itself what it takes for expired
         if row.state is InboxState.OFFERED:
             self.pull_delivery.withdraw(row)
             self.pull_delivery.recall_if_returned(row)

@@ -279,7 +279,7 @@ class PullDelivery:
         return [*actions, *self._ledger.check_full(gid, now)]
 
     def _is_unwanted(self, row: InboxRow, now: Now) -> bool:
-        return row.key in self._withdrawn or row.expires_at <= now.wall
+        return row.key in self._withdrawn or self._ledger.has_expired(row, now)
 
     def finish_offered(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
         """Finish the offered messages among `rows` now, for example because their inbox was removed."""

@@ -321,7 +321,7 @@ class Scheduler:
     ) -> list[Action]:
         """Deliver a warning from this gateway, in the trace of `step`. `cause` makes its id unique.
 
-        With a `subject` (`core.model.notices`) it lasts as long as a reply.
+        With a `subject` (`core.model.notices`), or for the operator, it lasts as long as a reply.
         """
         assert step.trace_id
         if to not in self._roster.entities:
@@ -335,7 +335,7 @@ class Scheduler:
             to,
             msg_id=new_msg_id(now.wall, seed),
             trace_id=step.trace_id,
-            expires_in_ms=default_lifetime_ms(Kind.REPLY if subject else Kind.SEND),
+            expires_in_ms=default_lifetime_ms(Kind.REPLY if subject or to == self._me.human else Kind.SEND),
             now=now,
             re=re,
             depth=step.depth,

@@ -17,6 +17,7 @@ from fleettrio.core.fleet.link import ForReceipt
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, OpenInbox, PauseInbox, RecordInbox
 from fleettrio.core.model.endings import SESSION_ENDED
+from fleettrio.core.model.expiry import is_kept_until_read
 from fleettrio.core.model.rows import CALL, Answer, Entity, InboxRow, InboxState, Key
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
@@ -164,12 +165,14 @@ class Ledger:
 
     def __init__(
         self,
+        operator: Gid,
         roster: Roster,
         receipts: ReceiptQueue,
         timers: Timers,
         limits: InboxLimits,
         on_unconfirmed: Callable[[InboxRow, Now], None],
     ) -> None:
+        self._operator = operator
         self._on_unconfirmed = on_unconfirmed
         self.rows: dict[Key, InboxRow] = {}
         self.recent: Recent[InboxRow] = Recent()
@@ -207,6 +210,10 @@ class Ledger:
             self.rows[row.key] = row
         else:
             self.recent.put(row.key, row)
+
+    def has_expired(self, row: InboxRow, now: Now) -> bool:
+        """Return whether a message must no longer be delivered, by this host's clock."""
+        return row.expires_at <= now.wall and not is_kept_until_read(row, self._operator)
 
     def is_full(self, gid: Gid) -> bool:
         """Return whether an inbox has reached its limit and has not yet drained below 80% of it."""

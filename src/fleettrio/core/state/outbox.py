@@ -29,6 +29,7 @@ from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry
+from fleettrio.core.model.expiry import is_kept_until_read
 from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.kinds import (
     ENDS_ELSEWHERE,
@@ -589,7 +590,8 @@ class Outbox:
             self._arm(row, now, not_before=Seconds(now.mono + SCAN_INTERVAL_S))
             return None, []
         self._timers.set(("bound", *key), at_wall(WallMs(row.expires_at + FORGET_MS), now))
-        if not self._awaits_receipt(row):
+        is_kept = row.state is SentState.HELD and is_kept_until_read(row, self._roster.operator_of(row.to_host))
+        if is_kept or not self._awaits_receipt(row):
             return None, []
         wants_recall = self.can_recall(row)
         if row.state is SentState.HELD and wants_recall:  # a timeout never overrides the recipient's receipt

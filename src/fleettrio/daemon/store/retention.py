@@ -6,6 +6,7 @@ The *retention time* is `[store] retention_days`.
   once that time and the retention time have both passed, and its states move to the journal. An open row is never
   deleted, and a row with a pending receipt prevents duplicates for 31 more days. So does a row from a bridged host,
   whose copies and recalls can arrive for as long as it tracks a message.
+- A message that was read late is kept for the retention time from then. A request is kept while its reply is unread.
 - A request that awaits its reply is kept for as long as its sender follows it (`FOLLOW_MS`), on both hosts. The ledger
   row of a task that a turn may still answer is kept for 31 more days.
 - The text of a finished or expired message, sent or received, is deleted after the retention time, even if its row is
@@ -71,7 +72,7 @@ _FINISHED = "state IN ('injected','unconfirmed','drained','expired','recalled','
 # clock.
 _OLD_INBOX = (
     f"SELECT msg_id, gid FROM ledger WHERE {KEEP_UNTIL} < ?1 AND (msg_id < ?4 OR {KEEP_UNTIL} < ?3)"
-    f" AND arrived_at < ?3 AND NOT ({OPEN})"
+    f" AND arrived_at < ?3 AND NOT ({OPEN}) AND NOT (state = 'drained' AND at >= ?3)"
     f" AND NOT (wants_reply = 1 AND state = 'drained' AND arrived_at > ?1 - {FOLLOW_MS})"
     f" AND (notified = 1 AND NOT ({UNANSWERED}) AND from_host NOT IN (SELECT value FROM json_each(?2))"
     f" OR {KEEP_UNTIL} < ?1 - {UNKNOWN_MS}) LIMIT {BATCH}"
@@ -88,8 +89,9 @@ _DROP_OLD_BODIES = (
     "DELETE FROM bus WHERE rowid IN (SELECT bus.rowid FROM bus CROSS JOIN ledger USING (msg_id, gid)"
     f" WHERE bus.msg_id < ?2 AND at < ?1 AND NOT ({OPEN}) LIMIT {BATCH})"
 )
+_NO_UNREAD_REPLY = f"msg_id NOT IN (SELECT re FROM ledger WHERE {OPEN} AND re IS NOT NULL)"
 _DROP_SENT_TEXTS = (
-    f"DELETE FROM bus WHERE rowid IN (SELECT rowid FROM bus WHERE msg_id < ?3"
+    f"DELETE FROM bus WHERE rowid IN (SELECT rowid FROM bus WHERE msg_id < ?3 AND {_NO_UNREAD_REPLY}"
     f" AND gid IN ('{SENT_TEXT}', '{REPLY_TEXT}') AND NOT EXISTS"
     " (SELECT 1 FROM outbox WHERE outbox.msg_id = bus.msg_id"
     f" AND (at >= ?2 OR expires_at >= ?1 AND NOT {_FINISHED})) LIMIT {BATCH})"
@@ -97,7 +99,7 @@ _DROP_SENT_TEXTS = (
 _DROP_SENT = (
     "DELETE FROM outbox WHERE (msg_id, gid) IN (SELECT msg_id, gid FROM outbox"
     f" WHERE ts < ?2 AND expires_at < ?1 AND at < ?2 AND (at < ?1 - {UNKNOWN_MS} OR {_FINISHED})"
-    f" AND NOT ({AWAITS_REPLY} AND ts > ?1 - {FOLLOW_MS}) LIMIT {BATCH})"
+    f" AND NOT ({AWAITS_REPLY} AND ts > ?1 - {FOLLOW_MS}) AND {_NO_UNREAD_REPLY} LIMIT {BATCH})"
 )
 _DROP_KEYS = (
     "DELETE FROM idempotency WHERE (key, sender) IN (SELECT key, sender FROM idempotency AS old"

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from fleettrio._accel import leaf_of
-from fleettrio.core.model.actions import RecordSent
+from fleettrio.core.model.actions import RecordInbox, RecordSent
 from fleettrio.core.model.rows import Answer, InboxState, SentState, Source
 from fleettrio.core.state.open_requests import awaits_reply
 from fleettrio.daemon.store import open_store
@@ -43,6 +43,21 @@ async def test_open_request_is_loaded_and_kept_after_it_has_expired(store):
     assert [*reversed(await store.sent_rows(None))] == expected
     assert (await store.load(NOW + 15 * DAY)).sent == ()
     assert (await store.prune(NOW + 15 * DAY, days=1)).sent == 3
+
+
+async def test_unread_reply_keeps_its_request_and_is_retained_from_when_it_is_read(store):
+    request = sent_row(1, state=SentState.DRAINED, wants_reply=True, answered_by=msg_id(2), header=b"header 1")
+    request = msgspec.structs.replace(request, leaf=commit(1).row.leaf)
+    unread = commit(2, gid=LEAD, kind="REPLY", re=msg_id(1))
+    await store.submit([RecordSent(request, body=b"body 1"), unread], NOW).done()
+    await store.prune(NOW + 60 * DAY)
+    assert (await store.sent_rows(None), await store.sent_body(request)) == ([request], b"body 1")
+    read = msgspec.structs.replace(unread.row, state=InboxState.DRAINED, at=NOW + 60 * DAY)
+    await store.submit([RecordInbox(read, unread.row)], read.at).done()
+    await store.prune(NOW + 73 * DAY)
+    assert (await store.message(*read.key)).body == unread.body
+    await store.prune(NOW + 75 * DAY)
+    assert (await store.inbox_rows(None), await store.sent_rows(None)) == ([], [])
 
 
 async def test_open_task_is_listed_and_kept_after_it_has_expired(store):
