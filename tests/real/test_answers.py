@@ -52,7 +52,7 @@ def test_an_answer_that_the_client_continues_keeps_its_beginning(client):
     if client.route in CONTINUE:
         assert (code, answers[0][0].startswith(f"{CUT_OFF}-{text}"), answers[0][0].endswith("done")) == (0, True, True)
     elif client.route == "copilot":
-        assert (code, answers[0][0].startswith("[incomplete: "), answers[0][0].endswith("done")) == (0, True, True)
+        assert (code, answers[0][0].startswith("[incomplete: "), answers[0][0].endswith("done")) == (3, True, True)
     else:
         assert code == (0 if client.route in SILENT else 3)
 

@@ -32,8 +32,8 @@ def losing_hooks(client):
 @pytest.mark.only("codex")
 @pytest.mark.parametrize(("command", "is_marked"), [("true", False), ("sleep 600", True)])
 def test_an_answer_is_marked_while_a_command_runs(client, command, is_marked):
-    _, [(answer, _)] = client.send(client.call("exec_command", cmd=command, yield_time_ms=5000)).result()
-    assert has_omission(answer.encode()) == is_marked
+    code, [(answer, _)] = client.send(client.call("exec_command", cmd=command, yield_time_ms=5000)).result()
+    assert (has_omission(answer.encode()), code) == (is_marked, 3 * is_marked)
 
 
 @pytest.mark.only("claude", "codex", "copilot", "qwen")

@@ -13,6 +13,7 @@ __all__ = (
     "fit_answer",
     "has_omission",
     "is_cut_from",
+    "lacks_part",
     "omission",
     "shorten",
 )
@@ -33,6 +34,13 @@ def omission(what: str) -> str:
 def has_omission(answer: bytes) -> bool:
     """Return whether a line of an answer is such a mark."""
     return b"\n[incomplete: " in b"\n" + answer
+
+
+def lacks_part(reply: bytes, *, is_auto: bool) -> bool:
+    """Return whether a reply is incomplete. An explicit one is marked only at its end, and may quote marks before."""
+    if not has_omission(reply):
+        return False
+    return is_auto or (reply.rstrip().endswith(b"]") and has_omission(reply.rstrip().rpartition(b"\n")[2]))
 
 
 def fit_answer(answer: bytes, limit: int) -> bytes:

@@ -116,7 +116,7 @@ class MessageError(ClientError):
 
     `id` is the message's id, or empty if the daemon assigned none or did not report it. `key` is the idempotency key
     of the call. `deliveries` has the last known status for each recipient, and `progress` is what they wrote without
-    answering.
+    answering, or the text of an `incomplete` reply.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class MessageError(ClientError):
 
 
 class MessageFailed(MessageError):
-    """The message was not delivered to at least one recipient, or will get no reply."""
+    """The message was not delivered to at least one recipient, or will get no reply or only an incomplete one."""
 
     exit_code = FAILED
 

@@ -41,7 +41,7 @@ NESTED = {
     "expires_at at via size re answered_by exit_code stale to is_head late host sender_gid preview bridge pool "
     "claim encrypted encryption_warning files waits_for progress erased wait_reason",
     "InboxMessage": "msg_id short kind sender gid trace_id ts re intent auto repeat wants_reply stale body text framed "
-    "sender_gid expires_at depth files foreign_operator",
+    "sender_gid expires_at depth files foreign_operator incomplete",
     "FileView": "name size sha256 original",
     "HostErasure": "host state detail kept",
     "JournalLine": "at what msg_id gid trace_id peer reason detail host who ms",

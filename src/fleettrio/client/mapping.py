@@ -20,7 +20,7 @@ from fleettrio.client.errors import (
     error_type,
 )
 from fleettrio.client.pool import Pool
-from fleettrio.client.results import wait_error
+from fleettrio.client.results import incomplete_error, wait_error
 from fleettrio.client.tracker import Change
 from fleettrio.errors import NO_BROKER
 from fleettrio.limits import MAX_POLL_S
@@ -80,7 +80,8 @@ class Mapping:
             text = f"the outcome of the batch is unknown: {problem}"
             raise OutcomeUnknown(text, hint=hint, reason=problem.reason, key=self._batch.key) from problem
         self._tasks.popleft()
-        return task.tracker.replies[0] if task.tracker.replies else self._error(task)
+        reply = next(iter(task.tracker.replies), None)
+        return reply if reply and not reply.incomplete else self._error(task)
 
     def _fill(self) -> None:
         for number, body in self._bodies:
@@ -107,6 +108,8 @@ class Mapping:
 
     def _error(self, task: Task) -> ClientError:
         key = numbered_key(self._batch.key, task.number)
+        if task.tracker.replies:
+            return incomplete_error(task.tracker, task.tracker.replies[0], key)
         if error := task.sent.error:
             if error.exit_code == NO_BROKER:
                 return MessageFailed(error.message, hint=error.hint, reason=error.reason, key=key)

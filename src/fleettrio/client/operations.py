@@ -48,7 +48,7 @@ from fleettrio.client.lifetimes import outlast
 from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
 from fleettrio.client.projects import keep_in_project
-from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error, wait_error
+from fleettrio.client.results import BaseClaim, BaseMessage, Sent, incomplete_error, outcome_error, wait_error
 from fleettrio.client.tracker import Change, Tracker
 from fleettrio.client.worker import Worker
 from fleettrio.config.paths import Paths, resolve_paths, resolve_socket
@@ -419,6 +419,8 @@ class Operations(Generic[M, K]):
         self._returned.append(reply.msg_id)
         channel.post_ack(reply.msg_id)
         self.pool.settle(reply.msg_id)
+        if reply.incomplete:
+            raise incomplete_error(tracker, reply, awaited.key)
         return self._message(reply)
 
     # --- receiving
@@ -509,6 +511,7 @@ class Operations(Generic[M, K]):
             intent=message.intent,
             stale=message.stale,
             files=tuple(message.files),
+            incomplete=message.incomplete,
             _client=self._owner,
         )
 

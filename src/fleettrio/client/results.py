@@ -14,11 +14,11 @@ from fleettrio.client.errors import (
     ReplyTimeout,
     TimeoutInDoubt,
 )
-from fleettrio.client.tracker import NO_BODY, Tracker
+from fleettrio.client.tracker import INCOMPLETE, NO_BODY, Tracker
 from fleettrio.errors import EXPIRED, UNKNOWN
-from fleettrio.schema import FileView, MessageView
+from fleettrio.schema import FileView, InboxMessage, MessageView
 
-__all__ = ("BaseClaim", "BaseMessage", "Sent", "outcome_error", "wait_error")
+__all__ = ("BaseClaim", "BaseMessage", "Sent", "incomplete_error", "outcome_error", "wait_error")
 
 C = TypeVar("C")
 
@@ -67,6 +67,8 @@ class BaseMessage(Generic[C]):
     """Describes how the worktree has changed since the message was written."""
     files: tuple[FileView, ...] = dataclasses.field(default=(), hash=False)
     """The attachments, which `save_files` saves."""
+    incomplete: bool = False
+    """Whether a part of this reply may be missing. A call that waits for a reply raises `MessageFailed` instead."""
     _client: C = dataclasses.field(repr=False, compare=False)
 
     @property
@@ -102,6 +104,14 @@ def outcome_error(views: Sequence[MessageView], key: str = "") -> MessageError |
     text = f"message {worst.short} to {worst.recipient}: {worst.sentence}"
     hint = f"fleettrio show {worst.short}"
     return kind(text, hint=hint, reason=worst.reason or worst.state, deliveries=views, key=key)
+
+
+def incomplete_error(tracker: Tracker, reply: InboxMessage, key: str) -> MessageError:
+    """Return the error for a wait that has ended with an incomplete reply, whose text becomes its `progress`."""
+    text, hint = f"the reply {reply.short} from {reply.sender} is incomplete", "this error's `progress` has its text"
+    error = MessageFailed(text, hint=hint, reason=INCOMPLETE, deliveries=tracker.outcomes, key=key)
+    error.progress = reply.body.decode("utf-8", "replace")
+    return error
 
 
 def wait_error(tracker: Tracker, key: str) -> MessageError:

@@ -4,7 +4,7 @@ The daemon says when the wait for a message is over, with which status, and supp
 format what the tracker has collected.
 
 Rules:
-1. A finished message's `exit_code` is its result. It is 0 for an answered message only if its reply is here.
+1. A finished message's `exit_code` is its result. It is 0 for an answered message only if its whole reply is here.
 2. Of the copies that compete for one claim, only the winner counts.
 3. The worst status decides the result of the whole wait, even that of an unfinished message whose delivery is in doubt.
 4. Each change in what a message waits for, and each piece of its progress, is reported once.
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from fleettrio.schema import InboxMessage, MessageView, Waited
 
 __all__ = (
+    "INCOMPLETE",
     "NO_BODY",
     "Change",
     "Tracker",
@@ -36,6 +37,8 @@ __all__ = (
 ViewKey = tuple[str, str]
 NO_BODY = "no-body"
 """Reason code: the message was answered, but the daemon cannot supply the reply."""
+INCOMPLETE = "incomplete"
+"""Reason code: the message was answered, but a part of the reply may be missing."""
 _QUEUED = frozenset({"accepted", "written", "outcome-unknown", "waiting", "held", "unknown", "queued", "scheduled"})
 _OVERLAP = 200
 """The number of characters by which the end of the known progress is found in a text whose middle was cut."""
@@ -169,13 +172,16 @@ class Tracker:
         if self.until == "answer":
             known = {reply.msg_id for reply in self.replies}
             self.replies += [reply for reply in replies if reply.msg_id not in known]
-        replied = {(reply.re or "", gid) for reply in replies for gid in (reply.sender_gid, "")}
+        replied = {(reply.re or "", gid): reply for reply in replies for gid in (reply.sender_gid, "")}
         for key in self.open & {*keys, *replied}:
             self.open.remove(key)
             view = self.views[key]
             if view.answered_by and self.until == "answer" and key not in replied:
                 view.exit_code, view.reason = FAILED, NO_BODY
                 view.sentence = "answered, but the reply was erased, pruned or not delivered"
+            elif self.until == "answer" and key in replied and replied[key].incomplete:
+                view.exit_code, view.reason = FAILED, INCOMPLETE
+                view.sentence = "answered, but the reply is incomplete; its line `[incomplete: …]` says why"
             elif view.answered_by or key in replied:
                 view.exit_code = 0
         if any(view.claim and view.answered_by for view in self.views.values()):

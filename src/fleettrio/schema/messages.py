@@ -178,6 +178,8 @@ class InboxMessage(msgspec.Struct, kw_only=True):
     """The attachments, which are complete and can be read with `download`."""
     foreign_operator: bool = False
     """Whether an agent got this from the operator of a host that is not the user's own. It grants no permissions."""
+    incomplete: bool = False
+    """Whether a part of this reply may be missing. Its line that starts with `[incomplete:` says why."""
 
 
 class Waited(msgspec.Struct):

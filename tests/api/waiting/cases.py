@@ -17,7 +17,7 @@ from collections.abc import Callable
 import pytest
 
 import fleettrio
-from fleettrio._util.answers import ANSWER_FILE
+from fleettrio._util.answers import ANSWER_FILE, omission
 from fleettrio.errors import EXPIRED, FAILED, UNKNOWN, WAITING
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.transports.text.frame import unframe
@@ -94,8 +94,8 @@ def queued(scene):
     wait_until("beta has the message", lambda: inbox(scene.beta, scene.worker))
 
 
-def answer(scene):
-    call(scene.beta, "reply", scene.worker, re=take(scene.beta, scene.worker)[0].msg_id, body=b"done")
+def answer(scene, text="done"):
+    call(scene.beta, "reply", scene.worker, re=take(scene.beta, scene.worker)[0].msg_id, body=text.encode())
 
 
 def answer_with_only_a_file(scene):
@@ -169,6 +169,7 @@ class Case:
 
 ANSWERED = (0, "answered", ["done"])
 LONG = "x" * (BODY_LIMIT + 1)
+CUT = "half" + omission("the rest is lost").rstrip()
 TALKER = [sys.executable, "-P", "-m", "fleettrio.testing.agents.talker", "--log", os.devnull]
 CASES = {
     "answered": Case(ANSWERED, answer),
@@ -178,6 +179,8 @@ CASES = {
     "lost-reply": Case((FAILED, "answered", []), answer_and_damage, is_live=False),
     "failed-turn": Case((FAILED, "ended", []), worker={"command": [*TALKER, "--fail"], "stream": True}),
     "long-answer": Case((0, "answered", [LONG]), worker={"command": [*TALKER, "--answer", LONG], "stream": True}),
+    "cut-answer": Case((FAILED, "answered", [CUT]), functools.partial(answer, text=CUT)),
+    "quoted-mark": Case((0, "answered", [f"{CUT}\nok"]), functools.partial(answer, text=f"{CUT}\nok"), is_live=False),
     "still-running": Case((FAILED, "ended", []), end_as("injected", "still-running"), is_live=False),
     "unconfirmed-ended": Case((UNKNOWN, "unconfirmed", []), end_as("unconfirmed", "not-observed"), is_live=False),
     "refused": Case((FAILED, "failed", []), text="x" * (BODY_LIMIT + 1)),
@@ -279,7 +282,8 @@ def python(scene, operation, *, is_async=False):
     try:
         return 0, "answered", [(asyncio.run(in_async()) if is_async else in_blocking()).text]
     except fleettrio.MessageError as error:
-        return error.exit_code, state_of({"state": view.state} for view in error.deliveries), []
+        replies = [error.progress] * (error.reason == "incomplete")
+        return error.exit_code, state_of({"state": view.state} for view in error.deliveries), replies
     except fleettrio.CallFailed as error:
         return error.exit_code, error.reason, []
 

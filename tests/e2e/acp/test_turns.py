@@ -82,12 +82,12 @@ def test_a_batch_has_the_exact_bytes_of_an_answer(agent, host):
 @pytest.mark.release_variants
 @pytest.mark.parametrize("options", [["quote report"], ["quote report", "--json"], []], ids=["text", "json", "batch"])
 @pytest.mark.parametrize(("size", "is_cut"), [(300_000, False), (1_100_000, True)])
-def test_a_long_answer_is_whole_or_else_marked_and_warned_of(agent, host, options, size, is_cut):
+def test_a_long_answer_is_whole_or_else_marked_and_fails(agent, host, options, size, is_cut):
     (agent.folder / "report").write_text("x" * size)
     line = json.dumps({"to": agent.name, "text": "quote report"}).encode()
-    done = host.ok("send", "--wait", *([agent.name, *options] if options else ["--lines"]), given=line)
+    done = host.cli("send", "--wait", *([agent.name, *options] if options else ["--lines"]), given=line)
     assert "x" * min(size, 1_048_000) in done.text
-    assert ("[incomplete: " in done.text, "incomplete" in done.err) == (is_cut, is_cut)
+    assert ("[incomplete: " in done.text, "incomplete" in done.err, done.code) == (is_cut, is_cut, FAILED * is_cut)
 
 
 def test_a_turn_that_stops_at_a_limit_gives_its_text_so_far(agent):

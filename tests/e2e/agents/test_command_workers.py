@@ -120,8 +120,9 @@ def test_program_that_leaves_a_server_running_is_answered(host, tmp_path, name, 
     program = shlex.join(["sh", "-c", f"cat >/dev/null; ({server}) {redirect} & echo started"])
     call(host, "attach", name=name, command=[*COMMAND, "reply", "--exec", program], cwd=str(tmp_path))
     try:
-        answer = host.ok("send", name, "start it", "--wait").out
+        done = host.cli("send", name, "start it", "--wait")
     finally:
         (tmp_path / "go").touch()
-    assert (answer.split()[0], has_omission(answer)) == (b"started", not redirect)
+    assert (done.out.split()[0], has_omission(done.out)) == (b"started", not redirect)
+    assert done.code == (0 if redirect else FAILED)
     wait_until("the server has written more", (tmp_path / "survived").exists)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import sys
 
-from fleettrio._util.answers import MAX_BODY_BYTES, has_omission
+from fleettrio._util.answers import MAX_BODY_BYTES
 from fleettrio.cli.common.display import BODY_MARK, clean, clean_unframed, clean_with_changes, one_line
 from fleettrio.cli.common.output import note, warn
 
@@ -25,7 +25,6 @@ __all__ = (
     "quote_body",
     "read_body",
     "read_optional_body",
-    "warn_if_incomplete",
     "warn_unless_utf8",
     "with_text",
     "write_body",
@@ -131,13 +130,6 @@ def format_progress(view: MessageView, text: str, *, is_person: bool) -> str:
     from fleettrio.transports.text.progress import frame_progress
 
     return frame_progress(view.short, view.recipient, text, new_nonce())
-
-
-def warn_if_incomplete(replies: Sequence[InboxMessage]) -> None:
-    """Warn of a reply that lacks a part, since its own mark may go to a file unread."""
-    for reply in replies:
-        if (reply.auto or reply.files) and has_omission(reply.body):
-            warn(f"the reply {reply.short} is incomplete; its line that starts with `[incomplete:` says why")
 
 
 def describe_files(files: Sequence[FileView]) -> str:

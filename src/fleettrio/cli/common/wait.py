@@ -18,7 +18,6 @@ from fleettrio.cli.common.body import (
     flush,
     format_progress,
     quote_body,
-    warn_if_incomplete,
     with_text,
     write_body,
 )
@@ -192,7 +191,6 @@ class Waiter:
             if view.pool and view.gid and view.gid != self._tracker.views[view_key(view)].gid:
                 note(f"{view.short} to {view.recipient}")
         replies = self._tracker.add_waited(waited)
-        warn_if_incomplete(replies)
         for reply in () if self._as_json else replies:
             self._print_answer(reply)
         if waited.answers:

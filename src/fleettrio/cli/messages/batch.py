@@ -23,7 +23,7 @@ import msgspec
 
 from fleettrio._util.durations import format_duration
 from fleettrio.cli.agents.wait import wait_for_agent
-from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_if_incomplete, warn_unless_utf8
+from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_unless_utf8
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.display import clean, one_line
 from fleettrio.cli.common.interrupts import deferred_interrupt
@@ -43,7 +43,7 @@ from fleettrio.client.lifetimes import outlast
 from fleettrio.client.link import RECONNECT_S
 from fleettrio.client.pool import Pool
 from fleettrio.client.projects import keep_in_project
-from fleettrio.client.tracker import NO_BODY, Change, contest_of
+from fleettrio.client.tracker import INCOMPLETE, NO_BODY, Change, contest_of
 from fleettrio.config.paths import resolve_socket
 from fleettrio.errors import FAILED, UNKNOWN, WAITING
 from fleettrio.ids import MsgId, short_id
@@ -381,9 +381,8 @@ class Runner:
             for line in file_lines(reply.files, reply.short) if self._as_json or not reply.framed else ():
                 note(line)
         for view in tracker.outcomes if self._as_json else ():
-            if view.reason == NO_BODY:
+            if view.reason in (NO_BODY, INCOMPLETE):
                 print_error(f"{view.short} to {view.recipient}: {view.sentence}", f"fleettrio trace {view.short}")
-        warn_if_incomplete(tracker.replies)
         self._printed += [reply.msg_id for reply in tracker.replies]
         self._forget([status.msg_id for status in statuses])
         code = error.exit_code if error else tracker.exit_code
@@ -479,7 +478,8 @@ def _print_line_for_terminal(task: Task, text: str, earlier_ts: int, warned: Seq
         print(reply.framed or quote_body(reply.body, reply.short))
     for view in task.tracker.outcomes:
         if view.exit_code or not view.answered_by:
-            advise(f"{'no answer to ' * bool(view.exit_code)}{view.short}: {one_line(view.sentence, 600)}", indent="  ")
+            is_lost = view.exit_code and view.reason != INCOMPLETE
+            advise(f"{'no answer to ' * bool(is_lost)}{view.short}: {one_line(view.sentence, 600)}", indent="  ")
     for warning in task.sent.warnings:
         if warning not in warned:
             echo(f"warning: {warning}", indent="  ")

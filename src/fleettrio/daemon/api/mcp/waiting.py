@@ -14,6 +14,7 @@ from fleettrio.daemon.api.mcp.formatting import (
     HELD,
     MIN_MESSAGE_BUDGET,
     NO_MEMBERS,
+    all_failed,
     budget_for,
     has_empty_pool,
     messages_result,
@@ -74,7 +75,8 @@ def _turn_answers_a_task(call: Call) -> bool:
 
 def _with_total(result: ToolResult, views: Sequence[MessageView]) -> ToolResult:
     failed = sum(is_failure(view.exit_code) for view in views)
-    total = f"{sum(bool(view.answered_by) for view in views)} of {len(views)} answered, {failed} failed"
+    answered = sum(bool(view.answered_by) and not view.exit_code for view in views)
+    total = f"{answered} of {len(views)} answered, {failed} failed"
     return ToolResult({**result.data, "total": total}, f"{result.text}\n{total}", result.is_error)
 
 
@@ -137,6 +139,7 @@ class _Progress:
         if messages:
             extra = {**sent, "next": next_step} if steps else sent
             result = await messages_result(self._call, messages, self._cursor, extra)
+            result = ToolResult(result.data, result.text, all_failed(views) and not pending)
         else:
             result = timeout_result(sent, next_step)
         if self._gathers and self.tracker.until == "answer":

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 import msgspec
 import trio
 
-from fleettrio._util.answers import ANSWER_FILE, MIN_BODY_BYTES, cut_answer, omission
+from fleettrio._util.answers import ANSWER_FILE, MIN_BODY_BYTES, cut_answer, lacks_part, omission
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.files.blobs import BlobId, Blobs
 from fleettrio.ids import HostId
@@ -52,10 +52,13 @@ def _attached_as(name: str) -> str:
     return f"the reply exceeds a host's limit; all of it is attached as {name}"
 
 
-async def restore_answers(messages: Iterable[tuple[InboxMessage, HostId]], executor: Executor) -> None:
+async def restore_answers(
+    messages: Iterable[tuple[InboxMessage, HostId]], executor: Executor, *, keeps_body: bool
+) -> None:
     """Replace the body of each such reply by its file. One whose file is gone, or does not fit, stays as it is.
 
-    Each message has files, and comes with the host that sent it.
+    Each message has files, and comes with the host that sent it. With `keeps_body`, the file only decides whether
+    the reply is `incomplete`.
     """
     room = MAX_RESTORED_BYTES
     for message, source in messages:
@@ -64,9 +67,10 @@ async def restore_answers(messages: Iterable[tuple[InboxMessage, HostId]], execu
             continue
         content = Content(bytes.fromhex(file.sha256), file.size)
         if text := await trio.to_thread.run_sync(_read, executor.files.blobs, (source, content)):
-            message.body = text
-            message.files = message.files[:-1]
-            room -= len(text)
+            message.incomplete = lacks_part(text, is_auto=message.auto)
+            if not keeps_body:
+                message.body, message.files = text, message.files[:-1]
+                room -= len(text)
 
 
 def _is_whole_text(name: str, message: InboxMessage) -> bool:

@@ -12,6 +12,7 @@ import msgspec
 import trio
 
 from fleettrio import schema
+from fleettrio._util.answers import lacks_part
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
@@ -44,10 +45,12 @@ from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema.messages import Ack, Outcome, Watch, Watched
 from fleettrio.transports.tools import SHELL, Interface
 from fleettrio.wire.gids import is_gid
+from fleettrio.wire.kinds import Kind
 
 __all__ = ("WaitMethods",)
 
 _TOOLS = Interface(tools=True)
+_REPLIES = (Kind.REPLY, Kind.ANSWER)
 
 
 class WaitMethods:
@@ -303,14 +306,14 @@ class WaitMethods:
                 depth=row.depth,
                 files=file_views(row.files) if row.files else [],
                 foreign_operator=is_from_foreign_operator(row, self._gateway),
+                incomplete=row.kind in _REPLIES and lacks_part(message.body, is_auto=row.auto),
             )
             for row, message in zip(rows, stored, strict=True)
             if row is not None and message is not None
         ]
-        if (hosts := {row.msg_id: row.from_host for row in rows if row and row.files}) and not caller.uses_tools:
-            await restore_answers(
-                ((each, hosts[MsgId(each.msg_id)]) for each in messages if each.files), self._executor
-            )
+        if hosts := {row.msg_id: row.from_host for row in rows if row and row.files}:
+            with_files = ((each, hosts[MsgId(each.msg_id)]) for each in messages if each.files)
+            await restore_answers(with_files, self._executor, keeps_body=caller.uses_tools)
         return messages
 
     def _sender_gid(self, address: str) -> Gid:
