@@ -30,7 +30,7 @@ for line in sys.stdin:
 
 @pytest.fixture(scope="module")
 def fleet(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
+    with Fleet(broker, "alpha", "beta", env={"FLEETTRIO_HOST_ENCRYPTION": "auto"}) as fleet:
         for grant in ("pause", "peek"):
             fleet["alpha"].ok("host", "grant", "alpha", grant)
         yield fleet

@@ -97,7 +97,8 @@ async def test_missing_or_empty_store_is_reported(path, lose):
     assert incidents(path) == ["recreated"]
 
 
-@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.release_variants
+@pytest.mark.parametrize("is_deleted", [True, False])
 async def test_latest_time_received_outlives_the_store(path, tmp_path, is_deleted):
     await write(path, commit(1))
     back_up(path, tmp_path / "backup.db", "beta")
