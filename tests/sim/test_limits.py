@@ -41,7 +41,6 @@ def test_a_store_restored_under_a_slow_clock_injects_nothing_twice(at_delivery, 
         pair.beta.clock.set_skew(at_restore)
         pair.beta.restore(copy)
         pair.beta.clock.set_skew(at_replay)
-        await pair.wait(20)
         await pair.replay()
         assert pair.deliveries == 1
         await pair.send(AGENT, wait_s=60)
