@@ -15,6 +15,7 @@ from tests.sim.bursts import run_bursts
 from tests.sim.coverage import find_gaps
 from tests.sim.erasing import run_erasures
 from tests.sim.files.run import run_files
+from tests.sim.given_up import run_given_up
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
 from tests.sim.mix import simulate
@@ -50,6 +51,7 @@ SCENARIOS = {
     "bursts": (run_bursts, 20),
     "erasing": (run_erasures, 20),
     "missing-key": (run_missing_key, 20),
+    "given-up": (run_given_up, 20),
     "peer-records": (run_peer_records, 20),
 }
 """Each scenario, and the number of main seeds for each of its own."""

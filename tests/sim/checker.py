@@ -83,16 +83,16 @@ def find_violations(history: History, exempt: Exemptions | None = None) -> list[
         pulls = pulls_of[key]
         was_delivered = bool(injections or pulls)
         violations += [f"P1 {problem}" for problem in _check_success_is_true(message, statuses, history)]
-        if history.tier < Tier.B:
-            continue
         exemption = history.exempt.get(key)
         if exemption not in (None, REVOKED):
             exempt[f"any outcome: {exemption}"] += 1
             continue
+        violations += [f"P1 {one}" for one in _check_failure_is_final(message, statuses, history)]
+        if history.tier < Tier.B:
+            continue
         problems = [
             *_check_one_outcome(message, statuses, was_delivered, history, exempt),
             *_check_no_false_failure(message, statuses, injections, pulls),
-            *_check_failure_is_final(message, statuses, [*injections, *pulls]),
         ]
         if not exempt.apply("progress", revoked_host=exemption):
             problems += _check_not_refused(message, statuses, history, exempt)
@@ -155,7 +155,7 @@ def _check_one_outcome(
     same = {"drained": "injected"} if any(status.is_answered for status in statuses) else {}
     by_peer = [same.get(status.state, status.state) for status in statuses if _is_final(status, message)]
     changes = [state for state, before in zip(by_peer, ["", *by_peer], strict=False) if state != before]
-    if len(changes) > 1 and changes[0] != "failed" and changes != ["unconfirmed", "injected"]:
+    if len(changes) > 1 and changes != ["unconfirmed", "injected"]:
         violations.append(f"{name} had more than one outcome: {' then '.join(changes)}")
     reasons = [status.reason for status in statuses]
     if LEDGER_LOST in reasons and not message.retries:
@@ -293,13 +293,11 @@ def _check_no_false_failure(
     return [f"{message.name} was reported as {s.state} ({s.reason}) after its delivery" for s in late]
 
 
-def _check_failure_is_final(
-    message: Message, statuses: list[Status], deliveries: list[Injection | PulledMessage]
-) -> list[str]:
+def _check_failure_is_final(message: Message, statuses: list[Status], history: History) -> list[str]:
     """Check that a message that was ever shown as undelivered is delivered only if its sender then retried it."""
-    if not deliveries:
+    if not history.was_delivered(message) or (history.tier is Tier.A and history.breaks_an_assumption(message)):
         return []
-    delivered_at = min(delivery.at for delivery in deliveries)
+    delivered_at = min(history.delivery_times(message))
     failures = [
         status
         for status in statuses

@@ -17,9 +17,9 @@ from fleettrio.wire.bodies import SteerBody
 from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.files import Content
 from fleettrio.wire.kinds import FILE_KINDS, MESSAGE_KINDS, RECEIPT_KINDS
+from tests.sim.tiers import SCRIPTED_LIMITS, Tier
 
 if TYPE_CHECKING:
-    from tests.sim.tiers import Tier
     from tests.sim.world import World
 
 __all__ = (
@@ -294,6 +294,11 @@ class History:
     def had_fault(self, kind: str, *subjects: object, since: float = 0.0) -> bool:
         """Return whether such a fault affected any of the subjects at that time or later."""
         return any(self._fault_ends.get((kind, subject), -math.inf) >= since for subject in subjects)
+
+    def breaks_an_assumption(self, message: Message) -> bool:
+        """Return whether a clone, a large clock error or a replaced store may have made an outcome false."""
+        has_limit = any(self._world.faults.fault_counts[kind] for kind in SCRIPTED_LIMITS)
+        return has_limit or bool(self._world.clones) or self.had_fault("lost store", *message.hosts)
 
     def record_revocations(self, hosts: set[str]) -> None:
         self.revoked_at = dict.fromkeys(hosts, self._world.now) | self.revoked_at

@@ -54,6 +54,7 @@ from fleettrio.core.outbound.send import Sender
 from fleettrio.core.outbound.takers import Takers
 from fleettrio.core.receipts import incoming
 from fleettrio.core.receipts.follow import Follower
+from fleettrio.core.receipts.refused_copies import RefusedCopies
 from fleettrio.core.state import outbox, outcomes
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
@@ -91,6 +92,7 @@ from tests.sim.erasing import run_erasures
 from tests.sim.faults import SELECTABLE, Faults
 from tests.sim.feature import Feature
 from tests.sim.files.run import run_files
+from tests.sim.given_up import run_given_up
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
 from tests.sim.mix import simulate
@@ -1038,6 +1040,18 @@ MUTANTS = (
         run_bursts,
         check="P7",
         tier=Tier.B,
+    ),
+    Mutant(
+        "given up: a report is final",
+        ((outcomes, "_may_be_stored", _returning(False)),),
+        run_given_up,
+        check="P1 .* while a copy could still arrive",
+    ),
+    Mutant(
+        "given up: a blocked copy is accepted",
+        ((RefusedCopies, "find", _returning(None)),),
+        run_given_up,
+        check="P1 .* while a copy could still arrive",
     ),
     Mutant("erasing: text kept", ((erasing, "redact", lambda _: lambda *_, **__: None),), run_erasures, check="erase"),
 )

@@ -118,8 +118,12 @@ def test_only_another_store_in_tier_a_may_inject_a_message_again(exemption, tier
 
 
 @pytest.mark.parametrize("tier", Tier)
-def test_a_false_failure_is_allowed_only_in_tier_a(tier):
-    assert bool(find_violations(sent("recalled", stores=[1], tier=tier))) == (tier is not Tier.A)
+@pytest.mark.parametrize("has_lost_store", [False, True])
+def test_only_a_broken_assumption_in_tier_a_excuses_a_false_failure(tier, has_lost_store):
+    history = sent("recalled", stores=[1], tier=tier)
+    if has_lost_store:
+        history.record_fault("lost store", "beta")
+    assert bool(find_violations(history)) == (tier is not Tier.A or not has_lost_store)
 
 
 @pytest.mark.parametrize("state", ["injected", "drained", "answered"])

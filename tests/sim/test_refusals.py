@@ -1,5 +1,7 @@
 """The cause of a refusal passes, and the message arrives again. Its sender's `failed` must stay true."""
 
+from unittest import mock
+
 import pytest
 
 from tests.sim.pair import CLIENT, run_script
@@ -21,7 +23,14 @@ async def refuse_for_a_missing_key(pair):
     return "refused: undecryptable at beta"
 
 
-@pytest.mark.parametrize("refuse", [refuse_for_a_slow_clock, refuse_for_a_missing_key])
+async def refuse_for_an_internal_error(pair):
+    intake = pair.beta.process.executor.gateway.components.inbox.intake
+    with mock.patch.object(intake, "receive", side_effect=KeyError):
+        await pair.send(CLIENT)
+    return "refused: internal-error at beta"
+
+
+@pytest.mark.parametrize("refuse", [refuse_for_a_slow_clock, refuse_for_a_missing_key, refuse_for_an_internal_error])
 def test_a_refused_message_is_delivered_only_if_it_is_retried(refuse):
     async def script(pair):
         reason = await refuse(pair)

@@ -345,7 +345,6 @@ class Coordination:
 
     def _arrived(self, event: Arrived, now: Now) -> list[Action]:
         self.link.record_activity(now.mono)
-        envelope = event.message.envelope
         try:
             check_can_decrypt(event)
             return self._route(event, now)
@@ -353,8 +352,7 @@ class Coordination:
             reason, detail = "malformed", str(error)
         except Refused as refused:
             reason, detail = refused.reason, refused.detail
-        refusal = Refusal.of(envelope, event.message.leaf, reason, detail, signature_good=True)
-        return self._refuse(event.tag, refusal, now)
+        return self._refuse(event.tag, event.message.refusal(reason, detail), now)
 
     def _route(self, event: Arrived, now: Now) -> list[Action]:
         if isinstance(event.owner, LeadQueue):

@@ -31,7 +31,7 @@ from fleettrio.ids import Gid, MsgId, Now, Tag
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.files import decode_files
 from fleettrio.wire.fleet import needs_grant
-from fleettrio.wire.signing import Refusal, VerifiedEnvelope
+from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("INVALID_FILES", "Dispatcher")
 
@@ -169,9 +169,7 @@ class Dispatcher:
         return self._inbox.intake.receive(message, gid, now, is_published=True)
 
     def _refuse(self, event: Arrived, reason: str, detail: str, now: Now) -> list[Action]:
-        envelope = event.message.envelope
-        refusal = Refusal.of(envelope, event.message.leaf, reason, detail, signature_good=True)
-        return self._refusals.refuse(event.tag, event.owner, refusal, now)
+        return self._refusals.refuse(event.tag, event.owner, event.message.refusal(reason, detail), now)
 
 
 def _check_files(kind: str, field: bytes) -> None:

@@ -54,6 +54,7 @@ class AttentionItem(msgspec.Struct, kw_only=True):
       its id.
     - `unfetched`: a stopped agent's worktree has work that was not fetched.
     - `task`: a task ended without an answer. An interrupted one is listed only if the operator sent it.
+    - `unknown`: a sent message or request has no outcome, although it has expired or the broker has lost it.
     - `message`: the operator has an unread message.
     - `more`: a host has `count` older items of the kind `reason`, beyond the 100 that it lists.
     """

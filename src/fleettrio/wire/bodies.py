@@ -248,6 +248,8 @@ class QuestionItem(Record, frozen=True, kw_only=True):
     """In a RECALL: the field of that name in the message's header."""
     ts: Annotated[WallMs, a_number] = WallMs(0)
     """That of the header. It is later than the time in the id if the message has waited on its sender's host."""
+    block: Annotated[Leaf, a_leaf] | None = None
+    """In a QUERY: the wire leaf of a copy that the broker has lost. If the message is absent, refuse that copy."""
 
 
 class Question(Body, frozen=True, kw_only=True):

@@ -52,6 +52,8 @@ class Refusal(msgspec.Struct, frozen=True):
     host: str = ""
     """The claimed sending host, or empty if it could not be decoded."""
     trace_id: str = ""
+    wire_leaf: Leaf | None = None
+    """That of a sealed message that was opened. `envelope` and `leaf` are then the inner ones."""
 
     @classmethod
     def of(cls, envelope: Envelope, leaf: Leaf, reason: str, detail: str, *, signature_good: bool) -> Refusal:

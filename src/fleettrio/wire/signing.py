@@ -162,6 +162,8 @@ class VerifiedEnvelope(msgspec.Struct, frozen=True, gc=False):
     seal: object
     is_relayed: bool = False
     """Whether a heartbeat has a relay's `hop` header, which is not signed."""
+    wire_leaf: Leaf | None = None
+    """That of the copy that arrived, if it was sealed."""
 
     def __post_init__(self) -> None:
         if self.seal is not _TOKEN:
@@ -172,6 +174,11 @@ class VerifiedEnvelope(msgspec.Struct, frozen=True, gc=False):
     def of_neighbour(cls, envelope: Envelope, header: bytes, body: bytes) -> VerifiedEnvelope:
         """Wrap an unsigned message from a sender on this host, whom the local API has already identified."""
         return cls(envelope, header, body, b"", b"", Leaf(leaf_of(header, body)), _TOKEN)
+
+    def refusal(self, reason: str, detail: str) -> Refusal:
+        """Refuse this message despite its valid signature."""
+        envelope = self.envelope
+        return Refusal(reason, detail, envelope, self.leaf, True, envelope.host, envelope.trace_id, self.wire_leaf)
 
 
 class Duplicate(msgspec.Struct, frozen=True):
@@ -276,7 +283,7 @@ class Verifier:
             except Undecryptable as error:
                 problem = error.reason, str(error)
             else:
-                return VerifiedEnvelope(inner, header, body, b"", b"", item.message_leaf, _TOKEN)
+                return VerifiedEnvelope(inner, header, body, b"", b"", item.message_leaf, _TOKEN, False, item.leaf)
         reason, detail = problem
         return Refusal.of(envelope, item.leaf, reason, detail, signature_good=signed)
 

@@ -59,7 +59,7 @@ def _has_inbox(host: Host) -> bool:
 def _send(fleet: Fleet, body: str) -> str:
     sent = fleet["beta"].cli("send", "worker@gamma", body, "--json").json()["messages"][0]
     # The message may have expired already, and a busy broker may not have confirmed it yet.
-    assert sent["state"] in ("waiting", "expired", "outcome-unknown"), sent
+    assert sent["state"] in ("waiting", "unknown", "outcome-unknown"), sent
     return str(sent["msg_id"])
 
 
@@ -100,7 +100,7 @@ def test_expiry_in_queue_is_reported_once(fleet: Fleet, receipts: ExchangeTap, i
     queue, gid = inbox
     replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
     msg_id = _send(fleet, "nobody reads this in time")
-    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("unknown", "expired"))
     assert _wait_for_dead_letter(fleet, msg_id).reason == "expired"
     assert _reported_reasons(fleet, receipts, msg_id) == ["expired"]
 
@@ -112,7 +112,7 @@ def test_overflow_is_reported_once_and_can_be_retried(
     replace_queue(fleet, queue, {**TO_DLX, "x-max-length": 1, "x-overflow": "drop-head"}, (MSG, gid))
     msg_id = _send(fleet, "pushed out")
     _send(fleet, "pushes")
-    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("failed", "overflow"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("unknown", "overflow"))
     letter = _wait_for_dead_letter(fleet, msg_id)
     assert (letter.reason, letter.queue, letter.kind) == ("maxlen", queue, "SEND")
     assert _reported_reasons(fleet, receipts, msg_id) == ["overflow"]
@@ -159,7 +159,7 @@ def test_delivery_limit_is_reported_once(fleet: Fleet, receipts: ExchangeTap, in
     replace_queue(fleet, queue, {**TO_DLX, "x-queue-type": "quorum", "x-delivery-limit": 1}, (MSG, gid))
     msg_id = _send(fleet, "comes back")
     fetch_and_requeue(fleet, queue, 2)
-    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("failed", "delivery-limit"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("unknown", "delivery-limit"))
     assert _wait_for_dead_letter(fleet, msg_id).reason == "delivery_limit"
     assert _reported_reasons(fleet, receipts, msg_id) == ["delivery-limit"]
 
@@ -184,7 +184,7 @@ def test_malformed_dead_letter_does_not_block_later_reports(fleet: Fleet, inbox:
         raw.publish(DLX, "", properties(table()), b"nothing")
     replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
     msg_id = _send(fleet, "behind the poison")
-    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("unknown", "expired"))
     listed = wait_until("the malformed message is listed", lambda: _listing_containing(fleet["alpha"], "malformed"))
     assert "\x1b" not in listed
 
@@ -200,7 +200,7 @@ def test_dead_letter_with_oversized_headers_does_not_crash_reporter(
         assert raw.publish(DLX, "", properties(table(field(name, b"x" * 60_000))), b"poison") == "ack"
     replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
     msg_id = _send(fleet, f"behind {name}")
-    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("unknown", "expired"))
     _wait_for_dead_letter(fleet, msg_id)
     assert [letter["size"] for letter in _dead_letters_of_kind(fleet, "?")[before:]] == [len("poison")]
     assert (fleet["alpha"].is_up, fleet["alpha"].pid) == (True, pid)
@@ -218,7 +218,7 @@ def test_unreachable_sender_does_not_block_reports_to_others(fleet: Fleet, inbox
             pass
         assert from_gamma.send(raw) == "ack"
     msg_id = _send(fleet, "behind an undeliverable report")
-    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("unknown", "expired"))
     assert _wait_for_dead_letter(fleet, from_gamma.fields["msgId"]).reason == "expired"
 
 
@@ -232,7 +232,7 @@ def test_reporter_crash_between_report_and_move_does_not_duplicate_report(
     alpha.up(env={"FLEETTRIO_FAILPOINT": "D1-reported"})
     msg_id = _send(fleet, "reported once")
     assert alpha.wait_end() == 137
-    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("unknown", "expired"))
     alpha.up()
     _wait_for_dead_letter(fleet, msg_id)
     assert _reported_reasons(fleet, receipts, msg_id) == ["expired"]
@@ -247,7 +247,7 @@ def test_a_message_above_the_reporters_own_limit_is_reported(fleet: Fleet, inbox
     alpha.up(env={"FLEETTRIO_LIMITS_BODY_BYTES": "1024"})
     try:
         msg_id = _send(fleet, "x" * 20_000)
-        wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
+        wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("unknown", "expired"))
         assert _wait_for_dead_letter(fleet, msg_id).reason == "expired"
     finally:
         alpha.stop()

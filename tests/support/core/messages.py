@@ -46,11 +46,11 @@ def signed_query(kind: Kind, sender: Host, to: Host, *messages: tuple[MsgId, Gid
     return _signed(sender, envelope, Question(items=items).to_bytes())
 
 
-def outcome(sender: Host, to: Host, *entries: tuple[MsgId, Gid, Leaf, str]) -> Parsed:
+def outcome(sender: Host, to: Host, *entries: tuple[MsgId, Gid, Leaf, str], reason: str = "") -> Parsed:
     """Build an OUTCOME signed by `sender`."""
     body = Outcome(
         fates=tuple(
-            OutcomeEntry(msg_id=m, gid=g, leaf=leaf, state=state, at=WallMs(sender.clock.wall))
+            OutcomeEntry(msg_id=m, gid=g, leaf=leaf, state=state, reason=reason, at=WallMs(sender.clock.wall))
             for m, g, leaf, state in entries
         )
     )

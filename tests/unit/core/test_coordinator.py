@@ -304,6 +304,7 @@ def test_refusal_is_reported_to_the_sending_lead() -> None:
     actions = route_between(alpha, beta)
     assert summarise(actions) == [
         "note refused not-authorised",
+        "setting refused-copy",
         "coordinator: publish FAILED alpha",
         "coordinator: reject",
     ]

@@ -9,6 +9,8 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests
 from fleettrio.core.model.rows import Report
 from fleettrio.core.receipts.dead_letters import build_report
+from fleettrio.daemon.api.attention.items import unknown_items
+from fleettrio.errors import UNKNOWN
 from fleettrio.ids import Leaf, MsgId, WallMs
 from fleettrio.wire.bodies import Failed
 from fleettrio.wire.deaths import Death
@@ -16,6 +18,7 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import summarise
 from tests.support.core.leads import Lead, leads_fleet, mailbox_gid, route_between, two_leads
+from tests.support.core.views import view
 
 LEADS = {"alpha": "lead-a", "beta": "lead-b", "gamma": "lead-c"}
 
@@ -54,9 +57,9 @@ def forged_report(host: Lead, msg_id: MsgId, leaf: Leaf, reason: str = "overflow
 @pytest.mark.parametrize(
     ("broker", "expected"),
     [
-        ("maxlen", "failed(overflow)"),
-        ("expired", "expired(expired)"),
-        ("delivery_limit", "failed(delivery-limit)"),
+        ("maxlen", "unknown(overflow)"),
+        ("expired", "unknown(expired)"),
+        ("delivery_limit", "unknown(delivery-limit)"),
     ],
 )
 def test_sender_learns_why_its_message_was_dead_lettered(broker: str, expected: str) -> None:
@@ -65,7 +68,8 @@ def test_sender_learns_why_its_message_was_dead_lettered(broker: str, expected: 
     assert (report.host, report.gid) == ("alpha", mailbox_gid("beta"))
     assert summarise(send_report(gamma, report)) == ["coordinator: publish FAILED alpha"]
     route_between(gamma, alpha)
-    assert (alpha.sent_state(report.msg_id), alpha.sent(report.msg_id).said_by) == (expected, "report")
+    assert (alpha.sent_state(report.msg_id), view(alpha, report.msg_id).exit_code) == (expected, UNKNOWN)
+    assert [item.reason for item in unknown_items(alpha.gateway)] == [report.reason]
     assert (alpha.out, gamma.out) == ([], [])
 
 
@@ -73,7 +77,7 @@ def test_sender_can_be_its_own_reporter() -> None:
     alpha, _, _, message = undelivered_coord("alpha")
     send_report(alpha, report_of(message))
     route_between(alpha, alpha)
-    assert alpha.sent_state(message.envelope.msg_id) == "failed(overflow)"
+    assert alpha.sent_state(message.envelope.msg_id) == "unknown(overflow)"
 
 
 def test_confirmed_report_is_journalled_and_completes_the_call() -> None:
@@ -93,7 +97,7 @@ def test_duplicate_report_changes_nothing() -> None:
     for _ in range(2):
         send_report(gamma, report_of(message))
         route_between(gamma, alpha)
-    assert alpha.sent_state(message.envelope.msg_id) == "failed(overflow)"
+    assert alpha.sent_state(message.envelope.msg_id) == "unknown(overflow)"
     assert [note.what for note in alpha.journal] == []
 
 
@@ -131,7 +135,7 @@ def test_recipients_receipt_overrides_a_report(reporter: str) -> None:
     send_report(beta if reporter == "beta" else gamma, report_of(message))
     route_between(beta, alpha)
     route_between(gamma, alpha)
-    assert alpha.sent_state(msg_id) == "failed(overflow)"
+    assert alpha.sent_state(msg_id) == "unknown(overflow)"
     beta.receive_from_coordinator(message)
     route_between(beta, alpha)
     assert alpha.sent_state(msg_id) == "held"

@@ -10,15 +10,14 @@ from tests.unit.core.tables import kinds
 from tests.unit.core.tables.page import TABLES, cells, kinds_on_page
 from tests.unit.core.tables.walk import walk
 
-ROWS = [(name, event) for name, table in TABLES.items() for event in table.events]
 
-
-@pytest.mark.parametrize(("name", "event"), ROWS, ids=[f"{name}: {event}" for name, event in ROWS])
-def test_documented_transitions_match_core(name: str, event: str) -> None:
+@pytest.mark.parametrize("name", TABLES)
+def test_documented_transitions_match_core(name: str) -> None:
     page, table = cells(name), TABLES[name]
-    assert {state: page.get((event, state)) for state in table.states} == {
-        state: walk(table, event, state) for state in table.states
-    }, "if this change is intended, run `make docs` and explain it in the commit message"
+    walked = {(event, state): walk(table, event, state) for event in table.events for state in table.states}
+    assert {cell: page.get(cell) for cell in walked} == walked, (
+        "if this change is intended, run `make docs` and explain it in the commit message"
+    )
 
 
 @pytest.mark.parametrize("name", TABLES)

@@ -118,7 +118,7 @@ class PendingAsks:
         self._timers = timers
         self._abandon_notifier = abandon_notifier
         self._asks: dict[Key, _PendingAsk] = {}
-        self._maybe_lost: set[Key] = set()
+        self.maybe_lost: set[Key] = set()
         """Open questions and answers from an earlier broker session, which the broker may have lost."""
 
     # --- the asker's calls
@@ -226,9 +226,9 @@ class PendingAsks:
         The message counts as lost only if it was sent in an earlier broker session. Otherwise it may be in transit.
         """
         key = row.key
-        if key not in self._maybe_lost:
+        if key not in self.maybe_lost:
             return []
-        self._maybe_lost.discard(key)
+        self.maybe_lost.discard(key)
         if not is_open(row):
             return []
         if ask := self._asks.get(key):
@@ -244,14 +244,14 @@ class PendingAsks:
             if row.owes is Owed.ABANDONED:
                 actions += self._abandon_notifier.notify(row, now)
             elif row.kind == Kind.ANSWER and is_open(row):
-                self._maybe_lost.add(row.key)
+                self.maybe_lost.add(row.key)
             elif row.kind == Kind.ASK and is_open(row):
                 actions += self._close(self._outbox.latest(row), ABANDONED, "restarted", now)
         return actions
 
     def session_closed(self) -> None:
         """Mark all open questions and answers that went through the broker as possibly lost."""
-        self._maybe_lost = {
+        self.maybe_lost = {
             row.key
             for row in self._outbox.open_rows()
             if row.kind in LIVE_KINDS and self._roster.needs_broker(row.to_host)

@@ -17,7 +17,7 @@ from typing import Any, Generic, Protocol, TypeVar
 import msgspec
 
 from fleettrio.core.model.actions import Action, Fail, Launch, Resolve
-from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
+from fleettrio.core.model.outcome import Outcome, is_overdue, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Owed, SentRow, SentState
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId, MsgId
@@ -56,7 +56,8 @@ def not_attached(call: int) -> Fail:
 def is_awaited(row: SentRow, until: str) -> bool:
     """Return whether a message has yet to meet the `until` condition, and still can."""
     if until == "delivered":  # any receipt ends the wait, even one for a hold
-        return outcome_of(row) in (Outcome.PENDING, Outcome.UNKNOWN) and row.state is not SentState.HELD
+        is_open = outcome_of(row) in (Outcome.PENDING, Outcome.UNKNOWN)
+        return is_open and row.state is not SentState.HELD and not is_overdue(row)
     if until == "final":
         return row.recalling
     return may_get_reply(row)

@@ -8,8 +8,23 @@ from __future__ import annotations
 import enum
 
 from fleettrio.core.model.rows import Answer, SentRow, SentState
+from fleettrio.wire.kinds import Kind
 
-__all__ = ("UNDELIVERED_STATES", "Outcome", "has_failed", "may_get_reply", "outcome_of")
+__all__ = (
+    "BROKER_REBUILT",
+    "GIVEN_UP_REASONS",
+    "UNDELIVERED_STATES",
+    "Outcome",
+    "has_failed",
+    "is_given_up",
+    "is_overdue",
+    "may_get_reply",
+    "outcome_of",
+)
+
+BROKER_REBUILT = "broker-rebuilt"
+GIVEN_UP_REASONS = frozenset({"expired", "overflow", "delivery-limit", BROKER_REBUILT})
+"""The ways in which a broker loses a message that it has accepted."""
 
 
 class Outcome(enum.StrEnum):
@@ -75,6 +90,19 @@ def has_failed(row: SentRow) -> bool:
     return row.state in UNDELIVERED_STATES and outcome_of(row) in _FAILURES  # the first test is only quicker
 
 
+def is_given_up(row: SentRow) -> bool:
+    """Return whether the broker has lost the message, and its recipient's host has yet to rule out a delivery."""
+    return row.state is SentState.UNKNOWN and row.reason in GIVEN_UP_REASONS
+
+
+def is_overdue(row: SentRow) -> bool:
+    """Return whether such a message has expired as well, or went to another fleet, whose host cannot be asked.
+
+    Nothing waits for it any more, and its sender is told that the outcome is unknown.
+    """
+    return is_given_up(row) and (row.at >= row.expires_at or row.kind == Kind.COORD)
+
+
 def may_get_reply(row: SentRow) -> bool:
     """Return whether it is worth waiting for a reply."""
-    return not row.answered_by and row.answer is not Answer.ENDED and row.state not in UNDELIVERED_STATES
+    return not (row.answered_by or row.answer is Answer.ENDED or row.state in UNDELIVERED_STATES or is_overdue(row))

@@ -28,7 +28,7 @@ MAX_AT_ONCE = 8
 _EVENTS = {
     **dict.fromkeys(("blocked", "unavailable", "stalled", "inactive"), "blocked"),
     **dict.fromkeys(("question", "message"), "reply"),
-    "task": "failed",
+    **dict.fromkeys(("task", "unknown"), "failed"),
 }
 
 _Subject = tuple[str, str]

@@ -31,7 +31,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event, SshLink
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.notices import request_of
-from fleettrio.core.model.outcome import UNDELIVERED_STATES, has_failed
+from fleettrio.core.model.outcome import UNDELIVERED_STATES, has_failed, is_overdue
 from fleettrio.core.model.rows import AgentStatus, Entity, InboxRow, InboxState, Key, Peer, PeerEntity, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.notify.attention import AttentionListed, NotificationLimit
@@ -151,6 +151,8 @@ class OperatorAlerts:
             if type(action) is RecordSent:
                 if action.row.state in UNDELIVERED_STATES and is_new_failure(action):
                     yield action
+                elif is_overdue(action.row) and not action.row.wants_reply:  # `on_no_answer` reports a request
+                    yield from () if action.before and is_overdue(action.before) else (action,)
             elif type(action) is RecordInbox:
                 if self._incomplete and action.row.key in self._incomplete:
                     yield action

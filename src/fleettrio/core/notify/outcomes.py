@@ -1,4 +1,4 @@
-"""Tell the sender of a request that it gets no answer: it failed, expired, ended, or is unconfirmed and given up.
+"""Tell the sender of a request that it gets no answer: it failed, expired, ended, or is in doubt and given up.
 
     outcome ──a call returns it──► told
        └──► notice in the sender's inbox ──delivered──► told
@@ -51,6 +51,7 @@ FIRST_INTERVAL_MS, MAX_INTERVAL_MS = 5_000, 600_000
 _WHAT_HAPPENED = {
     Outcome.FAILED: "it was not delivered",
     Outcome.EXPIRED: "it expired before it was delivered",
+    Outcome.UNKNOWN: "it was probably not delivered, but that host has yet to confirm it",
     Outcome.UNCONFIRMED: "it may or may not have been delivered, so sending it again may repeat the work",
 }
 _LEFT_OUT = (

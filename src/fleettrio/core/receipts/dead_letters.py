@@ -8,8 +8,8 @@ Invariants:
 1. Signature and host are verified, but expiry is not, since expired messages are expected here. An untrusted message is
    moved without a report.
 2. The signing host gets one FAILED receipt with the leaf hash and one of `DEAD_LETTER_REASONS`.
-   A rejected message was already reported by the host that refused it. A receipt from the recipient overrides a report
-   (`core.receipts.incoming`, `core.state.outcomes`).
+   A rejected message was already reported by the host that refused it. A report leaves the outcome unknown until the
+   recipient's host has been asked (`core.state.outcomes`).
 3. Only kinds whose sender awaits an outcome are reported and kept. Other kinds are acknowledged and counted.
 4. The order is report, move, acknowledge. Reports are journaled, so a crash between these steps does not repeat one. A
    message that is resent and dead-lettered again is reported again.

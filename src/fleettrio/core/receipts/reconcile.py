@@ -10,6 +10,8 @@ a connection failure, it is the only way for the waiting caller to learn that th
 was answered `absent`, since the message may only have been waiting in the broker's queue, and one that was not answered
 at all, since a host that has lost its store sends no receipt unasked.
 
+A QUERY about a message that the broker has lost names the copy to block. Unlike a RECALL, that leaves room for a retry.
+
 A receipt is sent only once. If this host refuses one, as it can during a key change, it queries that host later.
 
 A RECALL to a bridged host is not repeated on a timer, because its answer may take days.
@@ -46,14 +48,16 @@ from fleettrio.core.model.actions import Action, AppendJournal, RecordInbox
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.kinds import LIVE_KINDS
+from fleettrio.core.model.outcome import is_given_up
 from fleettrio.core.model.rows import Answer, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import HostRetries, Timers
 from fleettrio.core.receipts.hold_reports import HoldReports
+from fleettrio.core.receipts.refusals import Refusals
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.loader import Replies, RowLoader
 from fleettrio.core.state.open_requests import MAY_BE_DELIVERED
 from fleettrio.core.state.outbox import PARTLY, Outbox
-from fleettrio.core.state.outcomes import NOT_KEPT, RECIPIENT_GONE, REPLY_FAILED
+from fleettrio.core.state.outcomes import BLOCKED, NOT_KEPT, RECIPIENT_GONE, REPLY_FAILED
 from fleettrio.core.state.receipt_queue import MAX_RECEIPTS_PER_BATCH, outcome_of
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallMs
@@ -87,12 +91,15 @@ class Reconciler:
         *,
         is_restored: bool,
         is_withdrawal: Callable[[SentRow], bool],
-        report_refusals: Callable[[HostId, list[Key], Now], list[Action]],
+        may_be_lost: Callable[[Key], bool],
+        refusals: Refusals,
         resend: Callable[[SentRow, bytes | None, WallMs, int, Now], list[Action] | str],
     ) -> None:
         self._is_restored = is_restored
         self._resend = resend
-        self._report_refusals = report_refusals
+        self._may_be_lost = may_be_lost
+        """Whether a question or an answer fails if it is absent (`core.asks.asker`)."""
+        self._refusals = refusals
         self._timers = timers
         self._retries = retries
         self._spooled_recalls: dict[HostId, set[Key]] = {}
@@ -213,6 +220,7 @@ class Reconciler:
 
     def _item(self, kind: Kind, row: SentRow) -> QuestionItem:
         if_unseen = kind == Kind.RECALL and self._is_withdrawal(row)
+        is_lost = kind == Kind.QUERY and (is_given_up(row) or self._may_be_lost(row.key))
         trace_id = row.trace_id if row.state in MAY_BE_DELIVERED else ""
         envelope = None
         with contextlib.suppress(MalformedEnvelope):  # a damaged row must not stop the request for the others
@@ -227,6 +235,7 @@ class Reconciler:
             trace_id=trace_id,
             replaces=Leaf(replaces) if replaces else None,
             ts=WallMs(envelope.ts if envelope else 0),
+            block=Leaf(row.wire_leaf or row.leaf) if is_lost else None,
         )
 
     # --- answering requests
@@ -246,7 +255,13 @@ class Reconciler:
         def then(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
             outcomes = [self._status(item, row, host, now) for item, row in zip(items, rows, strict=True)]
             absent = [(outcome.msg_id, outcome.gid) for outcome in outcomes if outcome.state == "absent"]
-            return [*self._report_refusals(host, absent, now), *self._answer(host, trace_id, outcomes, now)]
+            actions = self._refusals.report_again(host, absent, now)
+            for index, (item, row) in enumerate(zip(items, rows, strict=True)):
+                is_unseen = row is None and outcomes[index].state == "absent" and not self._may_predate_restore(item)
+                if is_unseen and (blocked := self._refusals.block(host, item, now)):
+                    outcomes[index] = msgspec.structs.replace(outcomes[index], leaf=item.block, reason=BLOCKED)
+                    actions += blocked
+            return [*actions, *self._answer(host, trace_id, outcomes, now)]
 
         return self._loader.look_up([(MsgId(item.msg_id), Gid(item.gid)) for item in items], (), then, now)
 

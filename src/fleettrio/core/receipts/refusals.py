@@ -20,6 +20,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable
 
+import msgspec
+
 from fleettrio._util.answers import shorten
 from fleettrio.core.fleet.epochs import STALE_EPOCH
 from fleettrio.core.fleet.link import ForControl
@@ -35,12 +37,18 @@ from fleettrio.core.model.rows import Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.model.topology import InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.receipts.incoming import TRUST_REASONS
-from fleettrio.core.receipts.refused_copies import FLEET_FILE_REASONS, RETRY_MARK, RefusedCopies, RefusedCopy
+from fleettrio.core.receipts.refused_copies import (
+    FLEET_FILE_REASONS,
+    RETRY_MARK,
+    RefusedCopies,
+    RefusedCopy,
+    must_be_remembered,
+)
 from fleettrio.core.state.clock_guard import LEDGER_LOST
-from fleettrio.core.state.outcomes import REFUSED
+from fleettrio.core.state.outcomes import BLOCKED, NOT_REMEMBERED, REFUSED
 from fleettrio.core.state.receipt_queue import MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Leaf, MsgId, Now, Seconds, Tag, TraceId, WallMs
-from fleettrio.wire.bodies import MAX_OUTCOMES, Failed, Outcome, OutcomeEntry
+from fleettrio.wire.bodies import MAX_OUTCOMES, Failed, Outcome, OutcomeEntry, QuestionItem
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.signing import Parsed, Refusal
 
@@ -52,13 +60,15 @@ MAX_BACKLOG = 32_768
 """Maximum number of waiting reports for all hosts. Beyond it, a sender's QUERY finds its message `absent`."""
 MAX_UNKNOWN_HOSTS = 64
 """Maximum number of peers known only through refusals. Anyone with a broker login can invent host names."""
+_MAILBOX = Gid("")
+"""The recipient under which the coordinator's realm remembers its refusals, whichever agent is the lead."""
 
 
 class Refusals:
     """Journals, counts and reports refused deliveries.
 
     `on_untrusted_request` is called for each roster request from an untrusted host. If `roster` is None, nothing is
-    recorded about refused hosts.
+    recorded about refused hosts: that is the coordinator's realm.
     """
 
     def __init__(
@@ -73,9 +83,9 @@ class Refusals:
         timer: str = "refusals",
         predates_store: Callable[[int, HostId], bool] = lambda *_: False,
         on_refused_response: Callable[[HostId, Now], None] = lambda *_: None,
-        stored_copies: tuple[str, ...] = (),
+        copies: RefusedCopies,
     ) -> None:
-        self._copies = RefusedCopies(stored_copies)
+        self.copies = copies
         self._predates_store = predates_store
         self._on_refused_response = on_refused_response
         self._on_untrusted_request = on_untrusted_request
@@ -112,8 +122,11 @@ class Refusals:
         actions: list[Action] = [note, *self._update_peer(refusal, now)]
         # Name the inbox that received it, so that a misrouted copy cannot fail the original message.
         gid = owner.gid if isinstance(owner, InboxQueue) else self._me.gid
-        if self._roster is not None:
-            actions += self._copies.record(refusal, gid, now)
+        may_pass = envelope and (self._roster is not None or envelope.kind == Kind.COORD)  # in this realm, ever
+        if envelope and may_pass and (leaf := refusal.wire_leaf or refusal.leaf) and must_be_remembered(refusal):
+            key = envelope.msg_id, _MAILBOX if self._roster is None else gid
+            actions += (recorded := self.copies.record(key, leaf, refusal, envelope.expires_at, now))
+            refusal = refusal if recorded else msgspec.structs.replace(refusal, detail=NOT_REMEMBERED)
         is_untrusted = envelope is not None and envelope.kind == Kind.ROSTER_ASK and refusal.reason in TRUST_REASONS
         if is_untrusted and self._on_untrusted_request:
             self._on_untrusted_request(now)
@@ -127,15 +140,22 @@ class Refusals:
 
     def report_again(self, host: HostId, keys: Iterable[Key], now: Now) -> list[Action]:
         """Repeat the refusals of these messages from `host` that were due to differing fleet files."""
-        known = filter(None, map(self._copies.get, keys))
+        known = filter(None, map(self.copies.latest, keys))
         copies = [copy for copy in known if copy.host == host and copy.reason in FLEET_FILE_REASONS]
         return self._report_batches(host, [self._entry(*copy.key, copy, copy.leaf, copy.at) for copy in copies], now)
 
-    def standing_refusal(self, key: Key, item: Parsed, tag: Tag, *, is_redelivered: bool) -> Refusal | None:
+    def block(self, host: HostId, item: QuestionItem, now: Now) -> list[Action]:
+        """Refuse the copy that a QUERY from `host` names, should it arrive. Return nothing if there is no room."""
+        if item.block is None:
+            return []
+        refusal = Refusal(BLOCKED, "its sender was told that the broker had lost it", signature_good=True, host=host)
+        return self.copies.record((item.msg_id, item.gid), item.block, refusal, item.expires_at, now)
+
+    def standing_refusal(self, key: Key, item: Parsed, *, is_redelivered: bool) -> Refusal | None:
         """Return the refusal that this very copy got before, unless an operator may have retried the copy."""
-        copy = self._copies.get(key)
-        may_be_retry = item.headers.dead == RETRY_MARK or tag.epoch == BRIDGE_EPOCH  # the bridge marks none
-        if copy is None or copy.leaf != item.leaf or (may_be_retry and not is_redelivered):
+        key = (key[0], _MAILBOX) if item.envelope.kind == Kind.COORD else key
+        copy = self.copies.find(key, item.envelope.host, item.leaf)
+        if copy is None or (item.headers.dead == RETRY_MARK and not is_redelivered):
             return None
         return Refusal.of(item.envelope, item.leaf, copy.reason, copy.detail, signature_good=True)
 
@@ -164,7 +184,7 @@ class Refusals:
         return []
 
     def _should_report(self, tag: Tag, refusal: Refusal, envelope: Envelope) -> bool:
-        if envelope.host == self._me.host or not self._can_reach(envelope.host):
+        if envelope.host == self._me.host or refusal.reason == BLOCKED or not self._can_reach(envelope.host):
             return False
         if envelope.host in self._links.bridge.hosts and tag.epoch != BRIDGE_EPOCH:
             return False  # otherwise any broker login could fill the spool by naming a bridged host

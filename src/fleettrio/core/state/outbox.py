@@ -11,7 +11,7 @@ Invariants:
    of delivered requests stay until they are answered (`core.state.open_requests`).
 5. Every resend goes through `reopen`, which records whether an earlier copy may exist. A message that has one, or that
    the gateway will resend by itself, does not fail because one attempt did.
-6. `absent` is final only for a message that is older than the broker's database, which cannot have a copy of it.
+6. A message that is `absent` and older than the broker's database was lost with that. `absent` alone is never final.
 
 Most messages get a receipt almost immediately, so a new row has no timer of its own unless it expires soon. One shared
 timer (`look`) scans all rows after a minute and gives each remaining row a deadline timer (`bound`).
@@ -38,12 +38,13 @@ from fleettrio.core.model.kinds import (
     RECEIPTED_KINDS,
     RETRYABLE_KINDS,
 )
-from fleettrio.core.model.outcome import UNDELIVERED_STATES
+from fleettrio.core.model.outcome import BROKER_REBUILT, UNDELIVERED_STATES, is_given_up
 from fleettrio.core.model.rows import UNSENT_STATES, Answer, BridgeStage, Key, Owed, SentRow, SentState, Source, Waits
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.open_requests import MAY_BE_DELIVERED, OpenRequests, awaits_reply
 from fleettrio.core.state.outcomes import (
+    BLOCKED,
     HOST_REMOVED,
     NO_REPLY_DETAILS,
     OTHER_COPY,
@@ -52,6 +53,7 @@ from fleettrio.core.state.outcomes import (
     REPLY_FAILED,
     WAITING_STATES,
     Receipt,
+    blocked_changes,
     concerns_one_copy,
     contradiction,
     is_ledger_lost,
@@ -98,7 +100,8 @@ MAX_FOLLOWED = 8_192
 MIN_RESCAN_S = 1.0
 FORGET_MS = 31 * 24 * 60 * 60 * 1000
 PARTIAL_QUERY_DELAY_S = 2.0
-BROKER_REBUILT = "broker-rebuilt"
+GIVEN_UP_QUERY_DELAY_S = 0.2
+"""Lets one QUERY ask about a burst of lost messages."""
 PARTLY = "partly"
 """The reason on a broadcast that may have reached only some members, because one member's broker queue was full."""
 SLOW_LINK = "slow-link"
@@ -316,6 +319,8 @@ class Outbox:
             self._follow(changed, now)
         if not is_open(row):  # a finished row has no deadline timer, and needs one if it reopens
             self._arm(changed, now)
+        if is_given_up(changed) and changed.kind in QUERYABLE_KINDS and not changed.recalling:
+            self._timers.set_if_earlier(("query-due", row.to_host), Seconds(now.mono + GIVEN_UP_QUERY_DELAY_S))
         actions: list[Action] = [RecordSent(changed, row, may_wait), *self._calls.on_sent_changed(key, changed)]
         if changed.state is not row.state or row.pool or changed.reason == OTHER_COPY != row.reason:
             actions += self._callbacks.outcome_recorded(changed, now)
@@ -509,6 +514,10 @@ class Outbox:
         is_followed = row.state in MAY_BE_DELIVERED and source is Source.PEER and awaits_reply(row)
         if is_followed and (reason := no_reply_reason(row, receipt)):
             return self.end_request(row, reason, receipt.detail, now)
+        if (receipt.state, receipt.reason) == ("absent", BLOCKED):
+            if is_given_up(row) and not row.recalling:
+                return self._change(row, now, **blocked_changes(row))
+            return self._note_progress(row, receipt.state, receipt.state, now)
         if receipt.state in PROGRESS_STATES:
             return self._note_progress(row, receipt.state, receipt.reason or receipt.state, now, receipt.detail)
         if row.kind == Kind.ASK and receipt.state == SentState.DRAINED:  # only the answer completes a question
@@ -599,8 +608,7 @@ class Outbox:
         else:  # this includes a held COORD, which has ended by now but cannot be queried
             unknown = {
                 "state": SentState.UNKNOWN,
-                "reason": NO_RECEIPT,
-                "detail": "",
+                **({} if is_given_up(row) else {"reason": NO_RECEIPT, "detail": ""}),
                 **source_lost_changes(row),
                 "recalling": wants_recall,
             }
@@ -646,8 +654,8 @@ class Outbox:
             return []
         self._progress[key] = note, detail
         self._callbacks.progress_noted(row)
-        if self.is_absent(row) and self._predates_broker(row, now):
-            return self.lost(row, BROKER_REBUILT, "", now)
+        if self.is_absent(row) and not is_given_up(row) and self._predates_broker(row, now):
+            return self._change(row, now, state=SentState.UNKNOWN, reason=BROKER_REBUILT, detail="")
         if row.state in (SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN) and state != "absent":
             return self._change(row, now, state=SentState.CONFIRMED, reason="", detail="")
         return []

@@ -10,10 +10,13 @@ Rules:
 5. `failed` means that no copy can arrive. A refusal, a dead-letter report or a failed publish concerns one copy and
    does not say which, so it only makes a message with several (`has_other_copy`) unknown. Anyone at the broker can make
    a copy with another signature or other unsigned headers, so a refusal for those implies that there may be several.
+   So does a refusal that its host has no room to remember (`core.receipts.refused_copies`).
 6. `unconfirmed(ledger-lost)` is provisional: the message may still be at the broker, so an outcome from the recipient's
    ledger replaces it. The failure of a copy does not, because the lost ledger may have held another.
 7. A delivered request ends without a reply if the recipient's host says so, or no longer has a record of it.
    It also ends if that host contradicts the delivery, which only a copy of its store can do.
+8. A broker can lose a message that the recipient's host has stored but not acknowledged, and anyone who saw the copy
+   can replay it. Such a message is unknown (`is_given_up`) until that host reports it absent and `BLOCKED`.
 """
 
 from __future__ import annotations
@@ -25,7 +28,14 @@ import msgspec
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import AWAITING_CONFIRM
-from fleettrio.core.model.outcome import UNDELIVERED_STATES, Outcome, outcome_of
+from fleettrio.core.model.outcome import (
+    BROKER_REBUILT,
+    GIVEN_UP_REASONS,
+    UNDELIVERED_STATES,
+    Outcome,
+    is_given_up,
+    outcome_of,
+)
 from fleettrio.core.model.rows import ENDED, UNSENT_STATES, Answer, Key, SentRow, SentState, Source
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
@@ -33,9 +43,11 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import SENT_WITH_CC
 
 __all__ = (
+    "BLOCKED",
     "DELIVERIES",
     "HOST_REMOVED",
     "NOT_KEPT",
+    "NOT_REMEMBERED",
     "NO_REPLY_DETAILS",
     "OFFERED",
     "OPEN_STATES",
@@ -50,6 +62,7 @@ __all__ = (
     "TERMINAL_STATES",
     "WAITING_STATES",
     "Receipt",
+    "blocked_changes",
     "concerns_one_copy",
     "contradiction",
     "is_ledger_lost",
@@ -69,6 +82,10 @@ REFUSED = "refused: "
 HOST_REMOVED = "host-removed"
 OTHER_COPY = "other-copy"
 """Reason code: one copy failed, as the detail describes, but another may have arrived or may still arrive."""
+BLOCKED = "blocked"
+"""The reason on an `absent` whose host will refuse the copy that the receipt names."""
+NOT_REMEMBERED = "the host has no room to remember this refusal"
+"""The detail of a refusal that does not rule out a later delivery of the same copy."""
 OFFERED = "offered"
 """The reason on an `unconfirmed` message that a client fetched, never acknowledged and will not be offered again."""
 DELIVERIES = "deliveries"
@@ -255,11 +272,26 @@ def _copy_failed_changes(row: SentRow, new: SentState, receipt: Receipt, said_by
         return {}
     is_permanent = said_by is Source.PEER and refusal_reason(receipt.reason) in _PERMANENT_REFUSALS
     has_other_copy = row.has_other_copy or (may_be_altered(receipt.reason, receipt.detail) and row.kind != Kind.ASK)
+    has_other_copy = has_other_copy or receipt.detail == NOT_REMEMBERED
+    if not has_other_copy and said_by is Source.REPORT and (is_given_up(row) or _may_be_stored(receipt)):
+        is_news = is_open(row) and row.state not in UNSENT_STATES and not is_given_up(row)
+        return {"state": SentState.UNKNOWN, "reason": receipt.reason, "detail": receipt.detail} if is_news else {}
     if not has_other_copy or (is_permanent and is_open(row)):
         return _receipt_fields(row, new, receipt, said_by)
     if row.state is SentState.ACCEPTED or not is_open(row):  # the latest copy has yet to be sent
         return {}
     return other_copy_changes(SentState.UNKNOWN, receipt.reason, receipt.detail) | {"has_other_copy": True}
+
+
+def _may_be_stored(report: Receipt) -> bool:
+    """Return whether a report concerns the recipient's queue. A relay reports only what it has never passed on."""
+    return report.reason in GIVEN_UP_REASONS and not report.detail.startswith("in relay.")
+
+
+def blocked_changes(row: SentRow) -> dict[str, Any]:
+    """Return the changes for a message that the broker has lost, once its recipient's host has blocked it."""
+    state = SentState.EXPIRED if row.reason == SentState.EXPIRED else SentState.FAILED
+    return {"state": state, "said_by": Source.OWN if row.reason == BROKER_REBUILT else Source.REPORT}
 
 
 def may_be_altered(reason: str, detail: str) -> bool:

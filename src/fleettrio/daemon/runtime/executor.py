@@ -73,7 +73,6 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import MsgIds
 from fleettrio.wire.kinds import RECEIPT_KINDS
 from fleettrio.wire.sealing import Sealer
-from fleettrio.wire.signing import Refusal
 
 __all__ = (
     "INTERNAL_ERROR",
@@ -307,8 +306,7 @@ class Executor(Requester):
                 raise
             envelope = arrived.message.envelope
             log.exception("internal error", msg_id=envelope.msg_id, trace_id=envelope.trace_id, kind=envelope.kind)
-            error_type, leaf = type(error).__name__, arrived.message.leaf
-            refusal = Refusal.of(envelope, leaf, INTERNAL_ERROR, error_type, signature_good=True)
+            refusal = arrived.message.refusal(INTERNAL_ERROR, type(error).__name__)
             refused = RefusedArrival(arrived.tag, arrived.owner, refusal)
             return self.gateway.decide(refused if arrived is event else FromCoordinator(refused), now)
 

@@ -40,6 +40,7 @@ const KINDS = new Map(Object.entries({
   run: ["working", "run", (item) => linkButton("Review", runUrl(item.id), `the run ${item.target}`)],
   unfetched: ["paused", "unfetched", () => null],
   task: ["failed", "unanswered", (item) => button("Resend", "compose-resend", `${reference(item)} ${item.id}`, `the task for ${item.agent}`)],
+  unknown: ["unknown", "unknown", () => null],
   message: ["working", "unread", messageButtons],
   more: ["", "more", (item) => button("Dismiss all of that kind", "dismiss-items", item.id)],
 }));

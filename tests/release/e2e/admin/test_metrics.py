@@ -108,6 +108,7 @@ def test_prometheus_shows_an_overflow_and_a_dead_letter(broker, tmp_path, new_ad
 
             assert limit_queue("reject-publish") == [0, 3]
             limit_queue("drop-head")
+            gamma.up()  # the dropped message fails only once its host has confirmed that it lacks it
 
             outcomes = f"fleettrio_sent_outcomes_total{{instance='{sender}'}} > 0"
             wait_until("both overflows", lambda: query(outcomes, "reason") == {"nacked": 1, "overflow": 1})

@@ -81,7 +81,7 @@ def reported_reasons(pair: Leads, msg_id: str, token: str) -> list[str]:
 def test_expiry_in_mailbox_is_reported_to_sender(pair: Leads, token: str) -> None:
     replace_mailbox(pair, SHORT_TTL)
     msg_id = send_to_lead(pair, token, "nobody opens this in time")
-    wait_until("alpha's lead is notified", lambda: outcome(pair.alpha, msg_id, token) == ("expired", "expired"))
+    wait_until("alpha's lead is notified", lambda: outcome(pair.alpha, msg_id, token) == ("unknown", "expired"))
     letter = wait_for_dead_letter(pair, msg_id)
     assert (letter.kind, letter.sender, letter.queue) == ("COORD", "lead.lead-a", MAILBOX)
     assert (letter.reason, reported_reasons(pair, msg_id, token)) == ("expired", ["expired"])
@@ -91,7 +91,7 @@ def test_mailbox_overflow_is_reported_once_per_attempt(pair: Leads, token: str) 
     replace_mailbox(pair, ONE_SLOT)
     msg_id = send_to_lead(pair, token, "pushed out")
     send_to_lead(pair, token, "pushes")
-    wait_until("alpha's lead is notified", lambda: outcome(pair.alpha, msg_id, token) == ("failed", "overflow"))
+    wait_until("alpha's lead is notified", lambda: outcome(pair.alpha, msg_id, token) == ("unknown", "overflow"))
     failed_at = time.time()
     assert f"fleettrio send --retry {msg_id[-8:]}" in show_text(pair.alpha, msg_id, token)
     wait_for_dead_letter(pair, msg_id)
@@ -100,7 +100,7 @@ def test_mailbox_overflow_is_reported_once_per_attempt(pair: Leads, token: str) 
     pair.alpha.cli("send", "--retry", msg_id, "pushed out", token=token)
     send_to_lead(pair, token, "pushes again")
     wait_until("the second overflow is reported", lambda: reported_reasons(pair, msg_id, token) == ["overflow"] * 2)
-    wait_until("alpha's lead is notified", lambda: outcome(pair.alpha, msg_id, token) == ("failed", "overflow"))
+    wait_until("alpha's lead is notified", lambda: outcome(pair.alpha, msg_id, token) == ("unknown", "other-copy"))
     wait_until("the reporter has moved the second dead letter", lambda: dead_letter_count(pair, msg_id) == 2)
 
 
@@ -116,7 +116,7 @@ def test_reporter_crash_between_report_and_move_does_not_duplicate_report(pair: 
     alpha.up()
     pair.wait_link(alpha, "connected")
     wait_for_dead_letter(pair, msg_id)
-    wait_until("alpha's lead is notified", lambda: outcome(alpha, msg_id, token) == ("failed", "overflow"))
+    wait_until("alpha's lead is notified", lambda: outcome(alpha, msg_id, token) == ("unknown", "overflow"))
     assert reported_reasons(pair, msg_id, token) == ["overflow"]
     assert message_count(pair, "fleet.dlq") == 0
 

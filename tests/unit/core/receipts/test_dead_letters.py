@@ -93,6 +93,7 @@ def fleet_with_report(*, granted: bool = True) -> tuple[World, Host, Host, Repor
     alpha.send("worker@beta", sender="lead")
     (publish,) = [p for p in alpha.pop_publishes() if p.sent]
     alpha.write_publish(publish)
+    alpha.settle_publish(publish)
     report = build_report(alpha.signed(publish), x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta"), FLEET_FILE)
     assert report is not None
     gamma.pop_publishes()
@@ -120,6 +121,9 @@ def test_sender_accepts_report_and_ignores_duplicate() -> None:
     world, alpha, gamma, report = fleet_with_report()
     gamma.run(ask.ReportRequested(7, report))
     world.settle()
+    assert alpha.sent_state(report.msg_id) == "unknown(expired)"
+    alpha.wait(1)
+    world.settle()
     assert alpha.sent_state(report.msg_id) == "expired(expired)"
     assert alpha.sent(report.msg_id).said_by == "report"
     gamma.run(ask.ReportRequested(8, report))
@@ -131,7 +135,7 @@ def test_report_from_host_without_grant_is_rejected() -> None:
     world, alpha, gamma, report = fleet_with_report(granted=False)
     gamma.run(ask.ReportRequested(7, report))
     world.settle()
-    assert alpha.sent_state(report.msg_id) == "written"
+    assert alpha.sent_state(report.msg_id) == "confirmed"
     assert any(note.what == "not-party" for note in alpha.journal)
 
 
@@ -139,7 +143,7 @@ def test_report_with_wrong_leaf_is_rejected() -> None:
     world, alpha, gamma, report = fleet_with_report()
     gamma.run(ask.ReportRequested(7, msgspec.structs.replace(report, leaf=Leaf(b"\0" * 32))))
     world.settle()
-    assert alpha.sent_state(report.msg_id) == "written"
+    assert alpha.sent_state(report.msg_id) == "confirmed"
 
 
 def test_report_from_recipients_host_can_be_overridden() -> None:
@@ -154,6 +158,9 @@ def test_report_from_recipients_host_can_be_overridden() -> None:
     report = build_report(message, x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta", "maxlen"), FLEET_FILE)
     assert report is not None
     beta.run(ask.ReportRequested(7, report))
+    world.settle()
+    alpha.settle_publish(publish)
+    alpha.wait(1)
     world.settle()
     assert (alpha.sent_state(msg_id), alpha.sent(msg_id).said_by) == ("failed(overflow)", "report")
     beta.receive(message)

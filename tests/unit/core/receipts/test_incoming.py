@@ -121,9 +121,8 @@ def test_first_entry_wins_in_self_contradicting_receipt() -> None:
 
 def test_delivery_receipt_overrides_dead_letter_report() -> None:
     _, alpha, beta, gamma, message = three_hosts(reporters=("gamma",))
-    assert summarise(alpha.receive(failed(gamma, alpha, *message))) == ["sent failed(overflow)", "ack"]
-    assert alpha.sent(message[0]).said_by == "report"
-    assert summarise(alpha.receive(failed(gamma, alpha, *message)))[-1] == "ack"
+    assert summarise(alpha.receive(failed(gamma, alpha, *message))) == ["sent unknown(overflow)", "ack"]
+    assert summarise(alpha.receive(failed(gamma, alpha, *message))) == ["ack"]
     assert summarise(alpha.receive(injected(beta, alpha, *message))) == ["sent injected", "ack"]
 
 
@@ -142,12 +141,13 @@ def test_reporter_may_send_only_failed_with_matching_leaf() -> None:
     assert alpha.sent_state(msg_id) == "confirmed"
 
 
-def test_report_with_reason_expired_sets_state_expired() -> None:
-    _, alpha, _, gamma, message = three_hosts(reporters=("gamma",))
-    assert summarise(alpha.receive(failed(gamma, alpha, *message, reason="expired"))) == [
-        "sent expired(expired)",
-        "ack",
-    ]
+def test_report_with_reason_expired_is_void_if_the_host_has_the_message() -> None:
+    world, alpha, _, gamma, message = three_hosts(reporters=("gamma",))
+    actions = alpha.receive(failed(gamma, alpha, *message, reason="expired"))
+    assert summarise(actions) == ["sent unknown(expired)", "ack"]
+    alpha.wait(1)
+    world.settle()
+    assert alpha.sent_state(message[0]) == "confirmed"
 
 
 def test_delivery_receipt_overrides_earlier_refusal() -> None:

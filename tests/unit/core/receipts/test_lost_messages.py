@@ -2,12 +2,23 @@
 
 import pytest
 
+from fleettrio.config.settings import NotifySection
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.errors import EXPIRED, FAILED
+from fleettrio.core.model.calls import is_awaited
+from fleettrio.core.receipts import refused_copies
+from fleettrio.daemon.api.attention.items import unknown_items
+from fleettrio.daemon.api.attention.wording import worded
+from fleettrio.daemon.api.views.reruns import may_rerun
+from fleettrio.errors import EXPIRED, FAILED, UNKNOWN
 from fleettrio.wire.signing import SKEW_MS
+from tests.support.core import spawning
 from tests.support.core.builders import pair
+from tests.support.core.leads import two_leads
+from tests.support.core.messages import failed
+from tests.support.core.models import Model
+from tests.support.core.pauses import set_paused
 from tests.support.core.views import view
 
 
@@ -88,20 +99,8 @@ def reconnect_to_a_broker_created(world, at):
     for host in world.hosts:
         host.run(ev.SessionOpened(1, at), ev.HeartbeatDue())
     world.settle()
-
-
-def test_a_replay_after_a_rebuild_is_delivered_once_and_revises_the_failure():
-    world, alpha, beta = pair()
-    msg_id, message = send_and_withhold(alpha)
-    sent_at = alpha.sent(msg_id).at
-    alpha.wait(5)
-    reconnect_to_a_broker_created(world, sent_at + SKEW_MS + 1)
-    assert alpha.sent_state(msg_id) == "failed(broker-rebuilt)"
-    beta.receive(message)
-    beta.inject(msg_id, "worker")
-    beta.receive(message)
+    world.hosts[0].wait(1)
     world.settle()
-    assert (alpha.sent_state(msg_id), beta.state(msg_id, "worker")) == ("injected", "injected")
 
 
 def test_message_from_before_a_rebuild_fails_is_reported_and_can_be_retried():
@@ -135,3 +134,83 @@ def test_message_that_arrived_before_a_rebuild_stays_open():
     alpha.wait(5)
     reconnect_to_a_broker_created(world, alpha.sent(msg_id).at + SKEW_MS + 1)
     assert (view(alpha, msg_id).state, view(alpha, msg_id).reason) == ("waiting", "")
+
+
+def report(alpha, msg_id, reason):
+    row = alpha.sent(msg_id)
+    alpha.receive(failed(alpha, alpha, *row.key, row.leaf, reason))
+
+
+def listed(host):
+    return [worded(item, host.name, host.name).text for item in unknown_items(host.gateway)]
+
+
+def test_the_sender_is_told_if_a_task_expires_at_the_broker_while_its_host_is_offline():
+    world, alpha, _ = pair(reporters=("alpha",))
+    boss = Model(world, alpha, "boss")
+    msg_id, _ = send_and_withhold(alpha, sender="boss", expires_in_ms=10_000)
+    alpha.wait(70)
+    assert boss.queued() == []
+    report(alpha, msg_id, "expired")
+    shown = view(alpha, msg_id)
+    assert (shown.state, shown.reason, shown.exit_code) == ("unknown", "expired", UNKNOWN)
+    assert not may_rerun(alpha.sent(msg_id))
+    assert not any(is_awaited(alpha.sent(msg_id), until) for until in ("delivered", "answer"))
+    assert listed(alpha) == ["a message may not have reached worker@beta (unknown: expired)"]
+    [notice] = boss.queued()
+    assert (notice.re, b"probably not delivered" in alpha.bodies[notice.key]) == (msg_id, True)
+
+    alpha.pop_publishes()
+    reconnect(world)
+    assert (view(alpha, msg_id).exit_code, listed(alpha), boss.queued()) == (EXPIRED, [], [notice])
+
+
+def test_the_operator_is_notified_once_of_an_expired_message_that_wants_no_reply():
+    _, alpha, _ = pair(reporters=("alpha",), notify_on=NotifySection().on)
+    msg_id, _ = send_and_withhold(alpha, wants_reply=False, expires_in_ms=10_000)
+    alpha.wait(70)
+    for _ in range(2):
+        report(alpha, msg_id, "expired")
+    assert len([alert for alert in alpha.notified if alert.what == "failed"]) == 1
+
+
+def test_a_lost_message_stays_unknown_until_it_expires_if_its_host_does_not_block_it(monkeypatch):
+    """A host without room answers as release 0.6.0 does."""
+    monkeypatch.setattr(refused_copies, "MAX_COPIES", 0)
+    world, alpha, _ = pair(reporters=("alpha",))
+    msg_id, _ = send_and_withhold(alpha, expires_in_ms=10_000)
+    report(alpha, msg_id, "overflow")
+    alpha.wait(1)
+    world.settle()
+    assert (alpha.sent_state(msg_id), "--retry" in view(alpha, msg_id).sentence) == ("unknown(overflow)", True)
+    alpha.wait(45)
+    world.settle()
+    assert view(alpha, msg_id).exit_code == EXPIRED
+
+
+@pytest.mark.parametrize("kind", ["spawn", "stop", "pause"])
+def test_a_lost_control_request_is_unknown_and_listed(kind):
+    world, alpha, beta = spawning.hosts("spawn:coder", "stop", "pause")
+    requests = {
+        "spawn": lambda: spawning.spawn(alpha),
+        "stop": lambda: spawning.stop(alpha, beta.gid("worker")),
+        "pause": lambda: set_paused(alpha, "all", "beta"),
+    }
+    requests[kind]()
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
+    alpha.wait((publish.envelope.expires_at - alpha.clock.wall) / 1000 + 31)
+    reconnect(world)
+    shown = view(alpha, publish.envelope.msg_id)
+    assert (shown.state, shown.reason, shown.exit_code) == ("unknown", "no-receipt", UNKNOWN)
+    assert listed(alpha) == [f"a request to {kind} may not have reached beta (unknown: no-receipt)"]
+
+
+def test_a_lost_message_to_another_fleet_is_unknown_and_listed():
+    alpha, _, _ = two_leads()
+    msg_id = alpha.coord("lead-b", expires_in_ms=60_000)
+    alpha.publish_to_coordinator(alpha.pop_coordinator_publishes()[0])
+    alpha.wait(91)
+    assert (alpha.sent_state(msg_id), view(alpha, msg_id).exit_code) == ("unknown(no-receipt)", UNKNOWN)
+    assert listed(alpha) == ["a message may not have reached lead.lead-b (unknown: no-receipt)"]

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.envelopes import control
 from fleettrio.core.model.requests import RetryRequested
 from fleettrio.core.receipts import refused_copies
 from fleettrio.core.receipts.reconcile import REFUSED_DELAY_S
@@ -16,17 +17,20 @@ from fleettrio.daemon.broker.port import RawDelivery
 from fleettrio.daemon.runtime.tasks.consume import Consumer
 from fleettrio.ids import BRIDGE_EPOCH, Tag
 from fleettrio.testing.broker_model.message import encode_table
+from fleettrio.wire.bodies import Question, QuestionItem
 from fleettrio.wire.envelope import RECEIPT_KINDS, Kind
 from fleettrio.wire.fleet import HostKey
 from fleettrio.wire.headers import read_header_table, table_for
 from fleettrio.wire.sealing import SEALED_KINDS, Opener
 from fleettrio.wire.signing import Signer
-from tests.support.core.builders import FLEET, fleet_of, pair, seed_of
+from tests.support.core.builders import FLEET, World, fleet_of, pair, seed_of
+from tests.support.core.leads import leads_fleet, route_between, two_leads
 from tests.support.core.messages import signed_query
 from tests.support.core.spawning import hosts, signed_spawn
 
 replace = msgspec.structs.replace
 UNKNOWN_HOST = "failed(refused: unknown-host at beta)"
+UNDECRYPTABLE = "failed(refused: undecryptable at beta)"
 
 
 def sealed_copy(host):
@@ -131,14 +135,6 @@ def test_refusal_is_not_repeated_once_the_dead_letter_was_accepted():
     assert query(world, alpha, beta, copy.envelope.msg_id) == "confirmed"
 
 
-def test_only_the_latest_refusals_are_stored(monkeypatch):
-    monkeypatch.setattr(refused_copies, "MAX_COPIES", 2)
-    world, alpha, beta, *copies = refused_before_a_crash(3)
-    assert len(refused_copies.stored_copies(beta.settings)) == 2
-    states = [query(world, alpha, beta, copy.envelope.msg_id) for copy in copies]
-    assert states == ["confirmed", UNKNOWN_HOST, UNKNOWN_HOST]
-
-
 async def consume(host, copy, *, is_redelivered=False, epoch=1, **headers):
     """Pass a copy through the daemon's consumer, with these changes to its header table."""
 
@@ -176,10 +172,10 @@ async def consume(host, copy, *, is_redelivered=False, epoch=1, **headers):
         pytest.param({}, False, id="duplicate"),
         pytest.param({"dead": RETRY_MARK}, True, id="dlq-retry"),
         pytest.param({"dead": RETRY_MARK, "is_redelivered": True}, False, id="redelivered-dlq-retry"),
-        pytest.param({"epoch": BRIDGE_EPOCH}, True, id="bridge"),
+        pytest.param({"epoch": BRIDGE_EPOCH}, False, id="bridge"),
     ],
 )
-async def test_a_refused_copy_is_refused_again_unless_it_may_be_a_retry(arrival, is_accepted):
+async def test_a_refused_copy_is_refused_again_unless_it_is_a_retry(arrival, is_accepted):
     world, alpha, beta, copy = refused_before_a_crash()
     assert query(world, alpha, beta, copy.envelope.msg_id) == UNKNOWN_HOST
     peers = beta.gateway.roster.peers
@@ -216,3 +212,80 @@ async def test_a_refused_control_request_does_not_run_once_it_is_granted():
     beta.trust(fleet_of(("alpha", "beta"), rev=2, grants={"alpha": ["spawn:coder"]}))
     await consume(beta, request, is_redelivered=True)
     assert beta.gateway.refusal_counts == {"not-authorised": 2}
+
+
+async def test_no_refusal_is_forgotten_for_a_later_one(monkeypatch):
+    """The report of one that finds no room leaves the outcome unknown."""
+    monkeypatch.setattr(refused_copies, "MAX_COPIES", 4)
+    world, alpha, beta = pair()
+    opener, beta.verifier.opener = beta.verifier.opener, Opener([seed_of("another key")])
+
+    def refuse(**fields):
+        msg_id, copy = alpha.send("worker@beta", **fields), sealed_copy(alpha)
+        beta.receive(copy)
+        world.settle()
+        return copy, alpha.sent_state(msg_id)
+
+    copies, states = zip(refuse(), *(refuse(expires_in_ms=10_000) for _ in range(4)), strict=True)
+    assert states == (*[UNDECRYPTABLE] * 4, "unknown(other-copy)")
+    world.clock.advance(41)
+    restart(beta)
+    world.settle()
+    assert refuse()[1] == UNDECRYPTABLE
+    assert len(refused_copies.stored_copies(beta.settings)) == 4
+    beta.verifier.opener = opener
+    await consume(beta, copies[0])
+    assert not beta.deliveries
+
+
+async def test_the_refusal_of_a_retry_does_not_replace_that_of_the_first_copy():
+    world, alpha, beta, first = refused_before_a_crash()
+    assert query(world, alpha, beta, first.envelope.msg_id) == UNKNOWN_HOST
+    alpha.run(RetryRequested(alpha.call(), alpha.sent(first.envelope.msg_id), b"do it"))
+    beta.trust(fleet_of(("beta",)))
+    beta.receive(sealed_copy(alpha))
+    beta.trust(world.fleet)
+    await consume(beta, first)
+    assert not beta.deliveries
+
+
+async def test_a_refusal_that_release_0_6_stored_still_stands_and_is_not_overwritten():
+    world, alpha, beta, copy = refused_before_a_crash()
+    record = msgspec.json.decode(beta.settings.pop("refused-copy.0"))
+    del record["expires_at"]
+    beta.settings["refused-copy.1"] = msgspec.json.encode(record | {"number": 1_025}).decode()
+    restart(beta)
+    beta.trust(fleet_of(("beta",)))
+    for _ in range(2):
+        beta.receive(alpha.send("worker@beta") and sealed_copy(alpha))
+    beta.trust(world.fleet)
+    restart(beta)
+    await consume(beta, copy)
+    assert (beta.deliveries, len(refused_copies.stored_copies(beta.settings))) == ([], 3)
+
+
+async def test_a_host_can_block_only_its_own_copies():
+    world = World("alpha", "beta", "gamma")
+    world.open()
+    alpha, beta, gamma = world.hosts
+    msg_id, copy = alpha.send("worker@beta"), sealed_copy(alpha)
+    row = alpha.sent(msg_id)
+    item = QuestionItem(msg_id=row.msg_id, gid=row.gid, leaf=row.leaf, expires_at=row.expires_at, block=copy.leaf)
+    envelope = control(gamma.gateway.settings.me, Kind.QUERY, beta.name, trace_id=row.trace_id, now=gamma.clock.now)
+    beta.receive(gamma.sign(replace(envelope, msg_id=gamma.new_id()), Question(items=(item,)).to_bytes()))
+    assert refused_copies.stored_copies(beta.settings)
+    await consume(beta, copy)
+    assert beta.deliveries
+
+
+def test_a_refusal_of_a_message_from_another_fleet_stands_after_a_restart():
+    alpha, beta, _ = two_leads()
+    msg_id = alpha.coord("lead-b")
+    copy = alpha.publish_to_coordinator(alpha.pop_coordinator_publishes()[0])
+    beta.trust_leads(leads_fleet({"alpha": "", "beta": "lead-b", "gamma": ""}, rev=2))
+    beta.receive_from_coordinator(copy)
+    route_between(beta, alpha)
+    assert alpha.sent_state(msg_id) == "failed(refused: not-authorised at beta)"
+    beta.start()
+    refusal = beta.gateway.components.refusals.standing_refusal((msg_id, beta.gid("lead")), copy, is_redelivered=False)
+    assert refusal.reason == "not-authorised"

@@ -109,6 +109,10 @@ def _receipt(state: str, case: _Case) -> None:
     case.alpha.receive(outcome(case.beta, case.alpha, (*case.about, state)))
 
 
+def _blocked(case: _Case) -> None:
+    case.alpha.receive(outcome(case.beta, case.alpha, (*case.about, "absent"), reason="blocked"))
+
+
 def _refused(case: _Case) -> None:
     case.alpha.receive(failed(case.beta, case.alpha, *case.about, reason="refused: not-authorised at beta"))
 
@@ -172,7 +176,8 @@ SENT = Table(
             _after(*_published, _receipts[name]) for name in ("expired", "recalled", "superseded", "failed")
         ],
         "failed, locally": [_after(_written, _unroutable)],
-        "failed, dead-lettered": [_after(*_published, _dead_lettered)],
+        "unknown, dead-lettered": [_after(*_published, _dead_lettered)],
+        "failed, dead-lettered": [_after(*_published, _dead_lettered, _blocked)],
         "failed, refused": [_after(*_published, _refused)],
     },
     events={
@@ -184,6 +189,7 @@ SENT = Table(
         "no publish result for 4 s": _late,
         "broker connection lost": _link_lost,
         **{f"receipt: {name}": event for name, event in _receipts.items()},
+        "receipt: absent, blocked": _blocked,
         "recipient's host refuses": _refused,
         "dead-letter report: overflow": _dead_lettered,
         "REPLY arrives": _replied,

@@ -174,10 +174,10 @@ async def test_mailbox_overflow_is_reported_to_the_sender_and_archived(tmp_path:
     async with sender_and_reporter(tmp_path, memory) as (alpha, gamma), coordinator_session(gamma, memory):
         first, _ = await coord(alpha, "lead-b", b"pushed out")
         second, _ = await coord(alpha, "lead-b", b"pushes")
-        await until_stored(lambda: alpha.is_sent_state(first, mailbox_gid("beta"), "failed"), "the report")
+        await until_stored(lambda: alpha.is_sent_state(first, mailbox_gid("beta"), "unknown"), "the report")
         row = await alpha.store.sent(first, mailbox_gid("beta"))
         assert row is not None
-        assert (row.reason, row.said_by) == ("overflow", "report")
+        assert row.reason == "overflow"
         await until(lambda: archived_count(memory) == 1, "the archived letter")
         assert memory.dead == []
         assert await alpha.is_sent_state(second, mailbox_gid("beta"), "confirmed")
@@ -192,7 +192,7 @@ async def test_reporter_interrupted_before_archiving_does_not_report_twice(
             await admin.delete_queue(REPORTED_DEAD_LETTERS, if_empty=False)  # makes archiving fail
             first, _ = await coord(alpha, "lead-b", b"reported once")
             await coord(alpha, "lead-b", b"pushes")
-            await until_stored(lambda: alpha.is_sent_state(first, mailbox_gid("beta"), "failed"), "the report")
+            await until_stored(lambda: alpha.is_sent_state(first, mailbox_gid("beta"), "unknown"), "the report")
         assert archived_count(memory) == 0
         async with coordinator_session(gamma, memory):
             await until(lambda: archived_count(memory) == 1, "the archived letter")

@@ -18,9 +18,11 @@ import trio
 
 from fleettrio.core.control.pause import ALL
 from fleettrio.core.fleet.inactive import INACTIVE
+from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.endings import INTERRUPTED, end_reason
 from fleettrio.core.model.notices import request_of
-from fleettrio.core.model.rows import CALL, SIZE_SEPARATOR, AgentStatus, InboxRow, InboxState
+from fleettrio.core.model.outcome import is_given_up
+from fleettrio.core.model.rows import CALL, SIZE_SEPARATOR, AgentStatus, InboxRow, InboxState, SentState
 from fleettrio.core.tasks.availability import needs_person
 from fleettrio.daemon.api.attention.runs import is_unfinished, needs_operator, run_items
 from fleettrio.daemon.api.attention.wording import PREVIEW
@@ -33,13 +35,13 @@ from fleettrio.ids import Gid, HostId, MsgId, short_id
 from fleettrio.schema.attention import Attention, AttentionItem
 from fleettrio.schema.runs import RunSummary
 from fleettrio.transports.text.sanitise import one_line
-from fleettrio.wire.kinds import Kind
+from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("KINDS", "LocalItems", "rank")
+__all__ = ("KINDS", "LocalItems", "rank", "unknown_items")
 
 KINDS = (
     *("unreached", "question", "blocked", "unavailable", "held", "stalled", INACTIVE),
-    *("run", "unfetched", "task", "message", "more"),
+    *("run", "unfetched", "task", "unknown", "message", "more"),
 )
 MAX_PER_KIND = 100
 _QUICK_SCAN_S, _REST_FACTOR = 0.05, 20
@@ -95,6 +97,7 @@ class LocalItems:
         dismissed = await self._store.dismissed()  # second, since a delegate may retire during the scan
         tasks = [self._task(task) for task in unanswered if task.msg_id not in dismissed]
         items = [*self._agents(), *self._held(), *self._stalls(), *self._inactive(), *self._unread(), *tasks]
+        items += unknown_items(self._gateway)
         items += filter(needs_operator, runs)
         items += self._unfetched()
         return [item for item in items if dismissed.get(item.id) != item.since]
@@ -235,6 +238,27 @@ class LocalItems:
             reason=end_reason(task.reason, task.detail),
             preview=task.about.partition(SIZE_SEPARATOR)[0],
         )
+
+
+def unknown_items(gateway: Gateway) -> Iterator[AttentionItem]:
+    """Yield the sent messages and requests without an outcome that the broker has lost, or that have expired."""
+    for row in gateway.outbox.rows.values():
+        is_lost = row.state is SentState.UNKNOWN and (is_given_up(row) or row.at >= row.expires_at)
+        if is_lost and row.sender not in gateway.delegations.by_gid:
+            is_message = row.kind in MESSAGE_KINDS
+            yield AttentionItem(
+                id=_id("unknown", *row.key),
+                kind="unknown",
+                host=gateway.settings.me.host,
+                since=row.ts,
+                agent=gateway.leads.correspondent(row) if is_message else row.to_host,
+                msg_id=row.msg_id,
+                trace_id=row.trace_id,
+                target="" if is_message else row.kind.lower(),
+                state=row.state,
+                reason=row.reason,
+                preview=row.about.partition(SIZE_SEPARATOR)[0],
+            )
 
 
 def _id(*parts: object) -> str:

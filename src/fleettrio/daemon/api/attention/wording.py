@@ -70,9 +70,12 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
             return _run_words(item, here)
         case "unfetched":
             return f"{agent} was stopped with work that you have not fetched", f"fetch {quote(agent)}"
-        case "task":
+        case "task" | "unknown":
             cause = ": ".join(filter(None, (item.state, reason)))
-            return f"a task for {agent} got no answer ({cause})", f"show {message}"
+            what = f"a request to {item.target}" if item.target else "a message"
+            lost = f"{what} may not have reached {agent}"
+            text = f"a task for {agent} got no answer" if item.kind == "task" else lost
+            return f"{text} ({cause})", f"show {message}"
         case "message":
             return f"{agent} sent you a message", "inbox --take" + f" --host {host}" * (host != here)
         case "more":

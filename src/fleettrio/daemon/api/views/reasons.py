@@ -151,10 +151,14 @@ UNCONFIRMED: Mapping[str, str] = {
 """Reasons why a delivery could not be confirmed. Such messages are never resent automatically."""
 
 UNKNOWN: Mapping[str, str] = {
+    "broker-rebuilt": "the broker was rebuilt without its messages, so it was probably lost",
+    "delivery-limit": "the broker's redelivery limit was reached, so it was probably not delivered",
+    "expired": "it expired at the broker, so it was probably not delivered",
     "gateway-restarted": "the local daemon stopped before the broker confirmed it",
     "no-confirm": "the broker did not confirm it",
     "no-receipt": "{host} has not reported on it",
     "other-copy": "one attempt failed and another may have arrived, so do not send a new message",
+    "overflow": "the broker dropped it because the queue of {who} was full, so it was probably not delivered",
     # No tool can retry under the same id, and a new broadcast would reach some recipients twice.
     "partly": f"a broker queue was full, so some recipients may have missed it; resend with {_COMMANDS['retry']}",
     "queue-unavailable": "the queue of {who} is on a broker node that is down, so it was probably not stored",

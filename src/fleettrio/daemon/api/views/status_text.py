@@ -18,7 +18,7 @@ from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.endings import FAILURES, INTERRUPTED, WORKER_FAILED, end_reason
 from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
-from fleettrio.core.model.outcome import may_get_reply
+from fleettrio.core.model.outcome import is_given_up, may_get_reply
 from fleettrio.core.model.rows import (
     CALL,
     DELIVERED_STATES,
@@ -294,6 +294,13 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
         return "still sending to the broker over a slow link; do not resend it, and keep the daemon running"
     if row.reason == OTHER_COPY and row.state in WAITING_STATES:
         return f"unknown: {_reason(UNKNOWN, row, recipient)}"
+    if is_given_up(row):
+        can_retry = (
+            row.at < row.expires_at and not (row.pool or row.recalling) and row.kind in (*RETRYABLE_KINDS, Kind.COORD)
+        )
+        retry = f"; it is safe to resend: fleettrio send --retry {short_id(row.msg_id)}" if can_retry else ""
+        asked = "" if row.kind == Kind.COORD else f"; {row.to_host} has yet to confirm that"
+        return f"unknown: {_reason(UNKNOWN, row, recipient)}{asked}{retry}"
     if row.expired_in_transit:
         return f"expired: it never arrived at {row.to_host}, so it was not delivered to {recipient}"
     if row.kind in RETRYABLE_KINDS and row.to_host not in gateway.roster.bridged and gateway.outbox.is_absent(row):
