@@ -110,7 +110,7 @@ def test_prometheus_shows_an_overflow_and_a_dead_letter(broker, tmp_path, new_ad
             limit_queue("drop-head")
             gamma.up()  # the dropped message fails only once its host has confirmed that it lacks it
 
-            outcomes = f"fleettrio_sent_outcomes_total{{instance='{sender}'}} > 0"
+            outcomes = f"fleettrio_sent_outcomes_total{{instance='{sender}',reason!=''}} > 0"
             wait_until("both overflows", lambda: query(outcomes, "reason") == {"nacked": 1, "overflow": 1})
             wait_until(
                 "the dead letter", lambda: query("fleettrio_dead_letters_total{reason='maxlen'}").get(reporter) == 1
