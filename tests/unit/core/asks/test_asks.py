@@ -436,6 +436,8 @@ def test_answer_lost_by_broker_fails_and_can_be_resent() -> None:
         host.run(ev.SessionClosed(1, "the broker went"))
     world.open()
     assert alpha.sent_state(lost) == "failed(lost-with-broker)"
+    refusals, replay = beta.gateway.components.refusals, alpha.signed(publish)
+    assert refusals.standing_refusal(alpha.sent(lost).key, replay, is_redelivered=False).reason == "blocked"
     reply, _ = send_answer(alpha, question)
     world.settle()
     assert answer_ids(beta, call) == [reply]
