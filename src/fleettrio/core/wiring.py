@@ -100,6 +100,7 @@ from fleettrio.core.receipts.hold_reports import HoldReports
 from fleettrio.core.receipts.incoming import LocalReceipts, ReceiptHandler
 from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.core.receipts.refusals import Refusals
+from fleettrio.core.receipts.refused_copies import RefusedCopies
 from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
@@ -425,7 +426,7 @@ class Components:
             self.offsets,
             predates_store=self.inbox.intake.predates_store,
             on_refused_response=self._response_refused,
-            stored_copies=settings.refused_copies,
+            copies=RefusedCopies(settings.refused_copies),
         )
         self.resender = Resender(
             me, self.links, self.outbox, self.backlog, self.loader, self.timers, lambda: self.trust.fleet
@@ -442,7 +443,8 @@ class Components:
             self.hold_reports,
             is_restored=settings.is_restored,
             is_withdrawal=self._is_withdrawal,
-            report_refusals=self.refusals.report_again,
+            may_be_lost=lambda key: key in self.pending_asks.maybe_lost,
+            refusals=self.refusals,
             resend=self.resender.resend,
         )
         self.follower = Follower(
@@ -625,7 +627,13 @@ class Components:
             self.coordinator_receipts,
             self._confirm_handler(self.coordinator_link),
             Refusals(
-                self.leads.me, Links(self.coordinator_link), self.timers, None, None, timer="coordinator-refusals"
+                self.leads.me,
+                Links(self.coordinator_link),
+                self.timers,
+                None,
+                None,
+                timer="coordinator-refusals",
+                copies=self.refusals.copies,
             ),
             self.roster,
             self.inbox,

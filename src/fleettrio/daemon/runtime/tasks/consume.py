@@ -282,7 +282,7 @@ class Consumer:
         """Return an earlier refusal of this very copy that still applies (`core.receipts.refused_copies`)."""
         key = self._ledger_key(owner, item)
         refusals = self._realm.gateway.components.refusals
-        return refusals.standing_refusal(key, item, raw.tag, is_redelivered=raw.redelivered) if key else None
+        return refusals.standing_refusal(key, item, is_redelivered=raw.redelivered) if key else None
 
     async def _known(self, parsed: list[_ParsedDelivery]) -> list[InboxRow | None]:
         """Fetch each delivery's stored row, if it has one, in a single query."""
