@@ -66,4 +66,5 @@ def _read(table: bytes) -> Death | None:
         return None
     if b"reason" not in texts or b"queue" not in texts:
         return None
-    return Death(texts[b"reason"], texts[b"queue"], texts.get(b"exchange", ""), count, WallMs(timestamp))
+    reason = "maxlen" if texts[b"reason"] == "maxlenbytes" else texts[b"reason"]  # LavinMQ names the limit
+    return Death(reason, texts[b"queue"], texts.get(b"exchange", ""), count, WallMs(timestamp))
