@@ -239,6 +239,7 @@ async def running(
     deliver: bool = True,
     coordinator: CoordinatorSettings | None = None,
     bridged: Sequence[str] = (),
+    reporters: Sequence[str] = (),
     **executor_options,
 ) -> AsyncIterator[RuntimeHost]:
     """Run a host for the duration of the block."""
@@ -254,7 +255,7 @@ async def running(
         gateway = Gateway(
             Settings(
                 me=me,
-                fleet=fleet_of(("alpha", "beta")),
+                fleet=fleet_of(("alpha", "beta"), reporters=reporters),
                 version="1",
                 standalone=False,
                 epoch=max(int(contents.settings.get("epoch", "0")) + 1, clock.wall()),
@@ -299,13 +300,13 @@ async def running(
 
 @contextlib.asynccontextmanager
 async def two_hosts(
-    folder: Path, broker: MemoryBroker, **beta_options
+    folder: Path, broker: MemoryBroker, reporters: Sequence[str] = (), **beta_options
 ) -> AsyncIterator[tuple[RuntimeHost, RuntimeHost]]:
     """Run alpha with a pulling lead and beta with a worker in a pane, and wait until they know each other's agents."""
     lead = agent("lead", "alpha", takes="pull", transport="pull")
     async with (
-        running("alpha", folder, broker, [lead]) as alpha,
-        running("beta", folder, broker, [agent("worker", "beta")], **beta_options) as beta,
+        running("alpha", folder, broker, [lead], reporters=reporters) as alpha,
+        running("beta", folder, broker, [agent("worker", "beta")], reporters=reporters, **beta_options) as beta,
     ):
         await until(lambda: beta.gid("worker") in alpha.gateway.roster.remote_entities, "the worker in alpha's roster")
         await until(lambda: alpha.gid("lead") in beta.gateway.roster.remote_entities, "the lead in beta's roster")

@@ -6,8 +6,9 @@ starts and stops it. All methods block.
 
 from __future__ import annotations
 
+import contextlib
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 from urllib.parse import quote
 
@@ -98,6 +99,17 @@ class BrokerNode(BrokerProcess):
             ("channel_tick_interval", look_every_ms, 60_000),
         ):
             self.evaluate(f"application:set_env(rabbit, {name}, {value or default}).")
+
+    @contextlib.contextmanager
+    def limited_to(self, size: int) -> Iterator[None]:
+        """Lower `max_message_size` for the connections that are opened in this block."""
+        before = self._number("application:get_env(rabbit, max_message_size, 0).")
+        change = "application:set_env(rabbit, max_message_size, {0}), persistent_term:put(max_message_size, {0})."
+        self.evaluate(change.format(size))
+        try:
+            yield
+        finally:
+            self.evaluate(change.format(before))
 
     def clear_alarm(self) -> None:
         self.evaluate("rabbit_alarm:clear_alarm({resource_limit, memory, node()}).")

@@ -21,7 +21,7 @@ from collections.abc import Container, Iterator
 
 import msgspec
 
-from fleettrio.core.fleet.link import ForControl
+from fleettrio.core.fleet.link import BROKER_REJECTED, ForControl
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
@@ -211,7 +211,8 @@ class FileReceiver:
         row = self._incomplete.get((body.msg_id, body.gid))
         if row is None or row.from_host != message.envelope.host:
             return []
-        return self._fail(row.key, body.reason if body.reason == FILES_UNROUTABLE else FILE_MISSING, "", now)
+        reason = body.reason if body.reason in (FILES_UNROUTABLE, BROKER_REJECTED) else FILE_MISSING
+        return self._fail(row.key, reason, "", now)
 
     def _fail(self, key: Key, reason: str, detail: str, now: Now) -> list[Action]:
         row = self._ledger.rows.get(key)

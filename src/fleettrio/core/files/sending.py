@@ -16,7 +16,7 @@ from collections.abc import Callable, Container, Iterable
 
 import msgspec
 
-from fleettrio.core.fleet.link import ForControl
+from fleettrio.core.fleet.link import BROKER_REJECTED, ForControl
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.model.actions import Action, ChunkId, ReadChunk
 from fleettrio.core.model.calls import AWAITING_CONFIRM
@@ -281,8 +281,8 @@ class FileSender:
             return []
         was_active, row = key in self.active, self._outbox.rows.get(key)
         self._drop(key, transfer)
-        if was_active and row and result == FILE_MISSING:
-            return self._no_files(key, chunk.host, row.trace_id, FILE_MISSING, now)
+        if was_active and row and result in (FILE_MISSING, BROKER_REJECTED):
+            return self._no_files(key, chunk.host, row.trace_id, result, now)
         return []
 
     def _on_rested(self, name: tuple[str, ...], _: Now) -> list[Action]:

@@ -29,6 +29,7 @@ from fleettrio.ids import HostId, Now, Seconds
 from fleettrio.wire.envelope import Envelope
 
 __all__ = (
+    "BROKER_REJECTED",
     "CONFIRM_LIMIT_S",
     "QUEUES_IN_USE",
     "BrokerLink",
@@ -48,6 +49,8 @@ CONFIRM_LIMIT_S = 4.0
 SEND_LIMIT_S = 45.0
 """Less than the call timeouts of the socket client and of MCP clients."""
 SETTLING_S = 2 * HEARTBEAT_INTERVAL_S
+BROKER_REJECTED = "broker-rejected"
+"""The result of a publish that the broker will never accept, such as one above its size limit."""
 QUEUES_IN_USE = "another connection is still using this host's queues"
 
 

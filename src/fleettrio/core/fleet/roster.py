@@ -568,6 +568,10 @@ class Roster:
     def session_opened(self) -> None:
         self._seen_this_session.clear()  # nothing could be sent in response to an earlier heartbeat
 
+    def is_behind_relay(self, host: HostId) -> bool:
+        """Return whether the host's latest heartbeat in this session came through a relay."""
+        return host in self._seen_this_session and host not in self.on_this_broker
+
     def session_closed(self) -> None:
         self.on_this_broker.clear()  # the next session's first heartbeats can arrive before it is open
         self._heard_unbroken.clear()

@@ -327,6 +327,8 @@ class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The header, body and leaf to sign, if the executor has already sealed the message and stored `sent`."""
     excluded: tuple[HostId, ...] = ()
     """The hosts that must not be able to read this broadcast, because it has failed for their members."""
+    recipients: tuple[Gid, ...] = ()
+    """A broadcast's known members on this broker, who get separate copies if the broker may have skipped them."""
 
 
 class Republish(msgspec.Struct, frozen=True):

@@ -228,7 +228,7 @@ class PublishNotWritten(Event, frozen=True):
 
 
 class PublishSettled(Event, frozen=True):
-    """A publish has a result: `confirmed`, `nacked`, `unroutable` or `outcome-unknown`."""
+    """A publish has a result: `confirmed`, `nacked`, `unroutable`, `broker-rejected` or `outcome-unknown`."""
 
     id: int
     result: str

@@ -23,7 +23,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from fleettrio._accel import leaf_of
-from fleettrio.core.fleet.link import ForControl, LinkState
+from fleettrio.core.fleet.link import BROKER_REJECTED, ForControl, LinkState
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, DropBody, KeepBody, RecordSent
@@ -45,7 +45,7 @@ WINDOW = 256
 RETRY_S = 10.0
 _UNSENT = AWAITING_CONFIRM | {SentState.QUEUED, SentState.OUTCOME_UNKNOWN}
 _LINK_DOWN = ("broker-unreachable", "broker-blocked")
-_NOT_FOR_WAITING = ("confirmed", "unroutable", "nacked", "store")
+_NOT_FOR_WAITING = ("confirmed", "unroutable", "nacked", BROKER_REJECTED, "store")
 """The results that a watched message's sender is given as they are."""
 
 
@@ -226,7 +226,7 @@ class Backlog:
         if key not in self._stored or result == "outcome-unknown":  # a late confirm may still arrive
             return actions
         is_gone = self._roster.is_removed(row.gid) or self._roster.is_unlisted(row.gid, row.to_host, row.ts)
-        if result == "unroutable" and is_gone:
+        if result == BROKER_REJECTED or (result == "unroutable" and is_gone):
             return self._release(row, now)
         self._make_due(row)
         if result not in _LINK_DOWN:

@@ -235,7 +235,9 @@ class Broadcasts:
         if unavailable := broker.send_error():
             return [action for row in rows for action in self._fail(row, unavailable[0], now, unavailable[1])]
         records = [self._record(row, now) for row in rows]
-        return [*records, msgspec.structs.replace(broker.publish_sent(rows, envelope, body), excluded=excluded)]
+        near = tuple(row.gid for row in rows if not (row.is_head or self._roster.is_behind_relay(row.to_host)))
+        publish = broker.publish_sent(rows, envelope, body)
+        return [*records, msgspec.structs.replace(publish, excluded=excluded, recipients=near)]
 
     def _fail(self, row: SentRow, reason: str, now: Now, detail: str = "") -> list[Action]:
         failed = msgspec.structs.replace(row, **failed_attempt_changes(row, reason, detail), at=now.wall)

@@ -33,6 +33,7 @@ from typing import Any
 
 import msgspec
 
+from fleettrio.core.fleet.link import BROKER_REJECTED
 from fleettrio.core.fleet.links import send_failure
 from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
 from fleettrio.core.inbound.intake import DEFAULT_PRIORITY
@@ -538,4 +539,5 @@ def _never_arrived(row: SentRow) -> bool:
     if row.state is SentState.RECALLED:
         return row.said_by is Source.PEER
     is_unfit = row.said_by is Source.PEER and refusal_reason(row.reason) in (*_MEMBER_GONE, *_MEMBER_UNFIT)
-    return row.state is SentState.FAILED and (row.said_by is Source.OWN or is_unfit)
+    is_unsent = row.said_by is Source.OWN and row.reason != BROKER_REJECTED
+    return row.state is SentState.FAILED and (is_unsent or is_unfit)

@@ -19,6 +19,7 @@ from functools import partial
 
 import msgspec
 
+from fleettrio.core.fleet.link import BROKER_REJECTED
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.calls import AWAITING_CONFIRM
@@ -162,4 +163,6 @@ def _needs_retry(row: SentRow) -> bool:
 def _refusal_of(row: SentRow) -> str:
     """Return the reason for which the latest copy was refused, if it was."""
     text = row.detail if row.reason == OTHER_COPY else row.reason
+    if text.startswith(BROKER_REJECTED):
+        return BROKER_REJECTED
     return refusal_reason(text) if text.startswith(REFUSED) else ""

@@ -412,7 +412,7 @@ class Outbox:
                 return confirmed
             case "nacked" if row.kind == Kind.BROADCAST:
                 return self._broadcast_nacked(row, detail, now)
-            case "unroutable" | "nacked" | "queue-unavailable":
+            case "unroutable" | "nacked" | "queue-unavailable" | "broker-rejected":
                 return self.fail(key, result, detail, now)
             case "outcome-unknown" if _is_being_sent(row):
                 reason, detail = (detail, "") if detail in _UNKNOWN_CODES else (NO_CONFIRM, detail)

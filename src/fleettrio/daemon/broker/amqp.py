@@ -27,6 +27,7 @@ Each rule works around a behaviour of aio-pika 10.2, aiormq 7.2, pamqp 4.0 or tr
     link, and the fast path consumes most frames. Restart the timeout on every read.
 12. A connection that is closing can raise any type of error, in `close`, in pending calls and in the libraries' own
     tasks. None may leave the adapter except as `SessionLost`, because it would end the daemon.
+13. aiormq acknowledges a Channel.Close ahead of waiting publishes, which then make the broker close the connection.
 """
 
 from __future__ import annotations
@@ -192,7 +193,14 @@ class _Link:
 
     @property
     def cluster_name(self) -> str:
-        return "" if self.is_closed else str(self._connection.server_properties.get("cluster_name", ""))
+        return self._server_property("cluster_name")
+
+    @property
+    def product(self) -> str:
+        return self._server_property("product")
+
+    def _server_property(self, name: str) -> str:
+        return "" if self.is_closed else str(self._connection.server_properties.get(name, ""))
 
     @property
     def is_closed(self) -> bool:
@@ -489,7 +497,7 @@ async def _connect_all(
     links = [_Link(loop, role, address, settings, epoch) for epoch in epochs for role in ("publishing", "consuming")]
     try:
         for link in links:
-            with translate_connect_errors(address, settings, link.streams.peer_uses_tls):
+            with translate_connect_errors(address, settings, link.streams.greeting):
                 await _run_on_loop(loop, link.aio_connect(), limit_s=settings.connect_limit_s, shield=False)
     except BaseException:
         await _close(links)

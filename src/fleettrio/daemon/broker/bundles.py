@@ -17,8 +17,9 @@ from fleettrio._accel import unpack_bundle
 from fleettrio.core.model.topology import DLX
 from fleettrio.daemon.broker.port import CONTENT_TYPE, RawDelivery, RawHeaders, RawPublish
 from fleettrio.ids import Tag
+from fleettrio.wire.headers import table_for
 
-__all__ = ("Unsettled", "dead_letter", "members_of")
+__all__ = ("Unsettled", "dead_letter", "members_of", "split")
 
 
 def members_of(delivery: RawDelivery) -> list[RawDelivery]:
@@ -38,6 +39,14 @@ def members_of(delivery: RawDelivery) -> list[RawDelivery]:
             body,
         )
         for number, (header, sig, proof, body) in enumerate(members, 1)
+    ]
+
+
+def split(bundle: RawPublish) -> list[RawPublish]:
+    """Return a publish for each member of an outgoing bundle."""
+    return [
+        msgspec.structs.replace(bundle, id=publish_id, members=(), headers=table_for(header, sig, proof), body=body)
+        for publish_id, (header, sig, proof, body) in zip(bundle.members, unpack_bundle(bundle.body), strict=True)
     ]
 
 

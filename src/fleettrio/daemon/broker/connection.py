@@ -12,8 +12,10 @@ from fleettrio.daemon.broker.port import PublishResult, RawDelivery, RawPublish,
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Seconds
 
-__all__ = ("AmqpChannel", "DeliveryCallback", "Link", "Refused", "ResultCallback")
+__all__ = ("MAX_WRITTEN_FRAME", "AmqpChannel", "DeliveryCallback", "Link", "Refused", "ResultCallback")
 
+MAX_WRITTEN_FRAME = 16 * 1024
+"""LavinMQ sends no heartbeat while it reads a frame. One of this size takes 2 s at 64 kbit/s."""
 
 ResultCallback: TypeAlias = Callable[[list[PublishResult]], None]
 DeliveryCallback: TypeAlias = Callable[[list[RawDelivery]], None]
@@ -92,6 +94,10 @@ class Link(Protocol):
     @property
     def cluster_name(self) -> str:
         """See `BrokerSession.cluster_name`."""
+
+    @property
+    def product(self) -> str:
+        """The name of the broker's software."""
 
     def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
         """Register the connection's callbacks.

@@ -26,16 +26,19 @@ from fleettrio.daemon.broker.port import ConsumerLocked, QueueForbidden, QueueMi
 from fleettrio.errors import TOPOLOGY_FIX, QueueUnavailable, SessionLost, TopologyMissing
 
 __all__ = (
+    "DISK_FIX",
     "Inspection",
     "QueueCounts",
     "ResourceState",
     "TopologyChannel",
     "close_channel",
     "is_exchange_missing",
+    "is_low_on_disk",
     "translate_refusal",
 )
 
 ACCESS_REFUSED, NOT_FOUND, LOCKED, MISMATCH = 403, 404, 405, 406
+DISK_FIX = "free disk space on the broker's machine"
 
 _SHARED_QUEUES = (DEAD_LETTERS, REPORTED_DEAD_LETTERS)
 _NODE_DOWN = ("is down or inaccessible", "due to timeout")
@@ -88,7 +91,12 @@ class TopologyChannel:
     async def _call(self, what: str, method: str, **arguments: Any) -> Any:
         async with self._lock:
             channel = await self.open()
-            return await channel.call(what, method, **arguments)
+            try:
+                return await channel.call(what, method, **arguments)
+            except Refused as refused:
+                if is_low_on_disk(str(refused)):
+                    raise SessionLost(f"{what}: {refused}", hint=DISK_FIX) from refused
+                raise
 
     async def _call_if_exists(self, what: str, method: str, **arguments: Any) -> Any | None:
         """Call `method` and return the reply, or None if the resource does not exist."""
@@ -209,7 +217,12 @@ async def close_channel(channel: AmqpChannel | None, what: str) -> None:
 
 def is_exchange_missing(reply: str) -> bool:
     """Return whether the broker's reason for closing a channel is a missing exchange, rather than a missing queue."""
-    return reply.startswith(("NOT_FOUND - no exchange", "NOT_FOUND - Exchange"))  # RabbitMQ, LavinMQ
+    return reply.lower().startswith(("not_found - no exchange", "not_found - exchange"))  # LavinMQ uses both
+
+
+def is_low_on_disk(reply: str) -> bool:
+    """Return whether LavinMQ closed a channel for lack of disk space. RabbitMQ blocks the connection instead."""
+    return reply.startswith("PRECONDITION_FAILED - Server low on disk space")
 
 
 def _kind(resource: Exchange | Queue) -> str:

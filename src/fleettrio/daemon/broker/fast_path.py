@@ -29,7 +29,7 @@ from fleettrio._accel import (
     encode_publishes,
     encode_reject,
 )
-from fleettrio.daemon.broker.connection import AmqpChannel, DeliveryCallback, ResultCallback
+from fleettrio.daemon.broker.connection import MAX_WRITTEN_FRAME, AmqpChannel, DeliveryCallback, ResultCallback
 from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawDelivery, RawPublish
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE
@@ -293,7 +293,7 @@ class FastPath:
 
     def set_frame_max(self, frame_max: int) -> None:
         """Set the negotiated maximum frame size in bytes, or 0 for no limit."""
-        self.frame_max = frame_max
+        self.frame_max = min(frame_max or MAX_WRITTEN_FRAME, MAX_WRITTEN_FRAME)
         self._reader.set_frame_max(frame_max)
 
     def publisher(self, channel: int, on_results: ResultCallback) -> Publisher:

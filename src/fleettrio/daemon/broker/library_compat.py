@@ -44,6 +44,7 @@ __all__ = (
     "FAILURES",
     "FAST_PATH_VERSIONS",
     "LAST_FRAME_TIME",
+    "ON_CLOSE",
     "REFUSALS",
     "UNBLOCKED",
     "UNRESPONSIVE",
@@ -57,6 +58,8 @@ __all__ = (
 
 BLOCKED, UNBLOCKED = "_Connection__handle_connection_blocked", "_Connection__handle_connection_unblocked"
 """Handlers that we override on each connection, because aiormq does not report that the broker blocked it."""
+ON_CLOSE = "_on_close_frame"
+"""The handler with which a channel acknowledges Channel.Close."""
 LAST_FRAME_TIME = "_Connection__last_frame_time"
 """The attribute from which aiormq measures its heartbeat timeout."""
 FAILURES = (aiormq.AMQPError, OSError, RuntimeError, EOFError, asyncio.TimeoutError)
@@ -72,6 +75,7 @@ _SUPPORTED_VERSIONS = (("pamqp", "4."), ("aiormq", "7."), ("aio-pika", "10."))
 USES_TRIO_ASYNCIO = sys.version_info < (3, 14)
 FAST_PATH_VERSIONS = (("pamqp", "4.0.1"), ("aiormq", "7.2.4"))
 _INTERNAL_ERROR = 541
+_TLS_ALERT = b"\x15\x03"
 _MIN_FRAME_MAX = 4096
 """The smallest `frame_max` that AMQP allows."""
 _HINT = "Reinstall fleettrio with the dependency versions in requirements.lock."
@@ -98,6 +102,7 @@ def install_reader() -> None:
         and "shortstr" in pamqp.decode.METHODS
         and hasattr(Connection, BLOCKED)
         and hasattr(Connection, UNBLOCKED)
+        and hasattr(aiormq.Channel, ON_CLOSE)
     ):
         raise ConfigError(["cannot read messages safely: pamqp or aiormq has unexpected internals"], hint=_HINT)
     pamqp.header.ContentHeader.unmarshal = _unmarshal  # type: ignore[method-assign]
@@ -162,7 +167,7 @@ def _reply_code(error: aiormq.InvalidFrameError) -> int:
 
 @contextlib.contextmanager
 def translate_connect_errors(
-    address: Address, settings: BrokerSettings, peer_uses_tls: Callable[[], bool]
+    address: Address, settings: BrokerSettings, greeting: Callable[[], bytes | None]
 ) -> Iterator[None]:
     """Convert a connection failure to `SessionLost` or a subclass that names the broker but never its URL."""
     try:
@@ -170,10 +175,15 @@ def translate_connect_errors(
     except trio.TooSlowError:
         raise SessionLost(f"{address}: no answer within {settings.connect_limit_s:g} s") from None
     except (Exception, asyncio.CancelledError) as error:
-        if peer_uses_tls():
+        if greeting() == _TLS_ALERT:
             raise TlsMismatch(
                 f"{address}: the port expects TLS, but the URI starts with amqp://",
                 hint="Start the URI with amqps://, and set broker.ca_file if the broker uses a private CA.",
+            ) from error
+        if greeting() == b"" and not (address.secure or settings.socket):  # LavinMQ sends no alert
+            raise SessionLost(
+                f"{address}: the connection was closed without an answer",
+                hint="Check that the broker is running. If this is its TLS port, start the URI with amqps://.",
             ) from error
         if settings.socket and isinstance(error, FileNotFoundError | ConnectionRefusedError):
             raise SshLinkDown(

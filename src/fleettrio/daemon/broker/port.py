@@ -53,6 +53,8 @@ class PublishStatus(enum.StrEnum):
     CONFIRMED = "confirmed"
     UNROUTABLE = "unroutable"
     NACKED = "nacked"
+    REJECTED = "broker-rejected"
+    """Not enqueued, because the broker accepts no such message: it is too large, for example."""
     UNAVAILABLE = "queue-unavailable"
     """Not enqueued, because the cluster node of `RawPublish.queue` is down."""
     UNKNOWN = "outcome-unknown"
@@ -86,6 +88,8 @@ class RawPublish(msgspec.Struct, frozen=True, gc=False):
     """The queue that should receive it, if known. It is checked if the broker refuses the message."""
     members: tuple[int, ...] = ()
     """The ids of a bundle's messages, starting with `id`. Each of them gets the bundle's result."""
+    recipients: tuple[str, ...] = ()
+    """The routing keys of a broadcast's known members on this broker."""
 
 
 class PublishResult(msgspec.Struct, frozen=True, gc=False):
@@ -197,8 +201,12 @@ class BrokerSession(Protocol):
         prefetch: int,
         deliveries: trio.MemorySendChannel[list[RawDelivery]],
         exclusive: bool = True,
+        credit: int = 0,
     ) -> None:
-        """Start consuming `queue` on a dedicated AMQP channel. Raises `ConsumerLocked` or `SessionLost`."""
+        """Start consuming `queue` on a dedicated AMQP channel. Raises `ConsumerLocked` or `SessionLost`.
+
+        At most `prefetch` messages are unsettled. The broker's limit, which counts a bundle once, is `credit` if given.
+        """
 
     async def stop_consuming(self, queue: str, *, requeue: Sequence[Tag] = ()) -> None:
         """Cancel the consumer of `queue`, if any, then requeue the deliveries in `requeue` in order.
@@ -252,7 +260,7 @@ class BrokerSession(Protocol):
     async def run_until_lost(self) -> None:
         """Wait until either connection is lost, then raise `SessionLost` with the reason.
 
-        Keep this running while publishing: it also retries and diagnoses refusals (see `publisher`).
+        Keep this running while publishing: it also resends messages and diagnoses refusals (see `publisher`).
         """
 
 

@@ -11,17 +11,27 @@ A nack or a return does not say why the broker refused a message. In a cluster i
   message that stays unanswered, although neither the network nor an alarm holds it up, therefore ends the session.
 - **Diagnosis.** A classic queue whose node is down looks missing on RabbitMQ 3.10 and full on 4.2. If a refused message
   names its queue, that queue is checked before the result is reported.
+- **Rejection.** A broker closes the channel on a message that it will never accept, without saying which, and discards
+  those behind it. The unconfirmed messages are resent one at a time on a new channel, until one closes it again.
+- **Lost frames.** LavinMQ drops a frame that stalls in transit, and closes the channel at the next message. The
+  unconfirmed messages are resent once.
+- **Broadcasts.** LavinMQ stops routing a message at the first full queue. After a nack, each known member therefore
+  gets a copy under its own routing key.
+
+Resends and copies can be duplicates, which the recipient's host drops.
 """
 
 from __future__ import annotations
 
+import functools
 import itertools
 from collections.abc import Awaitable, Callable, Sequence
 
+import msgspec
 import trio
 
 from fleettrio.daemon.broker.connection import AmqpChannel, Link, ResultCallback
-from fleettrio.daemon.broker.declare import close_channel, is_exchange_missing
+from fleettrio.daemon.broker.declare import DISK_FIX, close_channel, is_exchange_missing, is_low_on_disk
 from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawPublish
 from fleettrio.errors import TOPOLOGY_FIX, CallTimedOut, PermissionRefused, ProtocolMisuse, SessionLost, TopologyMissing
 
@@ -37,6 +47,12 @@ STALL_LIMIT_S = 10
 PROBE_REUSE_S = 2.0
 _POLL_S = 0.01
 _REFUSALS = (PublishStatus.NACKED, PublishStatus.UNROUTABLE)
+_REJECTED, _LOST_FRAME = ("PRECONDITION_FAILED", "CONTENT_TOO_LARGE"), "UNEXPECTED_FRAME"
+"""A broker's reply text starts with the name of the reply code."""
+_FIRST_COPY_ID = 2**61
+
+_InFlight = dict[int, tuple[int, RawPublish]]
+"""The position and message of each publish id that one channel has not answered."""
 
 
 class _Overtaking:
@@ -63,12 +79,13 @@ def _closing_error(reason: str) -> SessionLost:
     message = f"the publishing channel was closed: {reason}"
     if is_exchange_missing(reason):
         return TopologyMissing(message, hint=TOPOLOGY_FIX)
-    # A broker's reply text starts with the name of the reply code.
+    if is_low_on_disk(reason):
+        return SessionLost(message, hint=DISK_FIX)
     return PermissionRefused(message) if reason.startswith("ACCESS_REFUSED") else SessionLost(message)
 
 
 class SessionPublisher:
-    """Publishes on `link`. Refusals that need a retry or a probe are reported only while `run` is running."""
+    """Publishes on `link`. Results that need a resend or a probe are reported only while `run` is running."""
 
     def __init__(
         self,
@@ -78,7 +95,10 @@ class SessionPublisher:
         *,
         is_quorum: bool,
         probe: QueueProbe | None,
+        split: Callable[[RawPublish], list[RawPublish]],
     ) -> None:
+        self._split = split
+        self._copy_ids = itertools.count(_FIRST_COPY_ID)
         self._link = link
         self._on_results = on_results
         self._on_lost = on_lost
@@ -87,10 +107,12 @@ class SessionPublisher:
         self._probed: dict[str, tuple[float, str]] = {}
         """The time and result of recent probes."""
         self._channel: AmqpChannel | None = None
+        self._close_reason = ""
+        """Why the broker closed the channel, while its messages wait for a new one."""
         self._stop_reason = "the session has not started"
         self._positions = itertools.count(1)
         self._overtaking = _Overtaking()
-        self._in_flight: dict[int, tuple[int, RawPublish]] = {}
+        self._in_flight: _InFlight = {}
         self._retried: dict[int, PublishResult] = {}
         """The first result of each message whose second attempt is in flight."""
         self._to_retry: dict[int, tuple[int, RawPublish, PublishResult]] = {}
@@ -111,11 +133,22 @@ class SessionPublisher:
         await self._open_channel()
 
     async def _open_channel(self) -> None:
-        self._channel = await self._link.open_channel(on_results=self._settle, on_closed=self._channel_closed)
+        in_flight: _InFlight = {}
+        on_results = functools.partial(self._settle, in_flight)
+        self._channel = await self._link.open_channel(on_results=on_results, on_closed=self._channel_closed)
+        self._in_flight, self._close_reason = in_flight, ""
 
     def _channel_closed(self, channel: AmqpChannel, reason: str) -> None:
-        if channel is self._channel:
+        if channel is not self._channel:
+            return
+        oldest = next(iter(self._in_flight), None)
+        is_rejection = reason.startswith(_REJECTED) and not is_low_on_disk(reason)
+        if oldest is not None and (is_rejection or (reason.startswith(_LOST_FRAME) and oldest not in self._retried)):
+            self._close_reason = reason
+            self._refused.set()
+        else:
             self._on_lost(_closing_error(reason))
+            self._report_unknown(list(self._in_flight), f"no confirm: {reason}")
 
     def stop(self, reason: str) -> None:
         """Report all further messages as `UNKNOWN` without sending them."""
@@ -132,6 +165,9 @@ class SessionPublisher:
         if len(set(ids)) < len(ids) or not self._pending_ids.isdisjoint(ids):
             raise ProtocolMisuse(f"a publish id is repeated or already pending: {ids}")
         self._pending_ids.update(ids)
+        self._send(messages)
+
+    def _send(self, messages: Sequence[RawPublish]) -> None:
         if self._held is None:
             self._write(messages)
         else:
@@ -145,12 +181,14 @@ class SessionPublisher:
             self._in_flight[message.id] = next(self._positions), message
         self._channel.publish(messages)
 
-    def _settle(self, results: Sequence[PublishResult]) -> None:
+    def _settle(self, in_flight: _InFlight, results: Sequence[PublishResult]) -> None:
         final = []
         for result in results:
-            if result.id not in self._in_flight:
+            if result.id not in in_flight:
                 continue
-            position, message = self._in_flight.pop(result.id)
+            if result.status is PublishStatus.UNKNOWN and self._channel and self._channel.is_closed:
+                continue  # `_channel_closed` decides
+            position, message = in_flight.pop(result.id)
             first = self._retried.pop(result.id, None)
             if result.status not in _REFUSALS:
                 final.append(result)
@@ -163,10 +201,15 @@ class SessionPublisher:
                 final += self._give_up(message, first or result)
         if self._is_quorum and not (self._in_flight or self._to_retry):
             self._overtaking = _Overtaking()
+        if self._held is not None:
+            self._refused.set()
         self._report(final)
 
     def _give_up(self, message: RawPublish, result: PublishResult) -> list[PublishResult]:
         """Return the refusal for reporting, or keep it until the message's queue has been checked."""
+        if message.recipients and self._link.product == "LavinMQ":
+            copy = functools.partial(msgspec.structs.replace, message, recipients=())
+            self._send([copy(id=next(self._copy_ids), routing_key=key) for key in message.recipients])
         if not (self._probe and message.queue):
             return [result]
         self._to_diagnose[result.id] = message.queue, result
@@ -183,11 +226,13 @@ class SessionPublisher:
             self._on_results(pending)
 
     async def run(self) -> None:
-        """Retry and diagnose refused messages until cancelled. Raises `SessionLost`."""
+        """Resend and diagnose refused messages until cancelled. Raises `SessionLost`."""
         while True:
-            if not (self._to_diagnose or self._to_retry):
+            if not (self._close_reason or self._to_diagnose or self._to_retry):
                 self._refused = trio.Event()
                 await (self._watch_for_stall() if self._is_quorum else self._refused.wait())
+            if self._close_reason:
+                await self._recover()
             for publish_id, (queue, result) in list(self._to_diagnose.items()):
                 self._report([await self._diagnose(queue, result)])
                 del self._to_diagnose[publish_id]
@@ -209,6 +254,47 @@ class SessionPublisher:
                 stalled_s += 1
             if stalled_s == STALL_LIMIT_S:
                 self._on_lost(CallTimedOut(f"the broker did not confirm a message within {STALL_LIMIT_S} s"))
+
+    async def _recover(self) -> None:
+        """Replace the channel that the broker closed, and resend its messages ahead of new ones."""
+        held: list[RawPublish] = []
+        self._held = held
+        suspects: list[RawPublish] = []
+        try:
+            while reason := self._close_reason:
+                unconfirmed = [message for _, message in self._in_flight.values()]
+                self._in_flight.clear()
+                while self._link.traffic.unsent:  # noqa: ASYNC110 - on a slow link, the call would time out behind them
+                    await trio.sleep(_POLL_S)
+                await self._open_channel()
+                is_rejection = reason.startswith(_REJECTED)
+                if is_rejection and len(unconfirmed) == 1:
+                    for message in (*unconfirmed, *suspects):  # no attempt of these has reached a queue
+                        self._retried.pop(message.id, None)
+                    suspects[:0] = self._reject(unconfirmed[0], reason)
+                    return
+                suspects[:0] = unconfirmed
+                for message in unconfirmed:  # a refusal of the second attempt says nothing about the first
+                    self._retried[message.id] = PublishResult(
+                        message.id, PublishStatus.UNKNOWN, f"no confirm: {reason}"
+                    )
+                while is_rejection and (suspects or self._in_flight) and not self._close_reason:
+                    self._refused = trio.Event()
+                    if self._in_flight:
+                        await self._watch_for_stall()
+                    else:
+                        self._write([suspects.pop(0)])
+        finally:
+            self._held = None
+            self._write([*suspects, *held])
+
+    def _reject(self, message: RawPublish, reason: str) -> list[RawPublish]:
+        """Report a message as rejected, or return its members if it is a bundle: the broker may accept them alone."""
+        if message.members:
+            self._pending_ids.update(message.members)
+            return self._split(message)
+        self._report([PublishResult(message.id, PublishStatus.REJECTED, reason)])
+        return []
 
     async def _retry(self) -> None:
         held: list[RawPublish] = []

@@ -4,8 +4,8 @@ During a resource alarm the broker stops reading from publishing connections, so
 
 - Every publish gets exactly one result, however the session ends.
 - A delivery tag is valid only on its own channel in its own session.
-- The failure of one consumer is reported as an event. Losing either connection or the publishing channel ends the
-  session.
+- The failure of one consumer is reported as an event. Losing either connection ends the session, and so does
+  losing the publishing channel, unless one message caused that (`publisher`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from fleettrio._util.observe import failpoint
 from fleettrio.config.broker import QueueType
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.daemon.broker import quorum
-from fleettrio.daemon.broker.bundles import Unsettled, dead_letter
+from fleettrio.daemon.broker.bundles import Unsettled, dead_letter, split
 from fleettrio.daemon.broker.connection import AmqpChannel, Link, Refused
 from fleettrio.daemon.broker.declare import MISMATCH, TopologyChannel, close_channel, translate_refusal
 from fleettrio.daemon.broker.port import (
@@ -92,7 +92,7 @@ class AmqpSession:
         self.queue_type = queue_type
         self._is_quorum = queue_type == "quorum"
         self._publisher = SessionPublisher(
-            publishing, self._on_results, self._fail, is_quorum=self._is_quorum, probe=probe
+            publishing, self._on_results, self._fail, is_quorum=self._is_quorum, probe=probe, split=self._split
         )
         self._running = trio.Lock()
         self._run_scope = trio.CancelScope()
@@ -232,6 +232,7 @@ class AmqpSession:
         prefetch: int,
         deliveries: trio.MemorySendChannel[list[RawDelivery]],
         exclusive: bool = True,
+        credit: int = 0,
     ) -> None:
         if deliveries.statistics().max_buffer_size < 2 * prefetch:
             raise ProtocolMisuse(f"queue {queue}: its memory channel must hold twice the prefetch of {prefetch}")
@@ -262,7 +263,7 @@ class AmqpSession:
         with translate_refusal(f"consumer of {queue}", queue):
             consumer.tag = await consumer.channel.consume(
                 queue,
-                prefetch=prefetch,
+                prefetch=credit or prefetch,
                 exclusive=exclusive,
                 deliver=functools.partial(self._deliver, consumer),
             )
@@ -411,6 +412,10 @@ class AmqpSession:
             if message.members:
                 self._members[message.id] = message.members
         self._publisher.publish(messages)
+
+    def _split(self, bundle: RawPublish) -> list[RawPublish]:
+        del self._members[bundle.id]
+        return split(bundle)
 
     def _for_caller(self, results: list[PublishResult]) -> list[PublishResult]:
         """Give each member of a bundle its result, and take out those of this session's own dead letters."""

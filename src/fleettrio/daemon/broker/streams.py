@@ -25,7 +25,6 @@ __all__ = ("ABORT_S", "Streams")
 ABORT_S = 0.3
 """Seconds to wait for an unresponsive peer after its transport is aborted."""
 _PROGRESS_BYTES = 4096
-_TLS_ALERT = b"\x15\x03"
 _BYTES_ACKED = slice(120, 128)
 """The position of `tcpi_bytes_acked` in Linux's `struct tcp_info`."""
 
@@ -168,9 +167,9 @@ class Streams(TransportFactory):
         self.writer = _Writer(self.transport, protocol, self.reader, loop)
         return self.reader, self.writer
 
-    def peer_uses_tls(self) -> bool:
-        """Return whether the peer answered the AMQP greeting with a TLS alert."""
-        return self.reader is not None and self.reader.greeting == _TLS_ALERT
+    def greeting(self) -> bytes | None:
+        """Return the first two bytes of the peer's answer, or None if it did not accept the connection."""
+        return self.reader.greeting if self.reader and self.transport else None
 
     def write(self, data: bytes) -> None:
         """Write complete frames immediately, bypassing aiormq's write queue and unordered relative to it."""

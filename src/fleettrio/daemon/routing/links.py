@@ -175,7 +175,7 @@ class Links:
             body=signed.body,
         )
         connection = Connection(region, lane, index) if link.settings.uris else Connection(HOME, lane)
-        self._context.emit(Publish(connection, (message,), may_drop=True))
+        self._context.emit(Publish(connection, (message,), True, packet if isinstance(packet, Batch) else None))
 
     # --- probing
 

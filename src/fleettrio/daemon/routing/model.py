@@ -13,6 +13,7 @@ from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import Binding, Queue
 from fleettrio.daemon.broker.port import PublishResult, RawDelivery, RawPublish
 from fleettrio.ids import Gid, HostId
+from fleettrio.wire.relay import Batch
 
 __all__ = (
     "HOME",
@@ -111,6 +112,8 @@ class PublishesSettled(msgspec.Struct, frozen=True):
     """Publish results from any session."""
 
     results: Sequence[PublishResult]
+    rejected: Sequence[Batch] = ()
+    """The batches that the broker of a link will never accept."""
 
 
 Event = (
@@ -135,6 +138,8 @@ class Publish(msgspec.Struct, frozen=True):
     connection: Connection
     messages: Sequence[RawPublish]
     may_drop: bool
+    batch: Batch | None = None
+    """The batch that the message carries, if it does."""
 
 
 class Declare(msgspec.Struct, frozen=True):

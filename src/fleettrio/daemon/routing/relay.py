@@ -96,8 +96,8 @@ class Relay:
                     self.context.emit(Ack(delivery.tag))
             case model.MessagesArrived(source, deliveries):
                 self._senders[source.region, source.lane].on_messages(source.stream, deliveries)
-            case model.PublishesSettled(results):
-                self._home.on_results(results)
+            case model.PublishesSettled():
+                self._on_settled(event)
             case model.PresenceArrived(deliveries):
                 self._presence.on_local(deliveries)
             case model.DeadLettersArrived(deliveries):
@@ -114,6 +114,12 @@ class Relay:
                 self.context.set_settings(settings)
                 self.links.reconfigure()
                 self._probe_at = self.context.now.mono
+
+    def _on_settled(self, event: model.PublishesSettled) -> None:
+        self._home.on_results(event.results)
+        for batch in event.rejected:
+            for sender in self._senders.values():
+                sender.on_rejected(batch)
 
     def _apply_fleet(self, file: bytes) -> None:
         before, self._fleet = self._fleet, self.context.fleet

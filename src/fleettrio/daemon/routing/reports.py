@@ -16,6 +16,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from fleettrio.core.fleet.link import BROKER_REJECTED
 from fleettrio.core.model.actions import Ack, AppendJournal, Reject
 from fleettrio.core.model.envelopes import gateway_of
 from fleettrio.core.model.kinds import QUERYABLE_KINDS
@@ -38,7 +39,11 @@ from fleettrio.wire.signing import Parsed
 
 __all__ = ("BROKER_FAILURES", "Reports")
 
-BROKER_FAILURES = {PublishStatus.NACKED: "inbox-full", PublishStatus.UNROUTABLE: "unroutable"}
+BROKER_FAILURES = {
+    PublishStatus.NACKED: "inbox-full",
+    PublishStatus.UNROUTABLE: "unroutable",
+    PublishStatus.REJECTED: BROKER_REJECTED,
+}
 RETRY_DELAY_MS, RETRY_LIMIT_MS = 30_000, 3_600_000
 MAX_IN_DOUBT = 32_768
 

@@ -20,6 +20,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from fleettrio.core.fleet.link import BROKER_REJECTED
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.actions import Ack, Reject
 from fleettrio.core.model.envelopes import exchange_for
@@ -173,6 +174,13 @@ class Sender:
                 self._fail(message, failures[index], f"in region {self._region}")
             else:
                 self._context.emit(Ack(message.delivery.tag))
+
+    def on_rejected(self, batch: Batch) -> None:
+        """Fail the messages of a batch that cannot cross its first link, since it would block the stream."""
+        if (stream := self._stream) and stream.id == batch.stream:
+            for message in stream.in_flight.pop(batch.seq, ()):
+                stream.in_flight_bytes -= message.inner.size
+                self._fail(message, BROKER_REJECTED, f"on the way to region {self._region}")
 
     def advance(self, path: Path, control_window: int) -> None:
         """Send whatever is due along `path`, which is empty if the region is unreachable or must wait."""

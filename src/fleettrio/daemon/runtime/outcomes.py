@@ -36,8 +36,9 @@ _RECEIVED = {
     "recalled": "",
     "superseded": "",
     "unconfirmed": "crashed deliveries ledger-lost mid-turn not-observed offered session-ended",
-    "failed": "abandoned claim-undecided claimed-by damaged erased file-corrupt file-missing files-quota "
-    "files-unroutable host-revoked no-waiter not-fresh recipient-gone revoked stale-dropped stopped too-late",
+    "failed": "abandoned broker-rejected claim-undecided claimed-by damaged erased file-corrupt file-missing "
+    "files-quota files-unroutable host-revoked no-waiter not-fresh recipient-gone revoked stale-dropped stopped "
+    "too-late",
 }
 """The reasons of each outcome at the recipient's host, separated by spaces."""
 _SENT = {

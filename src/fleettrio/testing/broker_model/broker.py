@@ -15,7 +15,9 @@ To inject faults:
 - Network: call `link.lose()`, or delay, reorder or discard the frames in `link.outgoing`.
 - Forged or duplicate messages: call `broker.inject()`.
 - Flow control: call `broker.raise_alarm()` or `link.block()`.
-- Refusals: set `queue.force_full`, `broker.nacks` or `broker.locked`.
+- Refusals: set `queue.force_full`, `broker.nacks` or `broker.locked`, or lower `broker.max_message_size`.
+
+With `is_lavinmq`, the model differs where LavinMQ 2.8.2 is known to. No contract test covers those differences.
 """
 
 from __future__ import annotations
@@ -47,6 +49,7 @@ _T = TypeVar("_T")
 
 _TYPES = ("topic", "direct", "fanout")
 _CONSUMER_TIMEOUT_MS, _TICK_MS = 30 * 60_000, 60_000
+_LOW_ON_DISK = "PRECONDITION_FAILED - Server low on disk space"
 
 
 class QueueEntry(msgspec.Struct, eq=False):
@@ -97,6 +100,7 @@ class ModelQueue:
         durable: bool = True,
         auto_delete: bool = False,
         owner: ModelConnection | None = None,
+        is_lavinmq: bool = False,
     ) -> None:
         """Create an empty queue.
 
@@ -108,6 +112,7 @@ class ModelQueue:
         self.durable = durable
         self.auto_delete = auto_delete
         self.owner = owner
+        self._is_lavinmq = is_lavinmq
         self.ready: list[QueueEntry] = []
         self.consumers: list[Consumer] = []
         self._rotation: deque[Consumer] = deque()
@@ -149,8 +154,10 @@ class ModelQueue:
         self.expire(now)
 
     def _drop_overflow(self) -> None:
-        while self.ready and self.arguments.get("x-overflow") != "reject-publish" and self._would_overflow(0, 0):
-            self._dead_letter(self, self._pop().message, "maxlen")
+        drops_head = self._is_lavinmq or self.arguments.get("x-overflow") != "reject-publish"
+        while self.ready and drops_head and self._would_overflow(0, 0):
+            is_bytes = self._is_lavinmq and len(self.ready) <= (self._limit("x-max-length") or len(self.ready))
+            self._dead_letter(self, self._pop().message, "maxlenbytes" if is_bytes else "maxlen")
 
     def requeue(self, entries: Iterable[QueueEntry], now: int) -> None:
         """Return messages to their original positions."""
@@ -338,6 +345,7 @@ class ModelChannel:
         self.unacked: dict[int, _Unacked] = {}
         self.consumers: dict[str, Consumer] = {}
         self.opened_at = connection.broker.now
+        self._lacks_frame = False
         self._deliveries = 0
         self._publishes = 0
 
@@ -442,7 +450,14 @@ class ModelChannel:
     def _arrive(self, message: Message, number: int, mandatory: bool) -> None:
         if self.is_closed:
             return
+        if self._lacks_frame:
+            self._close(505, "UNEXPECTED_FRAME - AMQ::Protocol::Frame::Basic::Publish")
+            return
+        if self._broker.stalls(message):
+            self._lacks_frame = True
+            return
         try:
+            self._broker.check_publish(message)
             routed, ok = self._broker.route(message.received())
         except Refused as refused:
             self._close(refused.code, str(refused))
@@ -553,7 +568,8 @@ class _Exchange(msgspec.Struct, frozen=True):
 class ModelBroker:
     """One virtual host, with its exchanges, queues, bindings and connections."""
 
-    def __init__(self, now: int = 0, *, vhost: str = "/") -> None:
+    def __init__(self, now: int = 0, *, vhost: str = "/", is_lavinmq: bool = False) -> None:
+        self.is_lavinmq = is_lavinmq
         self.now = now
         self.vhost = vhost
         self.exchanges = {"amq.topic": _Exchange("topic", True), "amq.direct": _Exchange("direct", True)}
@@ -570,6 +586,11 @@ class ModelBroker:
         """Fault injection: nack and discard every publish."""
         self.locked: set[str] = set()
         """Fault injection: queues that behave as if another connection consumed them exclusively."""
+        self.max_message_size = 128 * 1024 * 1024
+        self.is_low_on_disk = False
+        """Fault injection for LavinMQ: refuse publishes and new queues."""
+        self.stalls: Callable[[Message], bool] = lambda _: False
+        """Fault injection for LavinMQ: whether the link stalls inside this message, which loses a body frame."""
         self._tags = 0
         self._next_wake: int | None = None
         """A lower bound on the next deadline, or None if there is no deadline."""
@@ -649,6 +670,8 @@ class ModelBroker:
     ) -> ModelQueue:
         found = self.queues.get(name)
         if found is None:
+            if self.is_low_on_disk:
+                raise Refused(406, f"{_LOW_ON_DISK}, can not create queue")
             self.queues[name] = ModelQueue(
                 name,
                 arguments,
@@ -657,6 +680,7 @@ class ModelBroker:
                 durable=durable,
                 auto_delete=auto_delete,
                 owner=owner if exclusive else None,
+                is_lavinmq=self.is_lavinmq,
             )
             return self.queues[name]
         if (found.owner is not None) != exclusive or found.owner not in (None, owner):
@@ -726,7 +750,9 @@ class ModelBroker:
         )
 
     def _no_exchange(self, name: str) -> Refused:
-        return Refused(404, f"NOT_FOUND - no exchange '{name}' in vhost '{self.vhost}'")
+        return Refused(
+            404, f"NOT_FOUND - {'No' if self.is_lavinmq else 'no'} exchange '{name}' in vhost '{self.vhost}'"
+        )
 
     # Consumers
 
@@ -761,6 +787,15 @@ class ModelBroker:
 
     # Messages
 
+    def check_publish(self, message: Message) -> None:
+        """Raise `Refused` (406) if the broker does not accept this message from a client."""
+        if self.is_low_on_disk:
+            raise Refused(406, _LOW_ON_DISK)
+        if self.is_lavinmq and (message.expiration_ms or 0) >= 2**31:
+            raise Refused(406, "PRECONDITION_FAILED - Expiration not a number")
+        if (size := len(message.body)) > (limit := self.max_message_size):
+            raise Refused(406, f"PRECONDITION_FAILED - message size {size} is larger than configured max size {limit}")
+
     def route(self, message: Message) -> tuple[bool, bool]:
         """Enqueue a message in all matching queues, and return (any queue matched, all of them accepted it).
 
@@ -773,6 +808,8 @@ class ModelBroker:
         for queue in queues:
             if queue not in full:
                 queue.put(message, self.now)
+            elif self.is_lavinmq:
+                break
         return bool(queues), not full
 
     def inject(self, message: Message) -> bool:

@@ -332,6 +332,10 @@ class MemoryLink:
         """The model counts no bytes, and its heartbeats arrive unless the link is held."""
         return Traffic(0, 0, self.last_received if self.is_held else Seconds(trio.current_time()))
 
+    @property
+    def product(self) -> str:
+        return "LavinMQ" if self.broker.model.is_lavinmq else "RabbitMQ"
+
     def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
         self._on_lost, self._on_event = on_lost, on_event
 

@@ -5,6 +5,7 @@ import errno
 import itertools
 import socket
 import ssl
+import struct
 import types
 
 import pytest
@@ -71,6 +72,15 @@ async def test_scheme_that_does_not_match_the_port(adapter, broker, scheme, fast
     error = await failure_of(f"{scheme}://localhost:{port}", fast_lane=fast_lane)
     assert type(error) is TlsMismatch
     assert error.hint
+
+
+async def test_reset_without_a_tls_alert_suggests_the_other_scheme(adapter, nursery):
+    async def reset(stream):
+        stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        await stream.receive_some()
+
+    error = await failure_of(f"amqp://127.0.0.1:{await serve(nursery, reset)}")
+    assert "amqps://" in session_closed(1, error, "").fix
 
 
 @pytest.mark.parametrize("number", [socket.EAI_NONAME, socket.EAI_AGAIN])

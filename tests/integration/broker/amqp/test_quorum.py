@@ -8,10 +8,20 @@ import pytest
 import trio
 from pamqp import commands
 
-from fleettrio.core.model.topology import DEAD_LETTERS, MSG, OPS, REPORTED_DEAD_LETTERS, REPORTED_KEY, Binding, Queue
+from fleettrio.core.model.topology import (
+    DEAD_LETTERS,
+    MSG,
+    OPS,
+    REPORTED_DEAD_LETTERS,
+    REPORTED_KEY,
+    Binding,
+    InboxQueue,
+    Queue,
+)
 from fleettrio.daemon.broker.amqp import open_session
 from fleettrio.daemon.broker.declare import QueueCounts, TopologyChannel
 from fleettrio.daemon.broker.port import ConsumerLocked, QueueMismatch
+from fleettrio.daemon.runtime.tasks.inboxes import Inboxes, _ensure_consumed
 from fleettrio.testing.proxy import Proxy
 from tests.integration.broker.amqp.inbox import INBOX, PREFETCH, consume, message, next_delivery, send, wait_for_count
 
@@ -121,6 +131,25 @@ async def test_pausing_a_busy_consumer_keeps_every_message_in_order(session):
                 session.ack(delivery.tag)
             await session.stop_consuming(INBOX.name)
     assert list(seen) == bodies
+
+
+async def test_interrupted_redelivery_keeps_the_order_when_a_host_has_many_agents(session, settings):
+    bodies = await fill(session, 300)
+    for agents in (1, 17, 1000):  # how many inboxes a session has opened before this one
+        inboxes = Inboxes("here")
+        for number in range(agents):
+            inboxes.put(InboxQueue(f"gid-{number}"))
+        deliveries, received = trio.open_memory_channel(1000)
+        async with open_session(settings, 8) as interrupted:
+            await _ensure_consumed(INBOX.name, inboxes, interrupted, deliveries)
+            with trio.fail_after(60):
+                await received.receive()
+        await wait_for_count(session, INBOX.name, len(bodies))
+    received = await consume(session)
+    for body in bodies:
+        delivery = await next_delivery(received)
+        assert delivery.body == body
+        session.ack(delivery.tag)
 
 
 async def test_queue_is_deleted_only_after_every_message_is_settled(session):

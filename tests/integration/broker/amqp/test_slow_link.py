@@ -2,6 +2,7 @@
 
 import aiormq
 import msgspec
+import pamqp.frame
 import pytest
 import trio
 
@@ -34,6 +35,26 @@ async def test_one_frame_may_outlast_the_heartbeat_and_call_timeouts(session, pr
         deliveries = await consume(slow)
         await slow.stop_consuming(INBOX.name)
         assert (await next_delivery(deliveries)).body == BODY
+
+
+async def test_no_written_frame_exceeds_16_kib(session, broker, settings):
+    uploads = []
+
+    def tap(to_broker):
+        stream = bytearray()
+        uploads.extend([stream] * to_broker)
+        return stream.extend
+
+    with Proxy(broker.port, tap) as proxy:
+        uri = settings.uris[0].replace(f":{broker.port}/", f":{proxy.port}/")
+        async with open_session(msgspec.structs.replace(settings, uris=(uri,)), 1) as tapped:
+            await send(tapped, message(BODY))
+    data, sizes = bytes(max(uploads, key=len)), []
+    while len(data) > len(BODY) // 10:
+        sizes.append(pamqp.frame.unmarshal(data)[0])
+        data = data[sizes[-1] :]
+    assert max(sizes) == 16 * 1024
+    assert (await next_delivery(await consume(session))).body == BODY
 
 
 async def test_declarations_overtake_a_backlog_and_a_dead_link_still_times_out(session, proxy, proxied):

@@ -28,11 +28,11 @@ class ScriptedLink:
         self.channels, self.results, self.probed, self.losses = [], [], [], []
         self.is_uploading = False
         self.publisher = SessionPublisher(
-            self, self.results.extend, self.losses.append, is_quorum=True, probe=self.probe
+            self, self.results.extend, self.losses.append, is_quorum=True, probe=self.probe, split=None
         )
 
     async def open_channel(self, *, on_results, on_closed):
-        self.on_results = on_results
+        self.on_results, self.on_closed = on_results, on_closed
         self.channels.append(Channel())
         return self.channels[-1]
 
@@ -50,6 +50,11 @@ class ScriptedLink:
     async def answer(self, statuses):
         self.on_results([PublishResult(number, PublishStatus(status)) for number, status in statuses.items()])
         await trio.sleep(1.5 * RETRY_DELAY_S)
+
+    async def close(self, reason):
+        self.channels[-1].is_closed = True
+        self.on_closed(self.channels[-1], reason)
+        await trio.sleep(RETRY_DELAY_S)
 
     @property
     def reported(self):
@@ -124,6 +129,26 @@ async def test_refusals_share_one_check_of_their_queue(autojump_clock, link, que
     for answer in answers:
         await link.answer({1: answer, 2: answer})
     assert (link.reported, link.probed) == ([(1, status), (2, status)], [queue])
+
+
+async def test_refused_resend_is_unknown_only_if_its_first_attempt_preceded_the_rejected_message(autojump_clock, link):
+    for number in (1, 2, 3):
+        link.publish(number)
+    await link.close("PRECONDITION_FAILED - too large")
+    link.publish(4)
+    await link.answer({1: "unroutable"})
+    await link.close("PRECONDITION_FAILED - too large")
+    await link.answer({3: "unroutable", 4: "confirmed"})
+    assert ([each.written for each in link.channels], link.losses) == ([[1, 2, 3], [1, 2], [3, 4]], [])
+    assert link.reported == [(1, "outcome-unknown"), (2, "broker-rejected"), (3, "unroutable"), (4, "confirmed")]
+
+
+async def test_message_is_resent_only_once_after_a_lost_frame(autojump_clock, link):
+    link.publish(1)
+    await link.close("UNEXPECTED_FRAME - Publish")
+    await link.close("UNEXPECTED_FRAME - Publish")
+    assert [each.written for each in link.channels] == [[1], [1]]
+    assert (link.reported, len(link.losses)) == ([(1, "outcome-unknown")], 1)
 
 
 @pytest.mark.parametrize("excuse", ["", "alarm", "upload"])

@@ -19,7 +19,7 @@ from typing import Any
 import trio
 
 from fleettrio.core.inbound.control_summary import summarise_request
-from fleettrio.core.model.envelopes import EXPIRY_SLACK_MS, exchange_for
+from fleettrio.core.model.envelopes import exchange_for, expiration_ms
 from fleettrio.core.model.kinds import is_persistent
 from fleettrio.core.model.requests import RepublishRequested
 from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_DEAD_LETTERS
@@ -122,13 +122,13 @@ class DeadLetterMethods:
             if parsed is None:
                 text = f"{params.id} is malformed and cannot be retried"
                 raise CallError(FAILED, "malformed", text, _command("drop", realm))
-            envelope, now = parsed.envelope, self._executor.clock.now().wall
-            if envelope.expires_at <= now:
+            envelope, now = parsed.envelope, self._executor.clock.now()
+            if envelope.expires_at <= now.wall:
                 sender = self._sender(envelope, realm)
                 text = f"{short_id(envelope.msg_id)} has expired and can no longer be delivered"
                 raise CallError(EXPIRED, "expired", text, f"ask {sender} to send it again")
             exchange, persistent = exchange_for(envelope.kind), is_persistent(envelope.kind)
-            ttl_ms = envelope.expires_at - now + EXPIRY_SLACK_MS
+            ttl_ms = expiration_ms(envelope, now)
             headers = forwarding_headers(raw, {"dead": RETRY_MARK})
             event = RepublishRequested(NEW_CALL, exchange, envelope.to, persistent, ttl_ms, headers, raw.body)
             result = await realm.request(event, object)

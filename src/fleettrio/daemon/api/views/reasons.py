@@ -52,6 +52,7 @@ FAILED: Mapping[str, str] = {
     "broker-blocked": "the broker has a memory or disk alarm; once it clears, resend with {retry}",
     "broker-rebuilt": "the broker was rebuilt without its messages before {host} got this one; resend with {retry}",
     "broker-unreachable": "the broker was unreachable, so the message never left this host; resend with {retry}{queue}",
+    "broker-rejected": "the broker does not accept the message; if it is too large, raise `max_message_size` there",
     "busy": "too many messages were queued for the broker; resend with {retry}",
     "claim-undecided": "the message's claim could not be decided",
     "crash-suspect": "{host} crashed twice on this message and dead-lettered it; run `fleettrio dlq list` there",

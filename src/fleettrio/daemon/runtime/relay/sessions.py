@@ -20,6 +20,7 @@ from fleettrio.daemon.routing.links import wanted_connections
 from fleettrio.daemon.routing.sender import PREFETCH
 from fleettrio.daemon.runtime.backoff import SESSION_ERRORS, Backoff
 from fleettrio.errors import SessionLost, first_of
+from fleettrio.wire.relay import Batch
 
 __all__ = ("RelaySession", "RelaySessions")
 
@@ -40,6 +41,7 @@ class RelaySession:
         self._post = post
         self._consumers: dict[str, trio.MemorySendChannel[list[RawDelivery]]] = {}
         self._unconfirmed: dict[int, int] = {}
+        self._batches: dict[int, Batch] = {}
         self._unconfirmed_bytes = 0
         nursery.start_soon(broker.run_until_lost)
         nursery.start_soon(self._run_results)
@@ -68,6 +70,8 @@ class RelaySession:
             for message in action.messages:
                 size = self._unconfirmed[message.id] = len(message.body) + 1024  # allows for the headers
                 self._unconfirmed_bytes += size
+                if action.batch:
+                    self._batches[message.id] = action.batch
         self.broker.publish(action.messages)
 
     async def _run_deliveries(self, batches: trio.MemoryReceiveChannel[list[RawDelivery]], to_event: ToEvent) -> None:
@@ -80,7 +84,10 @@ class RelaySession:
                 if lost := next((result for result in awaited if result.status is PublishStatus.UNKNOWN), None):
                     raise SessionLost(lost.detail)
                 self._post(model.PublishesSettled(awaited))
-            self._unconfirmed_bytes -= sum(self._unconfirmed.pop(result.id, 0) for result in results)
+            for result in results:
+                self._unconfirmed_bytes -= self._unconfirmed.pop(result.id, 0)
+                if (batch := self._batches.pop(result.id, None)) and result.status is PublishStatus.REJECTED:
+                    self._post(model.PublishesSettled((), (batch,)))
 
     async def _run_events(self) -> None:
         async for event in self.broker.events:

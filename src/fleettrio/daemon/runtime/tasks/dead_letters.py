@@ -21,7 +21,7 @@ from fleettrio.core.model.rows import Report
 from fleettrio.core.model.topology import DEAD_LETTERS, OPS, REPORTED_KEY
 from fleettrio.core.receipts.dead_letters import REPORTED, build_report
 from fleettrio.core.receipts.incoming import REPORT
-from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, RawDelivery
+from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, PublishStatus, RawDelivery
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.outcomes import OTHER
 from fleettrio.daemon.runtime.realm import Realm
@@ -37,7 +37,6 @@ STANDBY_RETRY_S = 10.0
 """The retry interval while another gateway is the reporter or this host lacks permission."""
 RETRY_S = 2.0
 PREFETCH = 32
-RETENTION_MS = 31 * 24 * 60 * 60 * 1000
 CONFIRMED, UNROUTABLE, NACKED = "confirmed", "unroutable", "nacked"
 CAUSES = ("expired", "maxlen", "delivery_limit", "rejected")
 """The reasons for which a broker dead-letters a message."""
@@ -104,14 +103,16 @@ async def _process(letter: RawDelivery, broker: BrokerSession, realm: Realm, ver
             log.info("dead letter reported", **ids, host=report.host, reason=report.reason)
         else:
             log.warning("dead letter not reported", **ids, host=report.host, reason=result)
-            if result != NACKED:
+            if result not in (NACKED, PublishStatus.REJECTED):
                 return False
     failpoint("D1-reported")
     why = f"{unverified or (death.reason if death else 'unknown')} {death.queue if death else '-'}"
     headers = forwarding_headers(letter, {"dead": f"{why} {realm.clock.now().wall} {realm.gateway.settings.me.host}"})
-    event = RepublishRequested(NEW_CALL, OPS, REPORTED_KEY, True, RETENTION_MS, headers, letter.body)
+    event = RepublishRequested(NEW_CALL, OPS, REPORTED_KEY, True, 0, headers, letter.body)  # the queue has a TTL
     result = await realm.request(event, object)
-    if result != CONFIRMED:
+    if result == PublishStatus.REJECTED:  # keeping it would block the letters behind it
+        log.warning("dead letter discarded", reason=result, letter=why)
+    elif result != CONFIRMED:
         return False
     broker.ack(letter.tag)
     COUNTERS.count("dead", "unverified" if unverified else _cause(death))  # only now: the steps above may be repeated

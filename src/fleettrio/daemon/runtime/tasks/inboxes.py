@@ -6,9 +6,10 @@ the same inbox run in order. A failing inbox never ends the session; each has it
     opening ──► open
        │  ▲
        ▼  │ retry with back-off
-    waiting-for-lock ──► owned-elsewhere   (still locked after 3 heartbeats + 10 s: needs the operator)
+    waiting-for-lock ──► owned-elsewhere   (still locked after 3 heartbeats + 10 s)
 
-An inbox whose cluster node is down is `unavailable`, and is retried until the node returns.
+An inbox whose cluster node is down is `unavailable`. Retries never end: LavinMQ keeps the lock of a dead connection
+until TCP gives up.
 """
 
 from __future__ import annotations
@@ -39,6 +40,8 @@ DRAIN_LIMIT_S = 10.0
 POLL_S = 0.05
 MAX_PREFETCH, SHARED_PREFETCH, MIN_PREFETCH = 256, 4096, 4
 CHUNK_PREFETCH = 32
+QUORUM_CREDIT = 32
+"""The same in every session: a quorum queue reorders the requeued messages if a consumer takes only some of them."""
 
 Request = OpenInbox | PauseInbox | CloseInbox
 
@@ -63,6 +66,7 @@ class _Locked(msgspec.Struct):
     since: float
     retry_at: float
     wait_s: float = FIRST_RETRY_S
+    is_overdue: bool = False
 
 
 class Inboxes:
@@ -108,12 +112,8 @@ class Inboxes:
 
 
 def lock_wait_s(heartbeat_s: float) -> float:
-    """Return how long a dead connection can keep a queue locked. A lock that lasts longer belongs to a live daemon."""
+    """Return how long a dead connection normally keeps a queue locked. A longer lock suggests a live daemon."""
     return 3 * heartbeat_s + 10
-
-
-def _lock_state(error: ConsumerLocked, if_in_use: str) -> str:
-    return "forbidden" if isinstance(error, QueueForbidden) else if_in_use
 
 
 async def run_inboxes(
@@ -130,9 +130,8 @@ async def run_inboxes(
     """Serve requests and retry locked inboxes until cancelled. `SessionLost` propagates."""
     task_status.started()
     locked: dict[Gid, _Locked] = {}
-    give_up_s = lock_wait_s(heartbeat_s)
 
-    async def open_one(owner: InboxQueue, since: float | None) -> None:
+    async def open_one(owner: InboxQueue) -> None:
         queue, bindings = inbox_queue(host, owner)
         inboxes.put(owner)
         try:
@@ -141,16 +140,15 @@ async def run_inboxes(
             await _ensure_consumed(queue.name, inboxes, broker, deliveries)
         except ConsumerLocked as error:
             now = trio.current_time()
-            first = since if since is not None else now
-            if now - first > give_up_s:
-                locked.pop(owner.gid, None)
-                log.error("inbox owned elsewhere", queue=queue.name, detail=str(error))
-                await realm.handle(InboxFailed(owner.gid, _lock_state(error, "owned-elsewhere"), str(error)))
-                return
-            entry = locked.setdefault(owner.gid, _Locked(owner, first, now))
+            entry = locked.setdefault(owner.gid, _Locked(owner, now, now))
             entry.retry_at = now + entry.wait_s * random.uniform(0.8, 1.2)  # noqa: S311 - not for secrets
             entry.wait_s = min(entry.wait_s * 2, MAX_RETRY_S)
-            await realm.handle(InboxFailed(owner.gid, _lock_state(error, "waiting-for-lock"), str(error)))
+            if not entry.is_overdue and now - entry.since > lock_wait_s(heartbeat_s):
+                entry.is_overdue = True
+                log.error("inbox owned elsewhere", queue=queue.name, detail=str(error))
+            state = "owned-elsewhere" if entry.is_overdue else "waiting-for-lock"
+            state = "forbidden" if isinstance(error, QueueForbidden) else state
+            await realm.handle(InboxFailed(owner.gid, state, str(error)))
         except QueueUnavailable as error:
             now = trio.current_time()
             locked[owner.gid] = _Locked(owner, now, now + MAX_RETRY_S)
@@ -170,8 +168,9 @@ async def run_inboxes(
             request = await requests.receive()
         if isinstance(request, OpenInbox):
             locked.pop(request.owner.gid, None)
-            await open_one(request.owner, None)
+            await open_one(request.owner)
         elif isinstance(request, PauseInbox):
+            locked.pop(request.gid, None)
             inboxes.consumer_stopped(inboxes.name_of(request.gid))
             await broker.stop_consuming(inboxes.name_of(request.gid))
         elif isinstance(request, CloseInbox):
@@ -179,14 +178,15 @@ async def run_inboxes(
             await _remove(request.owner, inboxes, broker, host, deliveries)
         else:
             for entry in [e for e in locked.values() if e.retry_at <= trio.current_time()]:
-                await open_one(entry.owner, entry.since)
+                await open_one(entry.owner)
 
 
 async def _ensure_consumed(
     queue: str, inboxes: Inboxes, broker: BrokerSession, deliveries: trio.MemorySendChannel[list[RawDelivery]]
 ) -> None:
     if not inboxes.is_consumed(queue):
-        await broker.consume(queue, prefetch=inboxes.prefetch(queue), deliveries=deliveries)
+        credit = QUORUM_CREDIT if broker.queue_type == "quorum" else 0
+        await broker.consume(queue, prefetch=max(credit, inboxes.prefetch(queue)), deliveries=deliveries, credit=credit)
         inboxes.consumer_started(queue)
 
 

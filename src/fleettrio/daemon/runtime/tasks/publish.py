@@ -225,6 +225,7 @@ def _raw(signed: Signed, signer: Signer, now: Now) -> RawPublish:
         headers=table_for(signed.header, signed.sig, signed.proof, hints=header_hints(signer.fleet_id, envelope)),
         body=signed.body,
         queue=_expected_queue(publish),
+        recipients=publish.recipients,
     )
 
 
