@@ -167,6 +167,12 @@ class TestUnfinished:
         accept(run, 1)
         assert outcome(run) == (0, ALL, ["accepted"])
 
+    @pytest.mark.parametrize(("again", "expected"), [(False, (0, ALL, [None])), (True, (FAILED, ALL, ["unfinished"]))])
+    def test_a_cut_answer_is_asked_for_again_and_is_never_whole(self, tmp_path, monkeypatch, again, expected):
+        script = [("touch a", Progress(answer="Do", is_incomplete=is_cut)) for is_cut in (True, again)]
+        run = Night(tmp_path, monkeypatch, script, base=PROJECT, check="make test")
+        assert (outcome(run), "a part of the answer was lost" in run.prompts[1]) == (expected, True)
+
     def test_work_for_a_person_needs_no_decision(self, night):
         run = night(("touch a", "Needs a person: the key\nNot done: nothing"))
         assert (outcome(run), run.task().needs_person) == ((0, ALL, [None]), "the key")

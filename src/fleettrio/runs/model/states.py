@@ -59,6 +59,7 @@ MAX_REPAIRS = 2
 MAX_CONTINUATIONS = 3
 MAX_EXCUSED = 3
 _MAX_MARK = 2_000
+_UNREPORTED = "a whole report: a part of the answer was lost, and may have named work that is left"
 PROVIDER_OUTAGES = ("usage-limit", "overloaded", "login", "credit")
 OUTAGES = (*PROVIDER_OUTAGES, "agent-limit", "agent-start")
 """The outcomes that concern a profile, and not the task."""
@@ -166,11 +167,12 @@ def unanswered(attempt: Attempt, failure: str, boot: str) -> str:
     return failure if attempt.boot == boot or "reboot" in _rule(failure).despite else "reboot"
 
 
-def heard(task: Task, answer: str) -> None:
+def heard(task: Task, answer: str, *, is_incomplete: bool = False) -> None:
     """Record a turn's answer, and its marks. Only the answer to the request to finish clears an earlier mark."""
     attempt = task.attempt
     if not (task.is_settling and task.left):  # a settlement would only repeat the task's mark
-        attempt.left = shorten(marked(answer, NOT_DONE), _MAX_MARK) or attempt.left * (not attempt.is_finishing)
+        left = marked(answer, NOT_DONE) or _UNREPORTED * is_incomplete
+        attempt.left = shorten(left, _MAX_MARK) or attempt.left * (not attempt.is_finishing)
     attempt.is_finishing = False
     task.needs_person = shorten(marked(answer, NEEDS_PERSON), _MAX_MARK) or task.needs_person
     task.answer = shorten(answer, MAX_TEXT)

@@ -69,6 +69,7 @@ class Progress(msgspec.Struct, kw_only=True):
     """The state of a task that an agent was sent."""
 
     answer: str | None = None
+    is_incomplete: bool = False
     failure: str = ""
     """The bus's reason, if the task has ended without an answer."""
     detail: str = ""
@@ -364,6 +365,7 @@ def _read_outcome(waited: Waited, progress: Progress) -> None:
     progress.is_delivered = view.state not in _UNDELIVERED
     if replies := waited.answers or waited.stored:
         progress.answer = replies[0].body.decode(errors="replace")
+        progress.is_incomplete = replies[0].incomplete
     elif view.wait_reason == "away" or view.reason == "recipient-gone":
         progress.failure = _SESSION_ENDED
         progress.detail = "the agent has exited"

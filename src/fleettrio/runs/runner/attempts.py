@@ -258,7 +258,8 @@ class Slot:
         if progress.answer is None:
             return self._conclude(task.n, states.unanswered(task.attempt, progress.failure, boot_id()), progress.detail)
         with self._store.editing(task.n) as stored:
-            return states.heard(stored, self.worktree.checkout.mask(progress.answer))
+            answer = self.worktree.checkout.mask(progress.answer)
+            return states.heard(stored, answer, is_incomplete=progress.is_incomplete)
 
     def _watch_disk(self, task: Task) -> str:
         self._lacked_space |= is_disk_full(self._store.folder)
