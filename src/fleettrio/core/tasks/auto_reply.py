@@ -4,7 +4,7 @@ Rules:
 1. The answer is followed by the task's earlier progress, since that may have been the real report.
 2. The body fits the limits of both hosts. Of a longer text it has the beginning and a mark, and the whole text is
    attached. The reply does not depend on that file: `core.files.receiving` delivers it without one that fails.
-3. If a host rejects a reply for its size or its file all the same, it is sent the beginning, which every host accepts.
+3. If a host or the broker still rejects a reply for its size or its file, the beginning is sent, which always fits.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio._util.answers import ANSWER_FILE, DEFAULT_BODY_BYTES, MIN_BODY_BYTES, cut_answer, fit_answer
+from fleettrio.core.fleet.link import BROKER_REJECTED
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AutoReply, StoreFile
 from fleettrio.core.model.depth import Depths
@@ -38,8 +39,8 @@ from fleettrio.wire.gids import new_msg_id
 __all__ = ("PROGRESS_HEADER", "AutoReplier")
 
 PROGRESS_HEADER = b"\n\n[earlier progress: the agent wrote the text below while it was waiting for its work]\n"
-_TOO_MUCH = ("malformed", FILE_CORRUPT, FILE_MISSING, FILES_QUOTA, FILES_UNROUTABLE)
-"""The reasons for which a host rejects a reply because of its size or its file."""
+_TOO_MUCH = ("malformed", BROKER_REJECTED, FILE_CORRUPT, FILE_MISSING, FILES_QUOTA, FILES_UNROUTABLE)
+"""The reasons for which a host or the broker rejects a reply because of its size or its file."""
 _MAX_BEGINNINGS = 256
 
 
@@ -100,7 +101,7 @@ class AutoReplier:
             return []
         short = short_id(row.msg_id)
         command = f"fleettrio files {short}" if row.files else f"fleettrio show {short} --body"
-        why = f"{row.to_host} did not accept the whole answer; to get it, run `{command}` on {self._me.host}"
+        why = f"the whole answer was too much for {row.to_host} or the broker; to get it, run `{command}` on {self._me.host}"
         body = cut_answer(self._beginnings.get(row.key) or preview.encode(), MIN_BODY_BYTES, why)
         msg_id = new_msg_id(now.wall, row.leaf[:10])
         envelope = self._envelope(entity, row.gid, msg_id, row.trace_id, row.re, failed.depth, now)

@@ -124,7 +124,9 @@ def sent_replies(scene):
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize(
-    ("text", "reason"), [(LONG, "files-quota"), (LONG[:5_000], "refused: malformed at alpha")], ids=["file", "size"]
+    ("text", "reason"),
+    [(LONG, "files-quota"), (LONG[:5_000], "refused: malformed at alpha"), (LONG[:5_000], "broker-rejected")],
+    ids=["file", "size", "broker"],
 )
 def test_a_rejected_reply_is_followed_by_its_beginning(tmp_path, text, reason, restarts):
     scene = Scene(tmp_path)
