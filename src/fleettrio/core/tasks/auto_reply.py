@@ -101,7 +101,7 @@ class AutoReplier:
             return []
         short = short_id(row.msg_id)
         command = f"fleettrio files {short}" if row.files else f"fleettrio show {short} --body"
-        why = f"the whole answer was too much for {row.to_host} or the broker; to get it, run `{command}` on {self._me.host}"
+        why = f"the whole answer could not reach {row.to_host}; to get it, run `{command}` on {self._me.host}"
         body = cut_answer(self._beginnings.get(row.key) or preview.encode(), MIN_BODY_BYTES, why)
         msg_id = new_msg_id(now.wall, row.leaf[:10])
         envelope = self._envelope(entity, row.gid, msg_id, row.trace_id, row.re, failed.depth, now)
