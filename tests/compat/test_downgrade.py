@@ -6,7 +6,7 @@ from fleettrio.daemon.store.schema import backup_path
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import BODY, SCHEMAS, installed, restart_with, since
+from tests.compat.releases import BODY, SCHEMAS, installed
 from tests.support.e2e.calls import attach, send, take_ids, wait_state
 from tests.support.e2e.workers import attach_fake_agent
 
@@ -21,7 +21,13 @@ def run(host, installation, hours):
 @pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("release", "way"),
-    [("0.1", "rename"), ("0.1", "rename a copy that 0.2.0 wrote"), ("0.1", "restore after a crash"), ("0.3", "rename")],
+    [
+        ("0.6", "rename"),
+        ("0.1", "rename a copy that 0.2.0 wrote"),
+        ("0.1", "restore after a crash"),
+        ("0.1", "rename"),
+        ("0.3", "rename"),
+    ],
 )
 def test_downgrade_repeats_no_task_and_no_scheduled_send(current, release, way):
     older = installed(release)
@@ -58,17 +64,5 @@ def test_downgrade_repeats_no_task_and_no_scheduled_send(current, release, way):
         assert len(worker.turns()) == 3
         for task in tasks:
             wait_state(host, task, "unconfirmed")
-        is_doubted = "restore" in way or release == "0.3"  # which detects an older copy itself, when it starts
+        is_doubted = "restore" in way or release != "0.1"  # which detects an older copy itself, when it starts
         assert take_ids(host, reader, 0) == ([] if is_doubted else [late])
-
-
-@since("0.4")
-def test_release_with_the_same_schema_needs_no_copy(released):
-    with Fleet(None, "solo") as fleet:
-        host = fleet["solo"]
-        reader = attach(host, "reader")
-        read = send(host, "reader", "read").msg_id
-        assert take_ids(host, reader) == [read]
-        queued = send(host, "reader", "queued").msg_id
-        restart_with(host, released)
-        assert take_ids(host, reader) == [queued]

@@ -1,4 +1,4 @@
-"""All that the latest release offered to programs still exists, or has an upgrade step. No store schema has changed."""
+"""All that the latest release offered to programs still exists, or has an upgrade step. Its store schemas are intact."""
 
 import re
 import shutil
@@ -107,5 +107,5 @@ def test_removals_are_detected(before, tree):
 
 def test_an_addition_to_a_released_schema_is_detected(before, tree):
     file = tree / "src/fleettrio/daemon/store/schema.py"
-    file.write_text(file.read_text().replace("_V8, _V9)", "_V8, (*_V9, 'CREATE TABLE more(key)'))"))
+    file.write_text(file.read_text().replace("_V8, _V9", "_V8, (*_V9, 'CREATE TABLE more(key)')"))
     assert [item.split()[:2] for item in before - interface(tree / "src")] == [["schema", "9"]]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import sqlite3
@@ -283,6 +284,18 @@ async def test_migration_gives_copies_and_unassigned_tasks_their_own_columns(pat
             msgspec.structs.replace(task, to="", is_unassigned=True),
             msgspec.structs.replace(copied, has_other_copy=True),
         ]
+
+
+async def test_migration_lets_an_open_task_lead_only_if_its_turn_could_answer_it(path: Path) -> None:
+    task = functools.partial(inbox_row, state=InboxState.INJECTED, wants_reply=True)
+    leading = [task(1, via="tmux", when="idle"), task(2, via="hook", when="now", turn_id="t1")]
+    others = [task(3, via="tmux", when="now"), task(4, via="hook", when="idle"), inbox_row(5)]
+    async with open_store(path, migrations=MIGRATIONS[:9]):
+        pass
+    insert_into_older_schema(path, LEDGER, *leading, *others)
+    async with open_store(path) as store:
+        rows = await store.lookup_inbox([row.key for row in (*leading, *others)])
+    assert rows == [*(msgspec.structs.replace(row, leads=True) for row in leading), *others]
 
 
 async def test_migration_finishes_same_host_messages_that_were_answered(path: Path) -> None:
