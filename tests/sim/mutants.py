@@ -59,6 +59,7 @@ from fleettrio.core.state import outbox, outcomes
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
+from fleettrio.core.tasks import tracker
 from fleettrio.core.tasks.availability import Availability
 from fleettrio.core.tasks.conversations import Conversations
 from fleettrio.core.tasks.open_tasks import OpenTasks
@@ -102,7 +103,7 @@ from tests.sim.pools import run_pool_seed
 from tests.sim.regions.run import Relays, run_regions
 from tests.sim.run import Run, run_features, run_seed
 from tests.sim.ssh_links import run_ssh_links
-from tests.sim.steering.run import run_steering
+from tests.sim.steering.run import run_shared_turns, run_steering
 from tests.sim.tasks import losses
 from tests.sim.tasks.records import HOOKS
 from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
@@ -545,6 +546,10 @@ def _interrupt_any_turn(select: Any) -> Any:
     return broken
 
 
+def _always_lead(dequeue: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda *arguments, **_: dequeue(*arguments, leads=True)
+
+
 def _ignore_other_tasks(why_not: Any) -> Any:
     def broken(self: Steering, *arguments: Any, **rights: bool) -> str:
         text = why_not(self, *arguments, **rights)
@@ -837,9 +842,10 @@ MUTANTS = (
     ),
     Mutant(
         "steering: final message shared with all",
-        ((TaskTracker, "_may_read", _returning(True)),),
+        ((tracker, "Facts", lambda facts: lambda **fields: facts(**fields | {"may_read": True})),),
         _with_only(run_steering),
     ),
+    Mutant("steering: every message leads its turn", ((Ledger, "dequeue", _always_lead),), run_shared_turns),
     Mutant(
         "steering: joined turn interrupted",
         ((Steering, "_why_not_own", _ignore_other_tasks),),

@@ -3,8 +3,6 @@
 import math
 import re
 
-import pytest
-
 from tests.sim.__main__ import main
 from tests.sim.coverage import find_gaps
 from tests.sim.faults import CHANCES, HOST_FAULTS, KINDS, WORKLOAD
@@ -14,9 +12,8 @@ from tests.sim.tiers import MAX_FAULTS, MAX_FEATURES, TOLERATED, Tier, target_ti
 from tests.sim.world import World
 
 
-@pytest.mark.parametrize(
-    ("kinds", "max_faults", "feature_count", "tier"),
-    [
+def test_faults_and_features_select_the_tier():
+    cases = [
         ((), math.inf, 3, Tier.C),
         (("store-restore", "forgery"), 2, 3, Tier.C),
         (("crash",), 3, 1, Tier.B),
@@ -26,10 +23,8 @@ from tests.sim.world import World
         (("crash", "store-restore"), 3, 1, Tier.A),
         (("cloned-state",), 1, 1, Tier.A),
         (("large-skew",), 1, 1, Tier.A),
-    ],
-)
-def test_faults_and_features_select_the_tier(kinds, max_faults, feature_count, tier):
-    assert tier_of(kinds, max_faults, feature_count) is tier
+    ]
+    assert [(*case[:3], tier_of(*case[:3])) for case in cases] == cases
 
 
 def test_a_run_injects_only_what_its_tier_allows():

@@ -7,7 +7,7 @@ import os
 import signal
 import stat
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import msgspec
@@ -336,9 +336,8 @@ async def test_missing_program_is_reported(agent: StreamAgent) -> None:
     assert "--command" in caught.value.hint
 
 
-@pytest.mark.parametrize(
-    ("read", "line", "expected"),
-    [
+def test_output_line_is_parsed_or_ignored():
+    cases = [
         (LINES.decode, b'{"type":"began"}', TurnStarted()),
         (LINES.decode, b'{"type":"result","text":"yes","more":1}', Turn(b"yes", "done")),
         (LINES.decode, b'{"type":"result","error":true}', Turn(None, "error")),
@@ -358,10 +357,8 @@ async def test_missing_program_is_reported(agent: StreamAgent) -> None:
             b'{"type":"result","subtype":"error_max_turns","is_error":true}',
             Turn(None, "error"),
         ),
-    ],
-)
-def test_output_line_is_parsed_or_ignored(read: Callable[[dict], object], line: bytes, expected: object) -> None:
-    assert read(parse_object(line)) == expected
+    ]
+    assert [read(parse_object(line)) for read, line, _ in cases] == [expected for *_, expected in cases]
 
 
 async def turn_of(agent, dialect, *events):

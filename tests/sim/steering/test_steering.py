@@ -3,7 +3,7 @@
 import pytest
 
 from tests.sim.seeds import check_seeds
-from tests.sim.steering.run import run_steering
+from tests.sim.steering.run import run_shared_turns, run_steering
 
 
 @pytest.mark.release_variants
@@ -11,3 +11,7 @@ from tests.sim.steering.run import run_steering
 def test_guarantees_hold_for_steering_under_random_faults(seeds):
     runs = check_seeds(run_steering, seeds)
     assert run_steering(2) == runs[2]
+
+
+def test_crowded_turns_keep_their_final_messages_private():
+    check_seeds(run_shared_turns, 3)
