@@ -441,6 +441,7 @@ def assert_steps_built_on_each_other(laptop, tasks, files):
                 laptop.sh(f"git -C shop merge-base --is-ancestor {commit} {task['commit']}")
 
 
+@pytest.mark.clients("claude")
 def test_a_turn_in_a_terminal_that_ends_while_the_daemon_is_down_keeps_its_answer():
     with network("desk") as net:
         desk = add_machine(net, "desk")
