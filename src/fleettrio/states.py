@@ -46,6 +46,7 @@ WORDS = {
 WORDS_BY_REASON = {
     "loop": {"queued": "held"},
     "paused": {"queued": "held"},
+    "restored": {"queued": "held", "scheduled": "held"},
     "expired": {"cancelled": "expired"},
 }
 """The reasons that replace a word. `held` always means that only an operator can release the message."""

@@ -29,6 +29,7 @@ def test_released_backup_restores_next_to_a_copy_of_the_keys(released, tmp_path)
         new.paths.state_dir.chmod(0o700)
         new.ok("restore", file)
         new.ok("up")
+        assert new.ok("resume", "--all", "--json").json()["resumed"]
         assert take_texts(new, reader) == {"saved": queued}
 
 
@@ -50,6 +51,7 @@ def test_home_of_a_release_is_rebuilt_from_its_own_backup_or_a_new_one(released,
 
         new.ok("restore", file)
         new.ok("up")
+        assert new.ok("resume", "--all", "--json").json()["resumed"]
         assert take_texts(new, reader) == {"saved": queued}
 
 

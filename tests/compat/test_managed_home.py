@@ -41,6 +41,7 @@ def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(rele
             desk.ok("down")
             desk.ok("restore", str(tmp_path / "backup.db"))
             desk.ok("up", "--wait-ready")
+        desk.ok("resume", "desk")
         assert take_texts(desk, saved) == {"in the backup": queued}
         late.ok("join", invite(desk, "late"))
         for host in (old, late):

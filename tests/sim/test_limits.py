@@ -4,7 +4,7 @@ import pytest
 
 from fleettrio.core.model.events import ClockAccepted
 from tests.sim.pair import AGENT, CLIENT, run_script
-from tests.sim.tasks.losses import restore_store
+from tests.sim.tasks.losses import restore_store, resume_host
 from tests.sim.tiers import Tier
 
 
@@ -73,7 +73,7 @@ async def test_a_clock_that_was_far_ahead_blocks_a_restored_store_only_until_it_
 
 
 @limit
-async def test_a_restored_store_offers_a_cancelled_message_as_a_repeat(pair):
+async def test_a_restored_store_holds_a_cancelled_message_and_its_release_corrects_the_state(pair):
     await pair.wait(30)  # from now on the client polls rarely
     await pair.send(CLIENT, wait_s=0.2)
     copy = pair.back_up()
@@ -81,5 +81,8 @@ async def test_a_restored_store_offers_a_cancelled_message_as_a_repeat(pair):
     assert (pair.status, pair.deliveries) == (("recalled", ""), 0)
     restore_store(pair.beta, copy)
     await pair.wait(30)
-    assert pair.status == ("recalled", "")
+    assert (pair.status, pair.deliveries) == (("recalled", ""), 0)
+    await resume_host(pair.beta)
+    await pair.wait(30)
+    assert pair.status == ("drained", "")
     assert [pull.is_repeat for pull in pair.world.history.pulls] == [True]

@@ -296,6 +296,7 @@ class Components:
             grants=lambda host: self.trust.grants(host),  # noqa: PLW0108 (built later)
             on_resume=self._agent_resumed,
             on_resume_sent=self.rests.clear,
+            release_scheduled=lambda now: self.scheduler.release(now),  # noqa: PLW0108 (built later)
         )
         self.erasures = Erasures(
             me,

@@ -47,7 +47,7 @@ class AttentionItem(msgspec.Struct, kw_only=True):
     - `question`: an agent waits for the operator's answer.
     - `blocked`: an agent is at a dialog.
     - `unavailable`: an agent's model cannot be used.
-    - `held`: messages wait for `resume`, because of a `loop` or because they are `paused`.
+    - `held`: messages wait for `resume`, because of a `loop`, or because they are `paused` or `restored`.
     - `stalled`: tasks wait for a pool or an agent that cannot work.
     - `inactive`: an agent has a task, and has shown no activity for 30 minutes.
     - `run`: a run has stalled, could not start, is `unreadable`, or has finished and was not fetched. `id` begins with

@@ -16,7 +16,7 @@ class Pause(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Pause or resume delivery.
 
     - `pause`: Pause delivery. Messages stay queued until it is resumed or they expire.
-    - `resume`: Resume delivery after a pause or a detected loop. Operator only.
+    - `resume`: Resume delivery after a pause, a detected loop or a restore. Operator only.
     """
 
     target: Line = ""

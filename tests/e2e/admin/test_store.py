@@ -13,7 +13,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from tests.faults.pair import Pair
-from tests.support.e2e.calls import attach, outcome, send, take
+from tests.support.e2e.calls import attach, outcome, send, take, take_ids
 from tests.support.e2e.diagnoses import reasons
 from tests.support.store_damage import zero_page
 
@@ -39,7 +39,8 @@ def test_older_store_injects_nothing_twice_and_senders_are_told(pair: Pair, tmp_
     wait_until("alpha lists reader", lambda: alpha.agent("reader@beta"))
     beta.ok("pause", "worker")
     remote, local = pair.send("first").short, send(beta, "worker", b"local").short
-    pair.wait_outcome(pair.send("kept", "reader@beta").msg_id, "held")
+    kept = pair.send("kept", "reader@beta")
+    pair.wait_outcome(kept.msg_id, "held")
     wait_until("beta has queued all three", lambda: beta.status().waiting == 3)
     if how == "restore":
         beta.ok("backup", str(file))
@@ -66,6 +67,9 @@ def test_older_store_injects_nothing_twice_and_senders_are_told(pair: Pair, tmp_
     assert outcome(beta, local) == ("unconfirmed", "ledger-lost")
     pair.wait_outcome(pair.send("new").msg_id, "injected")
     assert (pair.turns_of(remote), pair.turns_of(local)) == (1, 1)
+    wait_until("the sender learns of the hold", lambda: outcome(alpha, kept.msg_id) == ("held", "restored"))
+    assert take(beta, reader, 0) == []
+    beta.ok("resume", "beta")
     assert [message.repeat for message in take(beta, reader, 0)] == [True]
     assert reasons(beta) == ([] if how == "restore" else ["rolled-back"])
     assert '"contradiction"' not in alpha.log
@@ -86,6 +90,37 @@ def test_message_that_fell_due_after_the_backup_is_not_sent_again(solo: Host, tm
     solo.up(an_hour_later)
     (warning,) = take(solo, None)
     assert (warning.intent, take(solo, reader, 0)) == ("warning", [])
+
+
+def test_cancelled_messages_do_not_return_and_the_others_are_released(solo: Host, tmp_path) -> None:
+    reader, an_hour_later = attach(solo, "reader"), {"FLEETTRIO_CLOCK_OFFSET_MS": "3600000"}
+    cancelled = [send(solo, "reader", "cancelled", after_s=1_800).msg_id, send(solo, "reader", "unwanted").msg_id]
+    scheduled, queued = send(solo, "reader", "scheduled", after_s=1_800).msg_id, send(solo, "reader", "queued").msg_id
+    expiring = send(solo, "reader", "expiring", after_s=1_800, expires_s=60).msg_id
+    solo.ok("backup", str(tmp_path / "backup.db"))
+    for msg_id in cancelled:
+        solo.ok("cancel", msg_id)
+    solo.stop()
+    assert "fleettrio resume @solo" in " ".join(solo.ok("restore", str(tmp_path / "backup.db")).text.split())
+    solo.up()
+    later = [send(solo, "reader", "new").msg_id, send(solo, "reader", "later", after_s=2_400).msg_id]
+    solo.stop()
+
+    solo.up(an_hour_later)
+    solo.ok("resume", "reader")
+    wait_until("the later one is sent", lambda: outcome(solo, later[1])[0] != "scheduled")
+    assert take_ids(solo, reader) == later
+    assert (outcome(solo, scheduled), outcome(solo, queued)) == (("scheduled", "restored"), ("held", "restored"))
+    assert outcome(solo, expiring) == ("expired", "")
+    for arguments in (["show", scheduled], ["show", queued], ["status"]):
+        assert "fleettrio resume @solo" in " ".join(solo.cli(*arguments).text.split())
+
+    for msg_id in cancelled:
+        solo.cli("cancel", msg_id)
+    assert [outcome(solo, msg_id) for msg_id in cancelled] == [("recalled", ""), ("unconfirmed", "offered")]
+    solo.ok("resume", "solo")
+    wait_until("the overdue one is sent", lambda: outcome(solo, scheduled)[0] != "scheduled")
+    assert take_ids(solo, reader) == [queued, scheduled]
 
 
 def test_backup_refuses_agents_and_existing_files(solo: Host, tmp_path) -> None:

@@ -59,6 +59,7 @@ def test_the_crontab_line_saves_a_running_host(desk, home):
     desk.ok("down")
     desk.ok("restore", str(max((home / "backups").iterdir())))
     desk.ok("up")
+    desk.ok("resume", "--all")
     assert take_texts(desk, reader) == {"hello": sent}
 
 

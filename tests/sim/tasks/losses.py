@@ -2,7 +2,10 @@
 
 import sqlite3
 
+from fleettrio.core.model.requests import PauseRequested
 from fleettrio.daemon.store.rollback import make_safe
+from fleettrio.daemon.store.tables import ENTITY
+from tests.support.core.builders import TRACE
 
 RESTORE, REBUILD = "store-restore", "broker-rebuild"
 
@@ -70,8 +73,19 @@ class Losses:
 def restore_store(host, copy):
     if host.process:
         host.process.die()
+    for entity in host.entities:  # a daemon stores each agent when it attaches, whereas these exist from the start
+        if not copy.execute("SELECT 1 FROM entity WHERE gid = ?", (entity.gid,)).fetchone():
+            copy.execute(ENTITY.replace_sql(), ENTITY.values(entity))
     make_safe(copy, host.clock.now().wall)
     host.replace_store(copy)
+
+
+async def resume_host(host):
+    """Release what a restored store holds, as its operator."""
+    process = host.process
+    fields = {"sender": host.parties[0].gid, "msg_id": process.executor.new_msg_id(), "trace_id": TRACE}
+    request = PauseRequested(call=process.calls.new(), host=host.name, target=host.name, on=False, **fields)
+    await process.enter(lambda: process.executor.handle(request))
 
 
 def disconnect(host):

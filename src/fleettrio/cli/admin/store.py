@@ -42,6 +42,10 @@ from fleettrio.runs.host.upkeep import end_agents
 __all__ = ("backup", "fix_store", "restore")
 
 _IN_DOUBT = "older messages to agents may have been delivered already, so they end as unconfirmed instead"
+_HELD = (
+    "scheduled messages and messages to pull agents may have been cancelled, so they are held; "
+    "once the daemon runs, cancel any that you do not want, then run `fleettrio resume @{host}`"
+)
 
 
 @click.command(
@@ -152,9 +156,10 @@ def restore(file: str) -> int:
 
     Stop the daemon first. An empty home gets the backup's keys, settings and store. A home that is in use keeps its
     settings and any newer keys, and its present store is kept under another name. Messages that were sent before the
-    restore may have been delivered already, so they are never injected: they end as unconfirmed, and pull clients get
-    them marked as repeats. To downgrade, restore the copy store.db.vN and then install the older release. If
-    FILE is -, the backup is read from standard input.
+    restore may have been delivered already, so they are never injected: they end as unconfirmed. Scheduled messages
+    and messages to pull agents may have been cancelled, so they are held until `fleettrio resume HOST`. To downgrade,
+    restore the copy store.db.vN and then install the older release. If FILE is -, the backup is read from standard
+    input.
 
     Runs that the home lacks are added. The agents of its own runs are ended, and their tasks start again.
     """
@@ -270,9 +275,12 @@ def _print_outcome(paths: Paths, previous: pathlib.Path | None, *, is_in_doubt: 
         work = pending_work(paths.store)
         echo(f"  agents: {len(work.agents)}; queued messages: {sum(count for _, count in work.queued)}")
         if ids := [short_id(msg_id) for msg_id, at in work.scheduled if is_in_doubt and at > WallClock().wall()]:
-            echo(f"  still scheduled, even if you have cancelled them since: {' '.join(ids)}", indent="  ")
+            echo(f"  scheduled messages: {' '.join(ids)}", indent="  ")
     if previous:
         echo(f"  the previous store is now {previous}", indent="  ")
     if is_in_doubt:
         echo(f"  {_IN_DOUBT}", indent="  ")
+        key = read_host_key(paths)
+        assert key is not None  # no store is restored or repaired without one
+        echo(f"  {_HELD.format(host=key.host)}", indent="  ")
     echo("next: fleettrio up")

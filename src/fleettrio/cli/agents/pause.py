@@ -56,7 +56,9 @@ def pause(target: str, all_hosts: bool, as_json: bool) -> int:
 )
 @json_option
 def resume(target: str, all_hosts: bool, budget: int | None, as_json: bool) -> int:
-    """Resume delivery after a pause or a detected loop.
+    """Resume delivery after a pause, a detected loop or a restore.
+
+    Only resuming a host, or everything, releases the messages that it holds after `fleettrio restore`.
 
     Resuming an agent, its host or everything also makes an unavailable agent available at once, as after you have
     logged in or added credit. If its model still cannot be used, its next task may fail. Resuming an agent also ends

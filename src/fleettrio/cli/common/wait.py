@@ -65,11 +65,11 @@ def describe(message: MessageView) -> str:
     if message.is_head or message.kind in _CONTROL_KINDS:
         limit = 300 if message.is_head else 1_200  # a stop lists the work that it kept
         return f"{one_line(message.recipient, 40)}: {one_line(for_reader(message.sentence), limit)}"
-    if message.state == "scheduled":
+    if message.state == "scheduled" and not message.reason:
         due = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(message.at / 1000))
         delay = _duration((message.at - message.ts) / 1000)
         return f"{one_line(message.recipient, 40)}  scheduled for {due} (in {delay})"
-    if message.state == "queued":  # it has not left this host, and the status text says why, and for whom
+    if message.state in ("scheduled", "queued"):  # it has not left this host; the status text says why, and for whom
         return one_line(for_reader(message.sentence), 300)
     return f"{one_line(message.recipient, 40)}  {one_line(state_label(message.state, message.reason), 28)}"
 

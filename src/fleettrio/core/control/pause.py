@@ -13,6 +13,8 @@ Rules:
    a trace can set its budget. Resuming an agent, this host or `all` makes unavailable agents available.
 5. Heartbeats list the pauses of this host's own agents, and one is sent when that list changes. Other hosts show an
    agent or host as paused only on that evidence.
+6. A restored store holds the messages that may have been cancelled (`store.rollback`). Only resuming this host or
+   `all` releases them, so that ending a narrower pause cannot do so by accident. Later messages overtake them.
 """
 
 from __future__ import annotations
@@ -38,6 +40,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.handlers import Handlers, Refused
 from fleettrio.core.model.requests import PauseRequested
 from fleettrio.core.model.rows import InboxRow, InboxState
+from fleettrio.core.state.clock_guard import RESTORED
 from fleettrio.ids import Gid, HostId, Now, TraceId, WallMs
 from fleettrio.wire.bodies import PauseBody, PauseEntry
 from fleettrio.wire.envelope import Kind
@@ -79,7 +82,9 @@ class Pauses:
         grants: Callable[[HostId], frozenset[str]],
         on_resume: Callable[[Gid, Now], list[Action]],
         on_resume_sent: Callable[[Gid], list[Action]],
+        release_scheduled: Callable[[Now], tuple[list[Action], int]],
     ) -> None:
+        self._release_scheduled = release_scheduled
         self._supervision = supervision
         self._grants = grants
         self._on_resume_sent = on_resume_sent
@@ -133,9 +138,10 @@ class Pauses:
         )
 
     def check(self, row: InboxRow, now: Now) -> Hold | None:
-        """Hold a paused message. This is a delivery policy for `core.inbound.gate`."""
-        pause = self.for_message(row)
-        return Hold(f"paused by {pause.by}", allows_overtaking=True) if pause else None
+        """Hold a paused or restored message. This is a delivery policy for `core.inbound.gate`."""
+        if pause := self.for_message(row):
+            return Hold(f"paused by {pause.by}", allows_overtaking=True)
+        return Hold("the store was restored", allows_overtaking=True) if row.held == RESTORED else None
 
     def _send_request(self, event: PauseRequested, now: Now) -> list[Action]:
         """Send a PAUSE request. A pause on this host takes the same path as a remote one."""
@@ -173,6 +179,7 @@ class Pauses:
         else:
             is_held = bool(self._held(body.target)) or self._is_paused(body.target)
             actions, count = self._resume(body.target, now)
+            is_held = is_held or count > 0
             released = "1 message released" if count == 1 else f"{count} messages released"
             detail = released if is_held else NOTHING_TO_RESUME
             agents = self._roster.entities.values()
@@ -206,8 +213,13 @@ class Pauses:
         is_host_wide = not (is_gid(target) or is_trace_id(target))
         released = self._loop_guard.resume(held, now, *(() if is_host_wide else (target,)))
         gids = dict.fromkeys(row.gid for row in held)
-        free = [row for row in held if self.for_message(row) is None]
-        return [self._record(), *released, *self._inbox.intake.release(gids, now)], len(free)
+        count = sum(self.for_message(row) is None for row in held)
+        if target in (ALL, self._me.host):
+            for row in (row for row in held if row.held == RESTORED):
+                released += self._inbox.ledger.change_and_notify(row, now, held="")
+            actions, scheduled = self._release_scheduled(now)
+            released, count = released + actions, count + scheduled
+        return [self._record(), *released, *self._inbox.intake.release(gids, now)], count
 
     def _is_paused(self, target: str) -> bool:
         return bool(self._pauses) if target == ALL else target in self._pauses
@@ -219,7 +231,7 @@ class Pauses:
     def _matches(self, row: InboxRow, target: str) -> bool:
         if target in (ALL, self._me.host):
             return True
-        return target in (row.gid, row.sender, HostId(row.from_host), row.trace_id)
+        return row.held != RESTORED and target in (row.gid, row.sender, HostId(row.from_host), row.trace_id)
 
     def _record(self) -> RecordSetting:
         return RecordSetting(SETTING, json.dumps([[p.target, p.by, p.at] for p in self._pauses.values()]))

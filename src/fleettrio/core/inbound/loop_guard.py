@@ -45,6 +45,7 @@ from fleettrio.core.model.notices import PROBE, WAKE_UP, request_of
 from fleettrio.core.model.outcome import has_failed, may_get_reply
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.settings import Settings
+from fleettrio.core.state.clock_guard import RESTORED
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, HostId, Now, TraceId, WallMs
 from fleettrio.wire.envelope import Envelope, Kind
@@ -405,7 +406,7 @@ class LoopGuard:
 
     def _waiting(self, flow: Flow) -> list[InboxRow]:
         queues = [self._ledger.queue(gid) for gid in flow[:2] if gid in self._roster.entities]
-        rows = (row for queue in queues for row in queue if _flow(row) == flow and row.held != LOOP)
+        rows = (row for queue in queues for row in queue if _flow(row) == flow and row.held not in (LOOP, RESTORED))
         rows = (row for row in rows if row.subject not in (WAKE_UP, PROBE))
         restored = _Arrival(is_first_reply=True)
         return [

@@ -177,7 +177,7 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     turn_id: str = ""
     """For an ASK or ANSWER, the id of the pending ask. For an open task, the harness turn whose output answers it."""
     held: str = ""
-    """Why delivery is on hold although the agent could receive it: `loop`, `paused`, `claim` or `screen`."""
+    """Why it is held although the agent could receive it: `loop`, `paused`, `restored`, `claim` or `screen`."""
     has_causal: bool = False
     """The header carries a snapshot of the sender's worktree."""
     on_stale: str = ""

@@ -14,6 +14,8 @@ Invariants:
 3. If a due message cannot be sent, it fails, and its sender gets a one-line warning, as for a reminder.
 4. A message that fell due before the store was restored may have been sent already, so it is `unconfirmed`, and
    its sender is warned.
+5. Any other message of a restored store may have been cancelled, so its row has the reason `restored`. It is not sent
+   until the operator releases it (`core.control.pause`), and expires as if it had been sent when it was due.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.outbound.pool import Pools
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.outbound.stored_send import load_request, restore_send, store_send
-from fleettrio.core.state.clock_guard import LEDGER_LOST, ClockGuard
+from fleettrio.core.state.clock_guard import LEDGER_LOST, RESTORED, ClockGuard
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import FAILED, MalformedEnvelope
@@ -116,6 +118,17 @@ class Scheduler:
         jobs = sorted((job for job in self._jobs.values() if job.what == SEND), key=lambda job: job.at)
         return [rows for job in jobs if (rows := self._rows(job))]
 
+    def held(self) -> list[SentRow]:
+        """Return the scheduled messages that wait for the operator's release, earliest first."""
+        return [row for rows in self.requests() for row in rows if row.reason == RESTORED]
+
+    def release(self, now: Now) -> tuple[list[Action], int]:
+        """Release the held messages, and count them. Those that are overdue are sent at once."""
+        rows = self.held()
+        for row in rows:
+            self._arm(self._sends[row.msg_id], now)
+        return [action for row in rows for action in self._outbox.set_scheduled_hold(row, "", now)], len(rows)
+
     def together_with(self, row: SentRow) -> list[SentRow]:
         """Return the rows of the request that scheduled `row`, or none if it is not scheduled."""
         job = self._sends.get(row.msg_id)
@@ -124,7 +137,9 @@ class Scheduler:
     def start(self, now: Now) -> list[Action]:
         """Arm the timers, and add the rows that earlier releases did not store."""
         self._first_session_deadline = Seconds(now.mono + FIRST_SESSION_S)
-        actions = [action for job in self._jobs.values() if job.what == SEND for action in self._add_rows(job, now)]
+        actions: list[Action] = []
+        for job in (job for job in self._jobs.values() if job.what == SEND):
+            actions += self._add_rows(job, now, RESTORED if job.made_at < self._clock_guard.store_created_at else "")
         return [*actions, *self.session_opened(now)]
 
     def session_opened(self, now: Now) -> list[Action]:
@@ -221,7 +236,7 @@ class Scheduler:
     def _rows(self, job: ScheduledJob) -> list[SentRow]:
         return [row for msg_id in _message_ids(job) if (row := self._outbox.rows.get((msg_id, self._me.gid)))]
 
-    def _add_rows(self, job: ScheduledJob, now: Now) -> list[Action]:
+    def _add_rows(self, job: ScheduledJob, now: Now, reason: str = "") -> list[Action]:
         """Create the rows of a scheduled send unless it has them. A store failure may have rolled them back."""
         if self._rows(job) or job.sender not in self._roster.entities:
             return []
@@ -235,7 +250,7 @@ class Scheduler:
         for msg_id, address in zip(send.msg_ids, addresses, strict=True):
             row = self._outbound.unassigned_row(send, msg_id, send.step, now, state=SentState.SCHEDULED, **address)
             expires_at = WallMs(job.at + row.expires_at - row.ts)  # keeps the row in the store
-            row = msgspec.structs.replace(row, ts=job.made_at, at=job.made_at, expires_at=expires_at)
+            row = msgspec.structs.replace(row, ts=job.made_at, at=job.made_at, expires_at=expires_at, reason=reason)
             self._outbox.accept(row, now)
             actions.append(RecordSent(row))
         return actions
@@ -258,6 +273,12 @@ class Scheduler:
         if now.wall < job.at:  # the wall clock was set back after the timer was armed
             self._arm(job, now)
             return []
+        held = next((row for row in self._rows(job) if row.reason == RESTORED), None)
+        if held and not self._may_have_run(job, now):
+            if held.expires_at <= now.wall:
+                return [*self._drop(job), *self._end(job, SentState.EXPIRED, now)]
+            self._timers.set(("due", job.id), at_wall(held.expires_at, now))
+            return []
         if self._waits_for_session(job, now):
             self._timers.set(("due", job.id), self._first_session_deadline)
             return []
@@ -270,6 +291,9 @@ class Scheduler:
             return [*dropped, *self._end(job, SentState.FAILED, now, "damaged")]
         return [*dropped, *(self._send_now if job.what == SEND else self._remind)(job, request, now)]
 
+    def _may_have_run(self, job: ScheduledJob, now: Now) -> bool:
+        return job.at < self._clock_guard.store_created_at <= now.wall
+
     def _waits_for_session(self, job: ScheduledJob, now: Now) -> bool:
         """Return whether the job needs the broker and should keep waiting for the first session since start-up."""
         if self._link.is_standalone or self._link.opened_at is not None:
@@ -280,7 +304,7 @@ class Scheduler:
 
     def _send_now(self, job: ScheduledJob, request: dict[str, Any], now: Now) -> list[Action]:
         actions, step = self._add_rows(job, now), HopContext(request["depth"], TraceId(request["trace"]))
-        if job.at < self._clock_guard.store_created_at <= now.wall:
+        if self._may_have_run(job, now):
             text = f"scheduled message {short_id(job.id)} was due before the store was restored; not sending it again"
             actions += self._end(job, SentState.UNCONFIRMED, now, LEDGER_LOST)
             return [*actions, *self._warn_sender(job, text, step, now)]

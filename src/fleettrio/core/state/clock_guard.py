@@ -17,7 +17,15 @@ from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.core.model.timers import at_wall
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = ("CREATED_SETTING", "LEDGER_LOST", "RECEIVED_SETTING", "RESTORED_SETTING", "SETTING", "ClockGuard")
+__all__ = (
+    "CREATED_SETTING",
+    "LEDGER_LOST",
+    "RECEIVED_SETTING",
+    "RESTORED",
+    "RESTORED_SETTING",
+    "SETTING",
+    "ClockGuard",
+)
 
 SETTING = "highest-wall"
 CREATED_SETTING = "born"
@@ -28,6 +36,8 @@ RECEIVED_SETTING = "received-until"
 """The latest `ts` of a message that such a store had received."""
 LEDGER_LOST = "ledger-lost"
 """Reason code: the message predates this store, so an earlier delivery cannot be ruled out."""
+RESTORED = "restored"
+"""Reason code: the message is held, because it may have been cancelled after the store's backup was made."""
 SLACK_MS = 30_000
 RECORD_EVERY_MS = 60_000
 FAR_AHEAD_MS = 86_400_000

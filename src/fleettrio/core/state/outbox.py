@@ -461,6 +461,10 @@ class Outbox:
         """Finish a message that never left this host."""
         return self._change(row, now, state=state, reason=reason, detail=detail, said_by=Source.OWN)
 
+    def set_scheduled_hold(self, row: SentRow, reason: str, now: Now) -> list[Action]:
+        """Record why a scheduled message is held, or that it is not."""
+        return self._change(row, now, reason=reason, at=row.at)
+
     def end_replies(self, awaited: Iterable[SentRow], now: Now) -> list[Action]:
         """Record that no reply can come to those of the delivered messages whose host a revocation has cut off."""
         actions: list[Action] = []

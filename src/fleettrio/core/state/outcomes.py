@@ -3,8 +3,9 @@
 Rules:
 1. The recipient's host (`peer`) decides a message's outcome. Its receipt overrides a dead-letter report (`report`), a
    local conclusion (`own`) and an earlier refusal.
-2. The recipient's first terminal receipt stands. The only transitions between its receipts are `held` → any state and
-   `unconfirmed` → `injected`. Any other is ignored, and journalled as a contradiction unless it is to `unconfirmed`.
+2. The recipient's first terminal receipt stands. The only transitions between its receipts are `held` → any state,
+   `unconfirmed` → `injected` and, because a restored store can release a cancelled message, `recalled` → `drained`.
+   Any other is ignored, and journalled as a contradiction unless it is to `unconfirmed`.
 3. A reply proves that the agent read the message, whatever the receipts report.
 4. Once the asker of a question has stopped waiting (`turn`), all receipts for it are ignored.
 5. `failed` means that no copy can arrive. A refusal, a dead-letter report or a failed publish concerns one copy and
@@ -126,6 +127,7 @@ PROGRESS_STATES = frozenset({"absent", "waiting", "injecting", "offered"})
 PEER_TRANSITIONS: dict[SentState, frozenset[SentState]] = {
     SentState.HELD: TERMINAL_STATES | {SentState.UNCONFIRMED},
     SentState.UNCONFIRMED: frozenset({SentState.INJECTED}),
+    SentState.RECALLED: frozenset({SentState.DRAINED}),
 }
 """The transitions allowed between two receipts from the recipient's host."""
 REPLY_COMPATIBLE_STATES = frozenset({SentState.HELD, SentState.UNCONFIRMED, SentState.INJECTED, SentState.DRAINED})

@@ -72,6 +72,6 @@ def _pending_sends(store: Path) -> list[Sequence[object]]:
 def _secure(copy: sqlite3.Connection, now: WallMs, sends: Iterable[Sequence[object]]) -> None:
     with copy:
         copy.execute("BEGIN IMMEDIATE")
-        make_safe(copy, now)
+        make_safe(copy, now, holds=False)  # that release could not lift a hold
         copy.execute("DELETE FROM due WHERE what = 'send'")
         copy.executemany(JOB.replace_sql(), map(tuple, sends))

@@ -21,7 +21,14 @@ from pathlib import Path
 from fleettrio.core.model.actions import RecordSetting, StoreAction, StoreMessage
 from fleettrio.core.model.rows import CALL, STARTING, Owed
 from fleettrio.core.outbound.pool import TASK
-from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, RECEIVED_SETTING, RESTORED_SETTING, SETTING
+from fleettrio.core.state.clock_guard import (
+    CREATED_SETTING,
+    LEDGER_LOST,
+    RECEIVED_SETTING,
+    RESTORED,
+    RESTORED_SETTING,
+    SETTING,
+)
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.lock import open_store_file
 from fleettrio.ids import WallMs
@@ -52,6 +59,15 @@ _DOUBT_PUSHED = (
     " AND gid IN (SELECT gid FROM entity WHERE takes = 'push')"
 )
 _DOUBT_PULLED = "UPDATE ledger SET repeat = 1 WHERE state = 'waiting'"
+# A message from another host is signed. Of the local ones, only the gateway's own warnings have no outbox row.
+_IS_REMOTE = "EXISTS (SELECT 1 FROM bus WHERE (bus.msg_id, bus.gid) = (ledger.msg_id, ledger.gid) AND length(sig) > 0)"
+_HOLD_PULLED = (
+    f"UPDATE ledger SET held = ?, detail = '', notified = notified AND NOT {_IS_REMOTE}"
+    " WHERE state IN ('waiting', 'offered') AND kind IN ('SEND', 'BROADCAST')"
+    " AND gid IN (SELECT gid FROM entity WHERE takes = 'pull' AND name <> 'human')"
+    f" AND (intent <> 'warning' OR {_IS_REMOTE} OR msg_id IN (SELECT msg_id FROM outbox))"
+)
+_HOLD_SCHEDULED = "UPDATE outbox SET reason = ? WHERE state = 'scheduled'"
 # Since the copy was made, a deferred or queued message may have been sent, and a failed or an open one retried.
 _DOUBT_SENT = (
     "UPDATE outbox SET state = 'unconfirmed', reason = ?1, detail = '', said_by = ''"
@@ -160,11 +176,14 @@ def open_counter(store: Path) -> Iterator[CommitCounter]:
         os.close(file)
 
 
-def make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
+def make_safe(connection: sqlite3.Connection, now: WallMs, *, holds: bool = True) -> None:
     """Treat everything from before `now` as possibly done, in the caller's transaction.
 
     Older messages are not injected, and are repeats for pull clients. Unsent messages, and failures that a retry may
     have undone, become `unconfirmed`. Fencing tokens are skipped.
+
+    If `holds` is set, scheduled messages and messages to pull agents wait for the operator (`core.control.pause`),
+    because they may have been cancelled. Replies, the gateway's warnings and messages to the operator do not.
     """
     copied_at = int(read_setting(connection, SETTING) or 0)
     write_setting(connection, CREATED_SETTING, now)
@@ -180,3 +199,6 @@ def make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
     connection.execute(_DOUBT_PUSHED, (LEDGER_LOST, CALL))
     connection.execute(_DOUBT_PULLED)
     connection.execute(_RAISE_FENCE, (now,))
+    if holds:
+        connection.execute(_HOLD_PULLED, (RESTORED,))
+        connection.execute(_HOLD_SCHEDULED, (RESTORED,))

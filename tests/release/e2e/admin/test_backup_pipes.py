@@ -70,6 +70,7 @@ def test_pipeline_typed_at_a_terminal_moves_a_running_host(room):
         assert list(station.work.iterdir()) == []
         assert files_with_key(station.host, new.paths.config_dir) == []
         new.ok("up")
+        new.ok("resume", "--all")
         assert take_texts(new, reader) == {TEXT: queued}
 
 

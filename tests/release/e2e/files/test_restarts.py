@@ -62,6 +62,7 @@ def test_restored_recipient_fetches_the_file_again(fleet, tmp_path):
     wait_arrived(beta, msg_id, MIB)
     restore_without_files(beta, tmp_path / "backup.db")
     crash(alpha, beta)
+    beta.ok("resume", "beta")
     assert take_digests(beta, token) == [(msg_id, digest)]
     with pytest.raises(CallFailed) as caught:
         digest_of(beta, read, token)
@@ -86,6 +87,7 @@ def test_local_message_is_not_delivered_without_its_file(tmp_path):
         restored, _ = send_file(host, "reader", MIB)
         restore_without_files(host, tmp_path / "backup.db")
         host.up()
+        host.ok("resume", "solo")
         wait_state(host, restored, "unconfirmed")  # it may have been delivered after the backup
         msg_id, _ = send_file(host, "reader", MIB)
         host.stop()

@@ -167,6 +167,7 @@ def test_a_backup_from_before_the_join_can_be_restored(fleet, tmp_path):
     host.ok("restore", str(tmp_path / "backup.db"))
     host.up()
     assert addresses(host) == ["human@laptop", "reader@laptop"]
+    host.ok("resume", "laptop")
     assert take_texts(host, reader) == {"before": sent}
 
 

@@ -96,6 +96,7 @@ def test_member_with_a_replaced_key_joins_again_and_keeps_its_messages(desk, tmp
         box.ok("up")
         wait_until("doctor reports", lambda: "key-replaced" in [check.reason for check in failing_checks(box)])
         box.ok("join", invite(desk, "box", "--replace"))
+        box.ok("resume", "box")
         assert take_texts(box, reader) == {"saved": queued}
         assert_exchange(desk, box)
 

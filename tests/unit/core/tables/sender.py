@@ -172,8 +172,9 @@ SENT = Table(
         "unconfirmed": [_after(*_published, _receipts["unconfirmed"])],
         "injected": [_after(*_published, _receipts["injected"])],
         "drained": [_after(*_published, _receipts["drained"])],
-        "expired recalled superseded failed": [
-            _after(*_published, _receipts[name]) for name in ("expired", "recalled", "superseded", "failed")
+        "recalled": [_after(*_published, _receipts["recalled"])],
+        "expired superseded failed": [
+            _after(*_published, _receipts[name]) for name in ("expired", "superseded", "failed")
         ],
         "failed, locally": [_after(_written, _unroutable)],
         "unknown, dead-lettered": [_after(*_published, _dead_lettered)],

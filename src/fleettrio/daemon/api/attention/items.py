@@ -23,6 +23,7 @@ from fleettrio.core.model.endings import INTERRUPTED, end_reason
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import is_given_up
 from fleettrio.core.model.rows import CALL, SIZE_SEPARATOR, AgentStatus, InboxRow, InboxState, SentState
+from fleettrio.core.state.clock_guard import RESTORED
 from fleettrio.core.tasks.availability import needs_person
 from fleettrio.daemon.api.attention.runs import is_unfinished, needs_operator, run_items
 from fleettrio.daemon.api.attention.wording import PREVIEW
@@ -97,6 +98,7 @@ class LocalItems:
         dismissed = await self._store.dismissed()  # second, since a delegate may retire during the scan
         tasks = [self._task(task) for task in unanswered if task.msg_id not in dismissed]
         items = [*self._agents(), *self._held(), *self._stalls(), *self._inactive(), *self._unread(), *tasks]
+        items += self._restored()
         items += unknown_items(self._gateway)
         items += filter(needs_operator, runs)
         items += self._unfetched()
@@ -125,7 +127,7 @@ class LocalItems:
         """Yield one item for each conversation in a loop, and for each pause that holds messages."""
         pauses, first, counts = self._gateway.pauses, dict[tuple[str, str], InboxRow](), Counter[tuple[str, str]]()
         for row in self._gateway.ledger.waiting():
-            if (reason := pauses.hold_reason(row)) in NEEDS_OPERATOR:
+            if (reason := pauses.hold_reason(row)) in NEEDS_OPERATOR and reason != RESTORED:
                 hold = reason, pause.target if (pause := pauses.for_message(row)) else row.trace_id
                 first[hold] = min(first.get(hold, row), row, key=attrgetter("seq"))
                 counts[hold] += 1
@@ -142,6 +144,21 @@ class LocalItems:
                 reason=reason,
                 count=counts[reason, target],
                 preview=row.detail,
+            )
+
+    def _restored(self) -> Iterator[AttentionItem]:
+        """Yield one item for all the messages that a restored store holds."""
+        gateway, host = self._gateway, self._me.host
+        queued = [row for row in gateway.ledger.waiting() if row.held == RESTORED]
+        if count := len(queued) + len(gateway.scheduler.held()):
+            yield AttentionItem(
+                id=_id(RESTORED, host),
+                kind="held",
+                host=host,
+                since=gateway.clock_guard.store_created_at,
+                target=f"@{host}",
+                reason=RESTORED,
+                count=count,
             )
 
     def _resume_target(self, target: str) -> str:

@@ -61,7 +61,8 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
             advice = f"first {OUTAGE_FIXES[reason]}" if reason in OUTAGE_FIXES else "it is tried again automatically"
             return f"{outage_text(agent, reason)}; {advice}", resume
         case "held":
-            return f"{host} holds {item.count} message{'s' * (item.count != 1)} for {agent} ({reason})", resume
+            which = f"for {agent}" if agent else "that may have been cancelled after its backup"
+            return f"{host} holds {item.count} message{'s' * (item.count != 1)} {which} ({reason})", resume
         case "stalled":
             look = f"show {message}" if item.msg_id else "list"
             fix = f"relaunch {quote(item.target)}" if item.target else look

@@ -11,6 +11,7 @@ from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.inbound.push import SCREEN
 from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
 from fleettrio.core.receipts.hold_reports import NOT_READY
+from fleettrio.core.state.clock_guard import RESTORED
 from fleettrio.daemon.api.views.reasons import HELD, reason_text
 from fleettrio.daemon.api.views.status_text import inbox_status_text
 from fleettrio.ids import Now, short_id
@@ -18,7 +19,7 @@ from fleettrio.schema import MessageView
 
 __all__ = ("NEEDS_OPERATOR", "Held", "hold_of", "with_hold")
 
-NEEDS_OPERATOR = (LOOP, PAUSED)
+NEEDS_OPERATOR = (LOOP, PAUSED, RESTORED)
 """The holds that only an operator can lift. The others end when their cause does."""
 _REASONS = frozenset({*NEEDS_OPERATOR, SCREEN, NOT_READY})
 

@@ -8,6 +8,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import SentRow, SentState
 from fleettrio.core.outbound.handoffs import attempts_of
 from fleettrio.daemon.api.views.members import pool_state
+from fleettrio.daemon.api.views.reasons import HELD, reason_text
 from fleettrio.daemon.api.views.times import dated
 from fleettrio.ids import WallMs, short_id
 
@@ -25,7 +26,10 @@ def queued_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs) -> 
     """Say what the message waits for, and until when. Return an empty string if it has left this host."""
     if row.state is SentState.SCHEDULED:
         due = dated(gateway.scheduler.due_at(row), now)
-        return f"scheduled for {recipient} at {due}; cancel with `fleettrio cancel {short_id(row.msg_id)}`"
+        text = f"scheduled for {recipient} at {due}"
+        if row.reason:
+            text += f", but held: {reason_text(HELD, row.reason, '', host=gateway.settings.me.host)}"
+        return f"{text}; cancel with `fleettrio cancel {short_id(row.msg_id)}`"
     if row.state is SentState.DEFERRED:
         return f"will be sent when {recipient} is ready"
     if row.is_unassigned and not row.pool and row.state is SentState.RECALLED:

@@ -134,6 +134,7 @@ HELD: Mapping[str, str] = {
     "loop": "the messages look like a loop; to continue, run `fleettrio resume {id}` on {host}",
     "not-ready": "it cannot be delivered yet",
     "paused": "delivery is paused; `fleettrio status` on {host} shows who paused it and how to resume",
+    "restored": "it may have been cancelled before a restore; to release it, run `fleettrio resume @{host}` on {host}",
     "screen": "delivery is blocked; run `fleettrio doctor` on {host}",
     "look": "the worktree is being checked for changes",
 }
