@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
+from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
 from tests.sim.disk import is_store_failure
 from tests.sim.history import Party, message_number
 
@@ -79,14 +80,16 @@ class Client:
                 return
             assert isinstance(result, Offered)
             rows = await process.store.lookup_inbox(result.keys)
-            stored = await process.store.messages(result.keys)
+            stored = await load_for_delivery(result.keys, process.executor)
             process.step()
             if session != self._session or not result.keys:
                 return
             self._cursor = result.cursor
             for row, message in zip(rows, stored, strict=True):
                 assert row is not None
-                assert message is not None
+                if message is None:  # it was erased after the offer, and the daemon leaves it out
+                    assert (row.msg_id, row.from_host) in process.executor.gateway.erasures.records
+                    continue
                 store = self._host.store_number
                 text = message.body.decode()
                 if text.startswith("?"):

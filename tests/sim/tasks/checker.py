@@ -153,6 +153,7 @@ class Checker:
         is_interrupted = INTERRUPT in ends or self.interrupted_at(task.row.msg_id, task.row.sender) <= at
         hosts = {one.row.from_host for turn in turns for one in (*turn.arrivals, *turn.tasks)} - {task.row.from_host}
         has_joined = first.arrivals[0].row is not task.row or first.tasks[0] is not task
+        is_ownerless = first.tasks[0].arrival.ended_at <= first.began_at  # the work of a finished task began it
         commands = (work for work in model.work if work.kind == COMMAND and task in work.possible_tasks)
         return {
             "done": model.style == SCREEN and bool(ends),
@@ -162,7 +163,7 @@ class Checker:
             "session": any(task.arrival.at <= killed_at <= at for killed_at in model.kills),
             WORKER_FAILED: task.failed_at <= at,
             "typed": any(turn.is_typed for turn in turns),
-            "joined": (has_joined and bool(hosts)) or was_lost,
+            "joined": (has_joined and (bool(hosts) or is_ownerless)) or was_lost,
             "unreported": is_interrupted or was_lost,
             "unproven": was_lost,
             "unverified": was_lost or any(turn.is_recorded_late for turn in turns),
