@@ -77,13 +77,12 @@ def test_released_managed_broker_is_rebuilt_with_its_logins(released, current, t
         assert take_texts(new, reader) == {"hello": sent}
 
 
-def test_release_restores_a_backup_that_has_runs(released, tmp_path):
+def test_release_refuses_a_backup_of_a_newer_schema_and_keeps_none_of_it(released, tmp_path):
     file = str(tmp_path / "backup.db")
     with machine("old") as old, machine("new") as new:
         new.ok("up")
         stored_run(new.paths, new_project(tmp_path))
         new.ok("backup", file)
         old.env["PYTHONPATH"] = str(released)
-        old.ok("restore", file)
-        assert old.paths.key_file.read_bytes() == new.paths.key_file.read_bytes()
-        assert b"SECRET=1" not in old.paths.store.read_bytes()
+        assert "newer" in old.cli("restore", file).err
+        assert (old.paths.key_file.exists(), old.paths.store.exists()) == (False, False)

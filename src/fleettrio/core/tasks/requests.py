@@ -25,6 +25,7 @@ from fleettrio.core.model.calls import NO_CALL, Accepted
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
+from fleettrio.core.state.clock_guard import RESTORED
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.tasks.open_tasks import OpenTasks, Task
@@ -40,7 +41,7 @@ _MISSED = (InboxState.UNCONFIRMED, InboxState.FAILED, InboxState.EXPIRED)
 
 
 def _held(reason: str) -> str:
-    return reason if reason in (LOOP, PAUSED) else ""
+    return reason if reason in (LOOP, PAUSED, RESTORED) else ""
 
 
 def name_of(row: SentRow) -> str:
