@@ -1,4 +1,4 @@
-"""All that the latest release offered to programs still exists, or has an upgrade step. Its store schemas are intact."""
+"""All that the latest release offered to programs still exists, or has an upgrade step. Its schemas are intact."""
 
 import re
 import shutil
