@@ -318,9 +318,7 @@ class Sessions:
         except ConsumerLocked as error:
             has_timed_out = self.world.now - since > LOCKED_FOR_S
             reason = "owned-elsewhere" if has_timed_out else "waiting-for-lock"
-            if not has_timed_out:
-                wait_s = self.world.rng.uniform(0.5, 5.0)
-                self.schedule(wait_s, lambda: self._open_inbox(session, owner, since))
+            self.schedule(self.world.rng.uniform(0.5, 5.0), lambda: self._open_inbox(session, owner, since))
             await self.realm.handle(ev.InboxFailed(owner.gid, reason, str(error)))
         else:
             await self.realm.handle(ev.InboxBound(owner.gid))

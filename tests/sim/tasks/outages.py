@@ -88,7 +88,8 @@ class Outages:
 
     def _check_tasks(self, model):
         arrivals = self._arrivals(model)
-        prompts = [one.at for one in arrivals if one.row.subject == WAKE_UP and one.text.startswith("an error")]
+        tries = (one for one in arrivals if one.row.subject == WAKE_UP and one.text.startswith("an error"))
+        prompts = [at for one in tries for at in (one.at, *one.taken_at)]
         has_true_clocks = not any(self._counts[kind] for kind in ("clock-skew", "clock-step"))
         for task in (one for one in arrivals if one.row.wants_reply and one.taken_at):
             reports = [one for one in model.client.outages if one.applied_at < task.taken_at[-1]]
