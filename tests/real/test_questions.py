@@ -119,27 +119,28 @@ def test_plan_is_approved_only_with_the_right_to_approve(broker):
         host, token = operator.host, attach(operator.host, "script")
         assert operator.send(client.call("ToolSearch", query="select:ExitPlanMode", max_results=1)).result()[0] == 0
         assert operator.send(client.call("ExitPlanMode", plan="none")).result()[0] == 0  # the error names the file
-        file, plan = Path(re.search(r"/\S+/plans/\S+\.md", client.model.inputs[-1])[0]), word()
+        file = Path(re.search(r"/\S+/plans/\S+\.md", client.model.inputs[-1])[0])
         file.parent.mkdir(exist_ok=True)
-        file.write_text(f"# Plan\n1. {plan}\n")
 
-        def propose():
+        def propose(plan):
+            """Claude Code 2.1.359 does not ask about a plan that is unchanged since the last call."""
+            file.write_text(f"# Plan\n1. {plan}\n")
             task = operator.send(client.call("ExitPlanMode"))
             return task, wait_question(host), operator.wait_dialog(plan)
 
-        task, question, request = propose()
+        task, question, request = propose(plan := word())
         assert plan in host.ok("show", question, "--body").text
         client.wait_screen(plan)
         assert host.cli("approve", AGENT, "--request", request, token=token).code != 0
         host.ok("answer", question, feedback := f"yes {word()}")
         assert (task.result(), len(client.model.saw(feedback))) == ((0, [("done", True)]), 1)
-        task, _, request = propose()
+        task, _, request = propose(word())
         assert (operator.decide("deny", request), task.result()) == (0, (0, [("done", True)]))
-        task, *_ = propose()
+        task, *_ = propose(word())
         host.ok("cancel", task.id, "--interrupt")
         assert task.result() == (3, [])
         client.wait_screen("plan mode on")
-        task, _, request = propose()
+        task, _, request = propose(word())
         assert (operator.decide("approve", request), task.result()) == (0, (0, [("done", True)]))
         wait_until("plan mode ends", lambda: "plan mode on" not in client.screen())
 
