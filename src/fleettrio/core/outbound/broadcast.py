@@ -244,8 +244,9 @@ class Broadcasts:
         return [self._record(failed, now)]
 
     def _record(self, row: SentRow, now: Now) -> RecordSent:
+        before = self._outbox.rows.get(row.key)  # of a retry, and still open if this write fails
         self._outbox.accept(row, now)
-        return RecordSent(row)
+        return RecordSent(row, before)
 
 
 def _needs_retry(row: SentRow) -> bool:

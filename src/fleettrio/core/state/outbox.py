@@ -243,7 +243,8 @@ class Outbox:
     def not_recorded(self, key: Key) -> None:
         """Drop a row that could not be stored and was never sent, unless it is resent or a copy needs an outcome."""
         row = self.rows.get(key)
-        if row and row.state is SentState.DEFERRED:  # the same failure has rolled back its release
+        is_retry = row and row.kind == Kind.BROADCAST and row.state is not SentState.ACCEPTED
+        if is_retry or (row and row.state is SentState.DEFERRED):  # the same failure has rolled back this attempt
             return
         if row is None or not (row.has_other_copy or row.owes or row.pool):
             self.forget(key)

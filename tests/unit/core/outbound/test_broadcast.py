@@ -175,6 +175,20 @@ def test_retry_without_a_broker_fails_no_member_that_the_first_attempt_may_reach
     assert set(outcomes(alpha, msg_id).values()) == {"outcome-unknown(other-copy)"}
 
 
+def test_members_stay_open_if_a_retry_cannot_be_stored() -> None:
+    _, alpha, _ = fleet_with_groups()
+    msg_id = alpha.broadcast("ui")
+    alpha.write_publish(*publishes(alpha.last))
+    alpha.run(ev.SessionClosed(1, "cut"))
+    alpha.open()
+    before = {key: row for key, row in alpha.gateway.outbox.rows.items() if key[0] == msg_id}
+    alpha.store_broken = True
+    retry(alpha, msg_id)
+    assert len(before) == 2
+    assert {key: alpha.gateway.outbox.rows.get(key) for key in before} == before
+    assert [*alpha.results.values()][-1].reason == "store"
+
+
 def test_retry_sends_a_copy_to_refused_and_waiting_members_too() -> None:
     world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast()
