@@ -259,6 +259,8 @@ def _state_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str,
     has_failed = row.said_by is Source.REPORT or (row.state is SentState.FAILED and not row.recalling)
     if row.pool and has_failed and new is SentState.RECALLED:
         return {}  # the pool's own recall would count as a cancellation
+    if is_refusal(row) and new is SentState.RECALLED and not row.recalling:
+        return {}  # the refusal has overtaken the answer to a recall, and both mean that it was not delivered
     if row.said_by is Source.PEER and not is_refusal(row):
         return _later_receipt_changes(row, new, receipt) if said_by is Source.PEER else {}
     return _receipt_fields(row, new, receipt, said_by)
