@@ -95,6 +95,7 @@ class _LaunchingProcess(Process):
 
     async def _give_up(self, program, reason):
         program.is_running = False
+        self.world.history.removed.add(program.party.gid)  # a start can outlast the faults
         self.step()
         await self.executor.handle(ev.SpawnFailed(program.party.gid, reason))
 

@@ -16,7 +16,6 @@ from fleettrio.core.model.events import (
     AgentSeen,
     HookDeliveryObserved,
     OutageSeen,
-    TurnResumed,
     WithdrawalsRead,
     WorkEnded,
     WorkStarted,
@@ -37,7 +36,7 @@ from fleettrio.transports.steering import SteeringError
 from fleettrio.transports.text.frame import withdrawal
 from tests.sim.agent import AgentTransport
 from tests.sim.tasks.records import DONE, ERROR, HOOKS, INTERRUPT, REWAKE, SCREEN, STREAM, OutageReport
-from tests.sim.tasks.transcript import BEGINNING, Transcript, notification
+from tests.sim.tasks.transcript import BEGINNING, RESUMPTION, Transcript, notification
 
 SESSION, TYPED = "s", "mine"
 _ENDS = {how: kind for kind, how in ENDS.items()}
@@ -102,8 +101,7 @@ class Client:
         self._report(EventType.PROMPT, turn, prompt=notification(*finished), work=WorkReport(ended=_ids(finished)))
 
     def resumed(self, turn):
-        event = TurnResumed(self._gid, self._name(turn))
-        self._report(EventType.PROMPT, turn, prompt="<system_notification>", work=WorkReport(), event=event)
+        self._report(EventType.PROMPT, turn, prompt=RESUMPTION)
 
     def killed(self, turn):
         self._report(None, turn, may_be_lost=False, work=WorkReport(), event=AgentSeen(self._gid, "away"))
@@ -179,7 +177,7 @@ class Client:
         turn = report.turn
         fields = {"kind": report.kind, "name": "", "session": SESSION, "turn": turn.name, "work": report.work}
         if report.kind not in ENDS:
-            return HookEvent(prompt=report.prompt, **fields)
+            return HookEvent(prompt=report.prompt, is_resumption=report.prompt == RESUMPTION, **fields)
         end = HookEvent(final_output=self._output(turn), problem=_problem(turn), outage=turn.outage, **fields)
         return turn_evidence.with_transcript(end, Claude(), self._transcript.read(), report.stamp)
 

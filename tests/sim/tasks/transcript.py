@@ -8,6 +8,7 @@ from fleettrio.core.model.events import COMMAND
 EPOCH_S = 1_800_000_000
 BEGINNING = "its beginning\n"
 """The piece of each answer that precedes the token limit, and that the hook omits."""
+RESUMPTION = "You can continue now. Continue the task you were working on when the limit was reached."
 LAGS_S = (0.5, 6.0, 12.0)
 
 

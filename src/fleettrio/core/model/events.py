@@ -375,7 +375,7 @@ class TurnEnded(Event, frozen=True):
     has_gap: bool = False
     """Whether hooks may have been missed, and the transcript cannot show whose turn it was."""
     begun_for: tuple[MsgId, ...] = ()
-    """The waiting tasks whose notice, result or work began the turn, according to the transcript."""
+    """The waiting tasks whose notice, result, work or resumption began the turn, according to the transcript."""
     first_task: MsgId | None = None
     """The task with which the turn began, according to the transcript, if its prompt has no other message."""
     is_for_new_task: bool = False

@@ -49,6 +49,8 @@ class Prompt(msgspec.Struct, frozen=True):
     text: str | None
     starts_turn: bool
     ended_work: tuple[str, ...] = ()
+    is_resumption: bool = False
+    """The client continues the work that a usage limit had stopped."""
 
 
 class SessionFile(msgspec.Struct, frozen=True):

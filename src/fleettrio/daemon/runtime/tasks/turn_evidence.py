@@ -145,7 +145,7 @@ def _begun_for(gid: Gid, first: Prompt, executor: Executor) -> Iterator[MsgId]:
         pending = task.pending
         own_work = {*pending.work, *pending.finished} - {*pending.doubtful}
         is_carried = pending.carrier and short_id(pending.carrier) in short_ids_in(first.text or "")
-        if is_carried or not own_work.isdisjoint(first.ended_work):
+        if is_carried or (first.is_resumption and pending.outage) or not own_work.isdisjoint(first.ended_work):
             yield task.row.msg_id
 
 

@@ -31,16 +31,22 @@ def has_output(transcript: bytes, until: float, output: str) -> bool:
 
 
 def prompts(transcript: bytes, until: float) -> Iterator[Prompt]:
-    """Yield the prompts, newest first. Queued prompts that start a turn together have the same id."""
+    """Yield the prompts, newest first. Queued prompts that start a turn together have the same id.
+
+    In 2.1.359, a prompt that is queued before a typed turn's first output restarts that turn under a new id. The model
+    answers both prompts at once, so they count as one turn.
+    """
     later: Prompt | None = None
-    later_id = None
+    later_id, is_restart = None, False
     for record in records_before(transcript, until):
         if prompt := _prompt_of(record):
             if later:
-                is_joined = later_id is not None and later_id == record.get("promptId")
+                is_joined = is_restart or (later_id is not None and later_id == record.get("promptId"))
                 yield msgspec.structs.replace(later, starts_turn=False) if is_joined else later
             later = prompt
-            later_id = record.get("promptId")
+            later_id, is_restart = record.get("promptId"), record.get("promptSource") == "queued"
+        elif is_own(record, "assistant") or (is_own(record, "user") and not record.get("isMeta")):
+            is_restart = False
     if later:
         yield later
 
@@ -87,4 +93,4 @@ def _prompt(text: str, record: Mapping[str, Any], *, starts_turn: bool) -> Promp
         case {"kind": "human" | "task-notification"} | None if not is_resumption(text):
             work = notified_work(text)
             return Prompt(text, starts_turn, work.ended if work else ())
-    return Prompt(None, starts_turn)
+    return Prompt(None, starts_turn, is_resumption=is_resumption(text))

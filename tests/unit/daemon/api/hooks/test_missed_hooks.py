@@ -36,6 +36,7 @@ JOINED = {"attachment": {"type": "queued_command", "prompt": "private", "origin"
 user = functools.partial(claude_transcripts.record, "user")
 STARTED = user([{"type": "tool_result"}], extra={"toolUseResult": {"backgroundTaskId": "job1"}})
 TOLD = "<task-notification><task-id>job1</task-id><status>completed</status>"
+RESUMED = "You can continue now. Continue the task you were working on when the limit was reached."
 LISTED = [{"id": "job1", "type": "shell"}]
 
 
@@ -209,6 +210,17 @@ async def test_a_turn_that_a_forgotten_message_began_answers_no_task_that_joins_
 async def test_a_typed_turn_ends_the_task_whose_missed_notification_began_it(turn, prompts, result):
     """Its work and requests were counted as the operator's, so a later turn would answer too early."""
     await turn.stop(await turn.begin(), STARTED, REST, running=LISTED)
+    turn.name = "next"
+    await turn.fire("UserPromptSubmit", prompt="private")
+    assert await turn.stop(*prompts, REST) == result
+
+
+@pytest.mark.parametrize(("prompts", "result"), [([user(RESUMED), JOINED], "typed"), ([user("private")], None)])
+async def test_a_typed_turn_ends_the_stalled_task_whose_missed_resumption_began_it(turn, prompts, result):
+    error = "API Error: 529 Overloaded"
+    turn.write(await turn.begin(), said(error, "1"))
+    await turn.fire("StopFailure", last_assistant_message=error)
+    assert turn.executor.gateway.tasks.get(turn.session.gid, turn.task).pending.outage
     turn.name = "next"
     await turn.fire("UserPromptSubmit", prompt="private")
     assert await turn.stop(*prompts, REST) == result
