@@ -171,8 +171,12 @@ def test_interrupt_at_a_permission_prompt_runs_nothing(remote, terminal):
 @pytest.mark.needs("reports_queued")
 def test_prompt_queued_in_the_client(remote, terminal):
     """It either runs as the next turn or ends with the interrupted one."""
-    gate, running = remote.held()
-    terminal.wait_model(gate)
+    if remote.kind == "claude":  # which would restart a typed turn that has no output, rather than queue the prompt
+        running = remote.send(f"STALL {(text := word())}")
+        terminal.wait_screen(f"{UNFINISHED}-{text}")
+    else:
+        gate, running = remote.held()
+        terminal.wait_model(gate)
     gate, queued = remote.held("--when", "now")
     terminal.wait_screen(terminal.facts.queued)
     remote.host.ok("interrupt", AGENT)

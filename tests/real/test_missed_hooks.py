@@ -52,7 +52,9 @@ def test_a_conversation_with_an_unreported_prompt_is_not_cleared(client):
 def test_the_reply_to_an_unreported_prompt_is_withheld(client):
     first, second = word(), word()
     step = client.shell("true") if client.harness in ("claude", "pi") else "SAY more"  # a prompt joins after this
-    task = client.send(f"HOLD {first} {step}")
+    script = f"HOLD {first} {step}"
+    # Before its first output, Claude Code would restart a typed turn with the prompt, rather than queue that.
+    task = client.send(client.shell(f"echo {script}") if client.harness == "claude" else script)
     client.wait_model(first)
     wait_until("the delivery", task.via)
     with losing_hooks(client):
@@ -61,5 +63,18 @@ def test_the_reply_to_an_unreported_prompt_is_withheld(client):
         client.model.gates[first].set()
         client.wait_model(second)
     client.model.gates[second].set()
+    assert task.result() == (3, [])
+    assert task.output["messages"][0]["detail"] == END_DETAILS["typed"]
+
+
+@pytest.mark.only("claude")
+def test_a_task_that_restarts_the_operators_turn_does_not_get_its_reply(client):
+    """Claude Code 2.1.359 sends both prompts under a new id, and runs no hook for the first turn's end."""
+    client.wait_status("idle")
+    client.prompt(f"HOLD {(gate := word())} {client.shell('true')}")
+    client.wait_model(gate)
+    task = client.send("SAY private", "--when", "now")
+    task.via()
+    client.model.gates[gate].set()
     assert task.result() == (3, [])
     assert task.output["messages"][0]["detail"] == END_DETAILS["typed"]

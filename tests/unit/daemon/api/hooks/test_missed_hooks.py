@@ -132,6 +132,15 @@ async def test_the_transcript_replaces_a_missed_hook(turn, is_token_only, before
     assert await turn.stop(*before, await turn.begin(), *during, REST, running=running) == result
 
 
+@pytest.mark.parametrize(
+    ("between", "result"),
+    [([], "typed"), ([said("Secret.", "0")], "Tests pass."), ([user("[Request interrupted by user]")], "Tests pass.")],
+)
+async def test_a_queued_task_shares_the_turn_of_an_unanswered_prompt(turn, between, result):
+    queued = await turn.begin() | {"promptSource": "queued"}
+    assert await turn.stop(user("private"), *between, queued, REST) == result
+
+
 @pytest.mark.parametrize("has_start", [False, True])
 @pytest.mark.parametrize("cause", ["token socket", "full spool", ""])
 async def test_a_turn_with_lost_hooks_needs_its_whole_transcript(turn, cause, has_start):
