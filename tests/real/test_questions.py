@@ -148,6 +148,7 @@ def test_plan_is_approved_only_with_the_right_to_approve(broker):
 @pytest.mark.clients("codex")
 def test_dialogs_of_plan_mode_block_codex_until_it_is_interrupted(broker):
     with running(broker, "codex") as (operator, client):
+        client.assert_answers()  # a mode that is chosen before the session has started can be lost
         client.prompt("/plan")
         client.wait_screen("Plan mode")
         task = operator.send(asks(client, "Which colour?"))
