@@ -16,6 +16,7 @@ from fleettrio.core.model.events import (
     AgentSeen,
     HookDeliveryObserved,
     OutageSeen,
+    TurnResumed,
     WithdrawalsRead,
     WorkEnded,
     WorkStarted,
@@ -101,7 +102,8 @@ class Client:
         self._report(EventType.PROMPT, turn, prompt=notification(*finished), work=WorkReport(ended=_ids(finished)))
 
     def resumed(self, turn):
-        self._report(EventType.PROMPT, turn, prompt=RESUMPTION)
+        event = None if self._has_hooks else TurnResumed(self._gid, self._name(turn))
+        self._report(EventType.PROMPT, turn, prompt=RESUMPTION, work=WorkReport(), event=event)
 
     def killed(self, turn):
         self._report(None, turn, may_be_lost=False, work=WorkReport(), event=AgentSeen(self._gid, "away"))
