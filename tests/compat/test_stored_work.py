@@ -187,8 +187,14 @@ def test_erasure_is_kept_and_a_pending_one_is_completed(home):
     wait_until("box confirms", lambda: erasure(home, home.half_erased) == ["erased", "erased"])
     for machine in (home.laptop, home.box):
         assert [machine.cli("show", each, "--body").code for each in (home.erased, home.half_erased)] == [FAILED] * 2
-        stored = b"".join(file.read_bytes() for file in (machine.home / STATE).glob("store.db*"))
-        assert (b"begun" in stored, SECRET.encode() in stored) == (True, False)
+        files = {file.name: file.read_bytes() for file in (machine.home / STATE).glob("store.db*")}
+        assert b"begun" in b"".join(files.values())
+        with_text = [name for name, stored in files.items() if SECRET.encode() in stored]
+        assert with_text == ["store.db.v9"] * (machine is home.box)  # which it made before it heard of the erasure
+    hosts = home.laptop.json("show", home.half_erased)["messages"][0]["erased"]
+    assert [path.rpartition("/")[2] for host in hosts if host["host"] == "box" for path in host["kept"]] == [
+        "store.db.v9"
+    ]
 
 
 def test_link_works_with_a_released_far_end(home, released, current):
