@@ -137,7 +137,8 @@ def wait_unavailable(host, member, reason):
         outage = agent["unavailable"] or {}
         until = (outage.get("until") or 0) / 1_000  # Codex names only the minute
         has_time = reason != USAGE_LIMIT or any(reset <= until <= reset + 60 for reset in member.model.resets)
-        return (agent["status"], outage.get("reason")) == ("blocked", reason) and outage["text"] and has_time
+        found = (agent["status"], outage.get("reason"), bool(outage.get("text")))
+        return found == ("blocked", reason, member.host is host) and has_time  # the client's text stays on its host
 
     wait_until(f"{host.name} lists {member.name} as unavailable ({reason})", is_listed, PATIENCE_S)
 

@@ -69,7 +69,7 @@ def test_expired_messages_are_reported_and_always_listed_oldest_first(fleet, bro
     with alpha.client() as client:
         sent = [client.call("send", Send(to=["worker@beta"], body=b"%d" % n)).messages[0].msg_id for n in range(40)]
     wait_until("all are reported", lambda: message_count(fleet, REPORTED_DEAD_LETTERS) == len(sent))
-    wait_state(alpha, sent[0], "expired")
+    assert wait_state(alpha, sent[0], "unknown").reason == "expired"  # until beta confirms that it lacks the message
     for limit in (35, 5, 40):
         letters = alpha.ok("dlq", "list", "--limit", str(limit), "--json").json()["letters"]
         assert [letter["msg_id"] for letter in letters] == sent[:limit]
