@@ -77,7 +77,16 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
     received, bodies, sent = remote
     assert [host.rows(query) for query in REMOTE_ROWS] == [
         [
-            {**row, "files": b"", "pending": "", "subject": "", "fresh": 0, "disconnects": 0, **TASK_COLUMNS}
+            {
+                **row,
+                "files": b"",
+                "pending": "",
+                "subject": "",
+                "fresh": 0,
+                "disconnects": 0,
+                "leads": 0,
+                **TASK_COLUMNS,
+            }
             for row in received
         ],
         bodies,

@@ -50,13 +50,13 @@ def test_crashed_sender_learns_the_outcome_of_each_member(bursts):
     bursts.receive(sent[-SIZE:])
 
 
-def test_dead_lettered_bundle_fails_each_member(bursts):
+def test_dead_lettered_bundle_is_reported_for_each_member(bursts):
     bursts.kill_recipient()
     replace_queue(bursts.fleet, bursts.queue, {"x-dead-letter-exchange": DLX, "x-message-ttl": 200}, (MSG, bursts.gid))
     sent = bursts.send()
     assert bursts.publishes == 1
     for msg_id in sent:
-        wait_state(bursts.sender, msg_id, "expired")
+        assert wait_state(bursts.sender, msg_id, "unknown").reason == "expired"
     assert dead_letters(bursts.sender, SIZE) == [(msg_id, "expired", bursts.queue) for msg_id in sent]
 
 

@@ -181,7 +181,7 @@ def test_a_dead_letter_stays_encrypted_and_can_be_retried(fleet, tap, reader):
     beta.stop()
     replace_queue(fleet, queue.name, {"x-dead-letter-exchange": DLX, "x-message-ttl": 200}, (MSG, reader.gid))
     msg_id = call(alpha, "send", to=[reader.address], body=text.encode()).messages[0].msg_id
-    wait_state(alpha, msg_id, "expired")
+    assert wait_state(alpha, msg_id, "unknown").reason == "expired"
     wait_until("it is listed", lambda: msg_id in [one.msg_id for one in call(alpha, "dlq_list", limit=1000).letters])
     replace_queue(fleet, queue.name, queue.arguments, (MSG, reader.gid))
     alpha.ok("dlq", "retry", msg_id)
@@ -202,7 +202,7 @@ def test_dead_letters_reveal_no_file_and_only_the_message_is_kept(fleet, tap, re
     for gid, queue in queues.items():
         replace_queue(fleet, queue.name, {"x-dead-letter-exchange": DLX, "x-message-ttl": 200}, (MSG, gid))
     msg_id = call(alpha, "send", to=[reader.address], body=b"", files=file.files).messages[0].msg_id
-    wait_state(alpha, msg_id, "expired")
+    assert wait_state(alpha, msg_id, "unknown").reason == "expired"
     wait_until("the chunks are dead letters", lambda: not message_count(fleet, queues[chunk_gid(beta)].name))
     wait_until("it is listed", lambda: msg_id in [one.msg_id for one in call(alpha, "dlq_list", limit=1000).letters])
     for gid, queue in queues.items():
