@@ -21,29 +21,20 @@ has_headers() {
 }
 has_venv() { "$1" -c 'import ensurepip, venv; ensurepip.version()' 2> /dev/null; }
 
-# Debian's Python is optimised: imports take a fifth fewer instructions than with a default build, such as pyenv's.
-# Prefer it unless completing it would need sudo.
-system_python() {
-    local system=/usr/bin/python3
-    [ -e /etc/debian_version ] || return 0
-    if [ "$(id -u)" -eq 0 ] || { has_venv $system && has_headers $system; }; then echo $system; fi
-}
-
+# Prints the real path: the tests' other users may be unable to follow a link in a home folder, such as pyenv's.
 find_python() {
     local candidate
-    for candidate in "${PYTHON:-}" $(system_python) python3.13 python3.12 python3.11 python3.14 python3; do
-        if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then
-            command -v "$candidate"
-            return
-        fi
+    for candidate in "${PYTHON:-}" python3 python3.15; do
+        "$candidate" -c 'import os, sys; assert sys.version_info >= (3, 15); print(os.path.realpath(sys.executable))' 2> /dev/null && return
     done
 }
 
+python=$(find_python) || fail "Python 3.15 or later not found; set PYTHON=/path/to/python3" \
+    "\`uv python install 3.15\` installs one without root"
+
 # --- which system packages are missing ---------------------------------------------------------
-python=$(find_python)
 missing=()
-[ -n "$python" ] || missing+=(python3)
-if [ -z "$python" ] || ! has_venv "$python"; then missing+=(python3-venv); fi
+has_venv "$python" || missing+=(python3-venv)
 has_broker || missing+=(rabbitmq-server)
 command -v tmux > /dev/null || missing+=(tmux)
 if [ -e /etc/debian_version ]; then PATH=$PATH:/usr/sbin:/sbin command -v ip > /dev/null || missing+=(iproute2); fi # for network namespaces
@@ -66,7 +57,7 @@ if [ "${1:-}" = test-tools ]; then
 fi
 if [ "${FLEETTRIO_EXTENSIONS:-}" != no ]; then
     has_compiler || missing+=(gcc libc6-dev)
-    if [ -z "$python" ] || ! has_headers "$python"; then missing+=(python3-dev); fi
+    has_headers "$python" || missing+=(python3-dev)
 fi
 
 # Only a member of an administrators' group is asked for a password.
@@ -101,32 +92,29 @@ if [ ${#missing[@]} -gt 0 ]; then
     if [ ! -e /etc/debian_version ] || ! command -v apt-get > /dev/null; then
         say "this is not Debian, so nothing is installed for you. Missing here (Debian's names): ${missing[*]}"
         case "$(uname -s)" in
-            Darwin) say "on macOS: brew install python@3.13 rabbitmq tmux; a compiler: xcode-select --install" ;;
+            Darwin) say "on macOS: brew install rabbitmq tmux; a compiler: xcode-select --install" ;;
         esac
         if [ "${1:-}" = test-tools ]; then
             has_broker && command -v tmux > /dev/null || fail "RabbitMQ and tmux are needed for the tests"
         fi
     elif can_be_root "${missing[@]}"; then
         install_debian "${missing[@]}"
-        python=$(find_python)
     elif [ "${1:-}" = test-tools ]; then
         fail "missing: ${missing[*]}" "install them as root: apt-get install ${missing[*]}"
     else
         say "continuing without the packages that only root can install: ${missing[*]}"
     fi
 fi
-[ -n "$python" ] || fail "Python 3.11 or later not found; set PYTHON=/path/to/python3" \
-    "without root, \`uv python install 3.13\` installs one"
 [ "${1:-}" != test-tools ] || exit 0
 
 # --- the environment ----------------------------------------------------------------------------
 export PIP_DISABLE_PIP_VERSION_CHECK=1
-if ! .venv/bin/python -c 'import pip' 2> /dev/null; then
+if ! .venv/bin/python -c 'import pip, sys; assert sys.version_info >= (3, 15)' 2> /dev/null; then
     say "creating .venv with $("$python" --version)"
     if has_venv "$python"; then
-        "$python" -m venv .venv
+        "$python" -m venv --clear .venv
     else
-        "$python" -m venv --without-pip .venv
+        "$python" -m venv --clear --without-pip .venv
         .venv/bin/python scripts/bootstrap_pip.py
     fi
 fi

@@ -39,16 +39,9 @@ from fleettrio.wire.signing import SKEW_MS
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = ROOT / ".matrix"
 UV = CACHE / "uv" / "bin" / "uv"
-SYSTEM = "system"
-"""The distribution's own Python, which can be an early patch release, such as 3.11.2 on Debian 12."""
-INSTALLATIONS = (
-    *((python, source) for python in ("3.11", "3.13", "3.14") for source in ("wheel", "git")),
-    (SYSTEM, "wheel"),
-    ("3.11", "lowest"),
-    ("3.14", "lowest"),
-)
+INSTALLATIONS = tuple(("3.15", source) for source in ("wheel", "git", "lowest"))
 """`lowest` is the wheel with the oldest versions of the direct dependencies that `pyproject.toml` allows."""
-DEMO = ("3.14", "wheel", "4.2")
+DEMO = ("3.15", "wheel", "4.2")
 BODY = "matrix ✓ naïve\n\tsecond line\n".encode()
 LIMIT_S = 900
 
@@ -59,7 +52,6 @@ from fleettrio import _accel
 
 assert pathlib.Path(fleettrio.__file__).is_relative_to(sys.prefix), fleettrio.__file__
 optional = ("fleettrio.bench", "fleettrio.testing", "fleettrio._fast")
-optional += ("fleettrio.daemon.broker.trio_asyncio_loop",)
 for module in pkgutil.walk_packages(fleettrio.__path__, "fleettrio."):
     if not module.name.startswith(optional) and not module.name.endswith("__main__"):
         importlib.import_module(module.name)
@@ -298,7 +290,7 @@ def check(label: str, details: str, step: Callable[..., object], *arguments: obj
 
 def run_matrix(work: Path) -> list[bool]:
     cached("uv", install_uv)
-    prefixes = {each: Path("/usr") if each == SYSTEM else from_conda_forge("python", each) for each, _ in INSTALLATIONS}
+    prefixes = {each: from_conda_forge("python", each) for each, _ in INSTALLATIONS}
     interpreters = {version: prefix / "bin" / "python3" for version, prefix in prefixes.items()}
     brokers = {"3.10": None, "4.2": from_conda_forge("rabbitmq-server", "4.2")}
     sdist, installed, results = build_sdist(work), {}, []

@@ -2,9 +2,9 @@
 
 Usage: mirror.py [wheels] [conda] [git]
 
-`wheels` has fleettrio's locked dependencies, the build requirements, py-rattler, uv, pipx and Celery. `conda` is a
-channel with RabbitMQ, Python and tmux from conda-forge. `git` is an installation of the newest git there. A part is
-downloaded again only when what it should hold has changed.
+`wheels` has fleettrio's locked dependencies, the build requirements, py-rattler, uv, pipx, Celery and the AMQP libraries
+of earlier releases. `conda` is a channel with RabbitMQ, Python and tmux from conda-forge. `git` is an installation of
+the newest git there. A part is downloaded again only when what it should hold has changed.
 """
 
 import asyncio
@@ -26,10 +26,10 @@ sys.path.insert(0, str(ROOT))
 
 from fleettrio._util.files import locked  # noqa: E402
 from fleettrio.deploy.downloads.conda import RATTLER, local_target  # noqa: E402
-from tests.support.mirror import MIRROR  # noqa: E402
+from fleettrio.ssh.platforms import PYTHON  # noqa: E402
+from tests.support.mirror import MIRROR, RELEASED_LIBRARIES  # noqa: E402
 
-PYTHONS = sorted({"3.11", "3.13", f"3.{sys.version_info.minor}"})
-ENVIRONMENTS = [["rabbitmq-server 4.2.*"], ["python 3.13.*", "tmux"]]
+ENVIRONMENTS = [["rabbitmq-server 4.2.*"], [f"python {PYTHON}.*", "tmux"]]
 PIP = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
 
 
@@ -38,18 +38,17 @@ def wanted_wheels():
     needs = [*project["project"]["dependencies"], *project["build-system"]["requires"], RATTLER, "uv", "pipx"]
     needs += [need for need in project["project"]["optional-dependencies"]["bench"] if need.startswith("celery")]
     pins = re.findall(r"^[\w.-]+==\S+", (ROOT / "requirements.lock").read_text(), re.MULTILINE)
-    # pip would evaluate markers for this interpreter, whatever --python-version says.
-    return {"needs": [need.partition(";")[0] for need in needs], "pins": pins, "pythons": PYTHONS}
+    return {"needs": needs, "pins": pins, "released": RELEASED_LIBRARIES, "python": PYTHON}
 
 
 def download_wheels(folder, wanted):
     glibc = [f"manylinux{tag}_{platform.machine()}" for tag in (*(f"_2_{n}" for n in range(28, 16, -1)), "2014")]
     platforms = [f"--platform={tag}" for tag in glibc if platform.libc_ver()[0] == "glibc"]
+    download = [*PIP, "download", f"--dest={folder}", "--only-binary=:all:", f"--python-version={PYTHON}", *platforms]
     with tempfile.NamedTemporaryFile("w") as pins:
         print(*wanted["pins"], sep="\n", file=pins, flush=True)
-        for python in wanted["pythons"]:
-            options = ["--only-binary=:all:", f"--python-version={python}", *platforms, f"--constraint={pins.name}"]
-            subprocess.run([*PIP, "download", f"--dest={folder}", *options, *wanted["needs"]], check=True)
+        subprocess.run([*download, f"--constraint={pins.name}", *wanted["needs"]], check=True)
+    subprocess.run([*download, "--no-deps", *wanted["released"]], check=True)
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""Installations of the releases and of the working tree. All use this environment's dependencies.
+"""Installations of the releases and of the working tree. All use this environment's Python.
 
 A host runs a fixture's code when that is the host's PYTHONPATH.
 """

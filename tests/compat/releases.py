@@ -1,7 +1,6 @@
 """The released commits, and hosts that change from one installation to another."""
 
 import fcntl
-import functools
 import importlib.metadata
 import os
 import shutil
@@ -12,8 +11,10 @@ from pathlib import Path
 import pytest
 
 from fleettrio._util.versions import predates
+from fleettrio.daemon.broker import stepped_loop
 from fleettrio.testing.fleet import Fleet
 from tests.architecture.sources import ROOT
+from tests.support.mirror import RELEASED_LIBRARIES, mirror_variables
 
 BODY = "two lines\nwith ünïcode\n"
 RELEASES = {
@@ -56,14 +57,18 @@ def unpack(release, folder):
     subprocess.run(["tar", "-C", folder, "-xf", "-"], input=archive, check=True)
 
 
+def _pip_install(target, *packages, **variables):
+    options = ["--quiet", "--no-index", "--no-deps", "--no-build-isolation", "--ignore-requires-python"]
+    command = [sys.executable, "-m", "pip", "install", *options, "--target", target, *packages]
+    subprocess.run(command, env=os.environ | variables, check=True)
+
+
 def install(source):
     """Build a wheel without the extension, and install it in the folder `installed` of its source."""
     target = source / "installed"
-    env = {**os.environ, "FLEETTRIO_EXTENSIONS": "no"}
-    options = ["--quiet", "--no-index", "--no-deps", "--no-build-isolation", "--target", target]
-    subprocess.run([sys.executable, "-m", "pip", "install", *options, source], env=env, check=True)
+    _pip_install(target, source, FLEETTRIO_EXTENSIONS="no")
     locate = [sys.executable, "-P", "-c", "import fleettrio; print(fleettrio.__file__)"]
-    found = subprocess.check_output(locate, env=env | {"PYTHONPATH": str(target)}, text=True)
+    found = subprocess.check_output(locate, env=os.environ | {"PYTHONPATH": str(target)}, text=True)
     assert Path(found).is_relative_to(target), "the editable installation shadows the release"
 
 
@@ -86,11 +91,19 @@ def installed(release):
 
     It is kept in the virtual environment, where later runs find it and the machines of a test network can read it.
     """
-    return install_once(Path(sys.prefix, "releases", RELEASES[release]), functools.partial(unpack, release))
+
+    def prepare(folder):
+        unpack(release, folder)
+        _pip_install(folder / "installed", *RELEASED_LIBRARIES, **mirror_variables(conda=False))
+        if release == "0.1":  # it needs trio-asyncio, which does not run on this Python
+            stand_in = f"{Path(stepped_loop.__file__).read_text()}\nTrioEventLoop = _SteppedLoop\n"
+            (folder / "installed/trio_asyncio/__init__.py").write_text(stand_in)
+
+    return install_once(Path(sys.prefix, "releases", RELEASES[release]), prepare)
 
 
 def version_of(installation):
-    (distribution,) = importlib.metadata.distributions(path=[str(installation)])
+    (distribution,) = importlib.metadata.distributions(name="fleettrio", path=[str(installation)])
     return distribution.version
 
 

@@ -6,13 +6,11 @@ import pytest
 
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.daemon.broker.amqp import FAST_PATH_DISABLED
-from fleettrio.daemon.broker.library_compat import USES_TRIO_ASYNCIO, library_fallback_reason
+from fleettrio.daemon.broker.library_compat import library_fallback_reason
 
 __all__ = ("IO_PATHS", "expected_io_path")
 
-_OTHER_PATHS = ("stock", "stepped") if USES_TRIO_ASYNCIO else ("stock",)
-IO_PATHS = ("fast", *(pytest.param(name, marks=pytest.mark.release) for name in _OTHER_PATHS))
-"""`stepped` is the fast path on the event loop of Python 3.14 (`tests/integration/broker/conftest.py`)."""
+IO_PATHS = ("fast", pytest.param("stock", marks=pytest.mark.release))
 
 
 def expected_io_path(settings: BrokerSettings) -> tuple[str, str]:

@@ -24,13 +24,13 @@ from fleettrio.deploy.downloads import conda
 from fleettrio.deploy.downloads.child import DownloadError, Reporter
 from fleettrio.ssh.archive import LAST, Archive, pack
 from fleettrio.ssh.bundle import make_bundle
-from fleettrio.ssh.platforms import PYTHONS
+from fleettrio.ssh.platforms import PYTHON
 from fleettrio.ssh.probe import Machine, probe
 from fleettrio.ssh.shell import ConnectError, Login, ScriptFailed
 
 __all__ = ("install",)
 
-_SPECS = {"Python": f"python {PYTHONS[0]}.*", "tmux": "tmux"}
+_SPECS = {"Python": f"python {PYTHON}.*", "tmux": "tmux"}
 _BYTECODE_FACTOR = 1.5
 """How much a bundle grows when it is compiled."""
 _UMASK = "umask u+rwx,go-w"
@@ -72,7 +72,7 @@ def _check(where: str, machine: Machine, missing: list[str]) -> None:
     # conda-forge does not build for musl, and its programs for macOS are signed while they are relocated.
     if missing and (platform.libc == "musl" or (platform.libc == "macOS" and sys.platform != "darwin")):
         message = f"{where} ({platform}) has no usable {' or '.join(missing)}, and this host cannot supply one for it"
-        command = "apk add python3 tmux" if platform.libc == "musl" else f"brew install python@{PYTHONS[0]} tmux"
+        command = "apk add python3 tmux" if platform.libc == "musl" else f"brew install python@{PYTHON} tmux"
         raise ConnectError("unsupported-platform", message, f"run `{command}` there, {_AGAIN}")
 
 
@@ -116,7 +116,8 @@ class _Installer:
 
     def add_runtime(self, machine: Machine, names: list[str]) -> None:
         what, platform = _listed(names), machine.platform
-        prefix = f"{self._data}/runtime/{'-'.join(names).lower()}"
+        # The version keeps an older Python in place for the processes that still run on it.
+        prefix = f"{self._data}/runtime/{'-'.join(names).replace('Python', f'python{PYTHON}')}"
         final = shlex.quote(prefix)
         trials = {"Python": "python3 -I -c 'import ctypes, sqlite3, ssl, venv'", "tmux": "tmux -V"}
         script = f'mkdir -p runtime; rm -rf {final}; mv "$new" {final}'

@@ -6,10 +6,10 @@ import re
 
 import msgspec
 
-__all__ = ("PYTHONS", "Platform", "has_stable_name", "numbers")
+__all__ = ("PYTHON", "Platform", "has_stable_name", "numbers")
 
-PYTHONS = ("3.13", "3.12", "3.14", "3.11")
-"""The supported versions. The first is the one that is copied to a machine that has none."""
+PYTHON = "3.15"
+"""The version that `connect` installs on. It is copied to a machine that lacks it."""
 _OLDEST = {"glibc": (2, 28), "musl": (1, 2), "macOS": (11, 0)}
 """The oldest systems for which every dependency has a wheel."""
 _PROCESSORS = {"Linux": ("x86_64", "aarch64"), "Darwin": ("arm64",)}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import sys
 from collections.abc import Mapping, Sequence
 
 import msgspec
@@ -14,7 +13,7 @@ from fleettrio._util.git import version_problem
 from fleettrio._util.own_copy import COMMANDS, DATA, LINKS
 from fleettrio.config.store_support import OLDEST_SQLITE, filesystem_problem
 from fleettrio.panes.terminal import OLDEST_TMUX
-from fleettrio.ssh.platforms import PYTHONS, Platform, has_stable_name, numbers
+from fleettrio.ssh.platforms import PYTHON, Platform, has_stable_name, numbers
 from fleettrio.ssh.probe_scripts import HOME_VARIABLES, Facts, programs_script, system_script
 from fleettrio.ssh.shell import ConnectError, Login
 
@@ -88,7 +87,6 @@ def probe(login: Login) -> Machine:
     state = _state_folder(home, env, platform)
     script = programs_script(
         dict.fromkeys(folders),
-        (f"3.{sys.version_info.minor}", "3", *PYTHONS),  # the extension may fit the first
         system=platform.system,
         processor=platform.processor,
         data=data,
@@ -163,7 +161,7 @@ def _state_folder(home: str, env: Mapping[str, str], platform: Platform) -> str:
 
 def _python(facts: Facts, platform: Platform) -> Python | None:
     found = _PYTHON.fullmatch(facts["python"])
-    if found and found[2] in PYTHONS and found[3] == platform.processor:
+    if found and found[2] == PYTHON and found[3] == platform.processor:
         return Python(found[5], found[1], found[4])
     return None
 
@@ -181,10 +179,10 @@ def _summary(facts: Facts, python: Python | None, tmux: str) -> str:
     seen = max(facts.all("seen"), key=numbers, default="")
     if python:
         interpreter = f"Python {python.version.rpartition('.')[0]}"
-    elif seen in PYTHONS and (sqlite := facts["old_sqlite"]):
+    elif seen == PYTHON and (sqlite := facts["old_sqlite"]):
         interpreter = "Python {} (its SQLite {} is older than {}.{})".format(seen, sqlite, *OLDEST_SQLITE)
     else:
-        interpreter = f"Python {seen}{' (not usable)' * (seen in PYTHONS)}" if seen else "no Python"
+        interpreter = f"Python {seen}{' (not usable)' * (seen == PYTHON)}" if seen else "no Python"
     return f"{interpreter}, {tmux or next(filter(None, _tmuxes(facts).values()), 'no tmux')}"
 
 

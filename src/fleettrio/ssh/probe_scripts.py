@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from fleettrio._util.own_copy import COMMANDS, MANIFEST, ORIGIN
 from fleettrio.config.store_support import OLDEST_SQLITE
-from fleettrio.ssh.platforms import PYTHONS
+from fleettrio.ssh.platforms import PYTHON
 
 __all__ = ("HOME_VARIABLES", "Facts", "programs_script", "system_script")
 
@@ -81,7 +81,7 @@ if sqlite3.sqlite_version_info < {OLDEST_SQLITE}:
 if sys.implementation.name == "cpython" and sys.maxsize > 2 ** 32 and "t" not in sys.abiflags:
     words = "%d.%d.%d" % sys.version_info[:3], os.uname().machine, sysconfig.get_config_var("EXT_SUFFIX")
     say("python", " ".join(words + (sys._base_executable,)))
-    sys.exit("%d.%d" % sys.version_info[:2] not in sys.argv[2:] or words[1] != sys.argv[1])
+    sys.exit("%d.%d" % sys.version_info[:2] != sys.argv[2] or words[1] != sys.argv[1])
 sys.exit(1)
 """
 
@@ -99,7 +99,7 @@ _PROGRAMS = f"""
 runs() {{ [ -f "$1" ] && [ -x "$1" ]; }}
 python() {{
     runs "$1" && ! {{ [ "$system" = Darwin ] && [ "$1" -ef /usr/bin/python3 ]; }} &&
-        "$1" -I -c {shlex.quote(_PYTHON)} "$processor" {" ".join(PYTHONS)}
+        "$1" -I -c {shlex.quote(_PYTHON)} "$processor" {PYTHON}
 }}
 [ -d "$state" ] && say state yes
 while [ ! -d "$state/" ] && [ "$state" != "${{state%/*}}" ]; do state=${{state%/*}}; done
@@ -122,7 +122,7 @@ if [ -h "$data/current" ]; then
     "$data/current/bin/python" -I -c {shlex.quote(_VERIFY)} "$data/current" && say intact yes
 fi
 python "$data/current/bin/python" && exit
-for name in $names; do for each in "$@" "$data"/runtime/*/bin; do python "$each/$name" && exit; done; done
+for name in python{PYTHON} python3; do for each in "$@" "$data"/runtime/*/bin; do python "$each/$name" && exit; done; done
 """
 
 
@@ -151,10 +151,9 @@ def system_script() -> str:
     return _script(f"{_SYSTEM}{_report('ssh')}; first={first} second={second} FLEETTRIO_REPORT={report}{_LOGIN}")
 
 
-def programs_script(folders: Iterable[str], pythons: Sequence[str], **variables: str) -> str:
+def programs_script(folders: Iterable[str], **variables: str) -> str:
     """Return the script that looks for programs in `folders`. It needs `system`, `processor`, `data` and `state`."""
-    settings = variables | {"names": " ".join(dict.fromkeys(f"python{each}" for each in pythons))}
-    assignments = " ".join(f"{name}={shlex.quote(value)}" for name, value in settings.items())
+    assignments = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables.items())
     return _script(f"{assignments}; set -- {shlex.join(folders)}{_PROGRAMS}")
 
 

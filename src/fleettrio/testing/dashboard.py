@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import shutil
-import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -45,10 +43,6 @@ def open_browser(*preferred: str) -> Iterator[Browser]:
     chromium = next(filter(None, map(shutil.which, (*preferred, "chromium", "chromium-browser"))), None)
     if chromium is None:
         raise HostTrouble("chromium is not on PATH; run: apt-get install chromium")
-    if (
-        "trio_asyncio" in sys.modules
-    ):  # importing it replaces the default event loop with one that Playwright cannot use
-        asyncio.set_event_loop_policy(asyncio.DefaultEventLoopPolicy())
     with (
         sync_playwright() as playwright,
         playwright.chromium.launch(executable_path=chromium, args=[_LOOPBACK_ONLY]) as browser,

@@ -50,7 +50,7 @@ FRESH = "fresh"
 """The `when` of a task that needs a new conversation."""
 
 _SEND = Kind.SEND
-"""Looking up a member of an enum is slow on Python 3.11."""
+"""Looking up a member of an enum is slower than reading a global."""
 
 
 class Envelope(msgspec.Struct, frozen=True, gc=False):

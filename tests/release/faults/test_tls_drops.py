@@ -1,12 +1,8 @@
 """A daemon whose TLS connections are dropped again and again reconnects, on each available interpreter."""
 
-import pytest
-
-from fleettrio.testing import hosts
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import wait_until
-from tests.support.interpreters import INTERPRETERS, environment
 
 DROPS = 4
 
@@ -35,13 +31,11 @@ class Link:
         return observe
 
 
-@pytest.mark.parametrize("python", INTERPRETERS)
-def test_daemon_reconnects_after_each_drop(broker, python, monkeypatch):
+def test_daemon_reconnects_after_each_drop(broker, monkeypatch):
     link = Link(broker.tls_port)
-    monkeypatch.setattr(hosts, "COMMAND", (INTERPRETERS[python], *hosts.COMMAND[1:]))
     monkeypatch.setattr(Fleet, "uri", lambda fleet: f"amqps://localhost:{link.proxy.port}/{fleet.vhost}")
     more = f'ca_file = "{broker.ca_file}"\n[timers]\nbeat_s = 0.5\n'
-    with link.proxy, Fleet(broker, "alpha", more=more, env=environment()) as fleet:
+    with link.proxy, Fleet(broker, "alpha", more=more) as fleet:
         alpha = fleet["alpha"]
         for number in range(DROPS):
             before = link.connections

@@ -51,8 +51,8 @@ def test_system_python_and_tmux_are_found_and_nothing_is_changed(tmp_path, sh):
 @pytest.mark.parametrize(
     "fault",
     [
-        "sys.version_info = (3, 8, 10)",
-        "sys.version_info = (3, 15, 0)",
+        "sys.version_info = (3, 14, 8)",
+        "sys.version_info = (3, 16, 0)",
         "sys.modules['ssl'] = None",
         "import sqlite3; sqlite3.sqlite_version_info = (3, 33, 0)",
     ],

@@ -465,18 +465,15 @@ def _run(function: Callable[[], Awaitable[None]]) -> None:
 
     from fleettrio.daemon.broker.port import ConsumerLocked
 
-    error: BaseException | None = None
     try:
         trio.run(function)
     except* (FleetTrioError, ConsumerLocked) as group:
-        error = first_of(group)
-    match error:  # early Python 3.11 releases would wrap an exception raised inside `except*` in a group
-        case ConsumerLocked():
-            raise FleetTrioError(str(error), hint=_ADMIN_HINT) from error
-        case SessionLost():
-            raise BrokerUnavailable(str(error), hint=error.hint) from error
-        case BaseException():
-            raise error
+        match error := first_of(group):
+            case ConsumerLocked():
+                raise FleetTrioError(str(error), hint=_ADMIN_HINT) from error
+            case SessionLost():
+                raise BrokerUnavailable(str(error), hint=error.hint) from error
+        raise error from error.__cause__
 
 
 def _host(config: Config, requested: str | None) -> HostId:

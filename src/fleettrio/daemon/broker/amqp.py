@@ -1,10 +1,10 @@
 """The AMQP adapter: a Trio interface to the asyncio AMQP libraries.
 
-Only this module, `library_compat`, `standard_path`, `streams` and the two event loops use asyncio and those libraries.
+Only this module, `library_compat`, `standard_path`, `streams` and `stepped_loop` use asyncio and those libraries.
 Functions that run on the asyncio loop are prefixed with `aio_`. The loop runs in Trio's thread, so callbacks and Trio
 tasks share state without locks.
 
-Each rule works around a behaviour of aio-pika 10.2, aiormq 7.2, pamqp 4.0 or trio-asyncio 0.16:
+Each rule works around a behaviour of aio-pika 10.2, aiormq 7.2 or pamqp 6.0:
 
  1. aiormq matches a return to its publish by the AMQP `message_id`. Let it generate a random one for each publish;
     never use the envelope's msgId.
@@ -17,17 +17,14 @@ Each rule works around a behaviour of aio-pika 10.2, aiormq 7.2, pamqp 4.0 or tr
  6. pamqp decodes tables, timestamps and routing keys before we see them. A decoding error closes the connection, and
     does so again on every redelivery. `install_reader` replaces that decoder; pamqp still decodes the tables in method
     frames.
- 7. A header frame cannot be split, and pamqp does not accept `bytes` in tables. Check the size and convert the values
-    before building a frame.
+ 7. A header frame cannot be split. Check its size before building it.
  8. Use plain `connect`. `connect_robust` restores everything or nothing, and hides lost connections. TLS is configured
     in `fleettrio.daemon.broker.login`.
  9. An unresponsive broker surfaces as a bare `asyncio.CancelledError`. Always convert it to `SessionLost`.
-10. trio-asyncio cannot be imported on Python 3.14, where `stepped_loop` takes the place of `trio_asyncio_loop`.
-11. aiormq's heartbeat timeout counts only complete frames that reach it. One frame can take longer than that on a slow
+10. aiormq's heartbeat timeout counts only complete frames that reach it. One frame can take longer than that on a slow
     link, and the fast path consumes most frames. Restart the timeout on every read.
-12. A connection that is closing can raise any type of error, in `close`, in pending calls and in the libraries' own
+11. A connection that is closing can raise any type of error, in `close`, in pending calls and in the libraries' own
     tasks. None may leave the adapter except as `SessionLost`, because it would end the daemon.
-13. aiormq acknowledges a Channel.Close ahead of waiting publishes, which then make the broker close the connection.
 """
 
 from __future__ import annotations
@@ -51,7 +48,6 @@ from aiormq.channel import Channel
 from aiormq.connection import Connection
 
 from fleettrio.config.broker import BrokerSettings
-from fleettrio.daemon.broker import library_compat
 from fleettrio.daemon.broker.connection import AmqpChannel, Refused, ResultCallback
 from fleettrio.daemon.broker.declare import TopologyChannel
 from fleettrio.daemon.broker.fast_path import FastChannel, FastPath
@@ -79,7 +75,7 @@ from fleettrio.daemon.broker.port import (
 )
 from fleettrio.daemon.broker.session import AmqpSession
 from fleettrio.daemon.broker.standard_path import StandardChannel, discard_result
-from fleettrio.daemon.broker.stepped_loop import SteppedLoop
+from fleettrio.daemon.broker.stepped_loop import open_loop
 from fleettrio.daemon.broker.streams import ABORT_S, Streams
 from fleettrio.errors import NODE_DOWN_FIX, CallTimedOut, ConfigError, ProtocolMisuse, QueueUnavailable, SessionLost
 from fleettrio.ids import Seconds
@@ -96,24 +92,6 @@ _FLUSH_S, _CLOSE_S = 0.3, 1.2
 """Timeouts of the first two closing steps. With the third, `ABORT_S`, they total less than two seconds."""
 
 # The asyncio loop of the daemon ------------------------------------------------------------------------------------
-
-
-@contextlib.asynccontextmanager
-async def _open_loop() -> AsyncIterator[asyncio.AbstractEventLoop]:
-    if library_compat.USES_TRIO_ASYNCIO:
-        from fleettrio.daemon.broker.trio_asyncio_loop import open_loop
-
-        async with open_loop() as loop:
-            yield loop
-        return
-    # The shield keeps the loop running while cancelled sessions close their connections.
-    stepped, running = SteppedLoop(), trio.CancelScope(shield=True)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(stepped.run, running)
-        try:
-            yield stepped
-        finally:
-            running.cancel()
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -136,7 +114,7 @@ async def open_adapter() -> AsyncIterator[None]:
     for name, level in (("aiormq", logging.CRITICAL), ("aio_pika", logging.CRITICAL), ("asyncio", logging.ERROR)):
         # These libraries log URLs, and report routine events as warnings and errors.
         logging.getLogger(name).setLevel(level)
-    async with _open_loop() as loop:
+    async with open_loop() as loop:
         token = _ADAPTER.set(_Adapter(loop, Failover()))
         try:
             yield
@@ -236,7 +214,7 @@ class _Link:
 
     def _on_data(self) -> None:
         if not self.is_closed:
-            setattr(self._connection, LAST_FRAME_TIME, self.loop.time())  # rule 11
+            setattr(self._connection, LAST_FRAME_TIME, self.loop.time())  # rule 10
 
     def _write(self, data: bytes) -> None:
         self.streams.write(data)
@@ -276,7 +254,7 @@ class _Link:
         except tuple(REFUSALS) as error:
             raise Refused(REFUSALS[type(error)], describe_error(error)) from error
         except (Exception, asyncio.CancelledError) as error:
-            if not self.is_closed and not isinstance(error, (*FAILURES, asyncio.CancelledError)):  # rule 12
+            if not self.is_closed and not isinstance(error, (*FAILURES, asyncio.CancelledError)):  # rule 11
                 raise
             if not self.is_closed and isinstance(error, aiormq.ChannelInvalidStateError):
                 raise Refused(504, "its AMQP channel is closed") from error
@@ -363,7 +341,7 @@ class _Link:
     def abort(self) -> None:
         try:
             self.streams.abort()
-        except Exception:  # rule 12
+        except Exception:  # rule 11
             logging.getLogger(__name__).warning("could not abort the %s connection", self._role, exc_info=True)
 
 

@@ -13,7 +13,6 @@ import importlib.metadata
 import os
 import socket
 import ssl
-import sys
 import traceback
 from collections.abc import Callable, Iterator
 
@@ -44,11 +43,9 @@ __all__ = (
     "FAILURES",
     "FAST_PATH_VERSIONS",
     "LAST_FRAME_TIME",
-    "ON_CLOSE",
     "REFUSALS",
     "UNBLOCKED",
     "UNRESPONSIVE",
-    "USES_TRIO_ASYNCIO",
     "connection_fallback_reason",
     "describe_error",
     "install_reader",
@@ -58,8 +55,6 @@ __all__ = (
 
 BLOCKED, UNBLOCKED = "_Connection__handle_connection_blocked", "_Connection__handle_connection_unblocked"
 """Handlers that we override on each connection, because aiormq does not report that the broker blocked it."""
-ON_CLOSE = "_on_close_frame"
-"""The handler with which a channel acknowledges Channel.Close."""
 LAST_FRAME_TIME = "_Connection__last_frame_time"
 """The attribute from which aiormq measures its heartbeat timeout."""
 FAILURES = (aiormq.AMQPError, OSError, RuntimeError, EOFError, asyncio.TimeoutError)
@@ -71,9 +66,8 @@ REFUSALS: dict[type[Exception], int] = {
     aiormq.ChannelPreconditionFailed: 406,
 }
 UNRESPONSIVE = "the broker stopped answering"
-_SUPPORTED_VERSIONS = (("pamqp", "4."), ("aiormq", "7."), ("aio-pika", "10."))
-USES_TRIO_ASYNCIO = sys.version_info < (3, 14)
-FAST_PATH_VERSIONS = (("pamqp", "4.0.1"), ("aiormq", "7.2.4"))
+_SUPPORTED_VERSIONS = (("pamqp", "6."), ("aiormq", "7."), ("aio-pika", "10."))
+FAST_PATH_VERSIONS = (("pamqp", "6.0.0"), ("aiormq", "7.2.8"))
 _INTERNAL_ERROR = 541
 _TLS_ALERT = b"\x15\x03"
 _MIN_FRAME_MAX = 4096
@@ -83,8 +77,7 @@ _HINT = "Reinstall fleettrio with the dependency versions in requirements.lock."
 
 def check_versions() -> None:
     """Raise `ConfigError` if a library has an unsupported major version."""
-    adapter = [("trio-asyncio", "0.16.")] if USES_TRIO_ASYNCIO else []
-    for package, required in (*_SUPPORTED_VERSIONS, *adapter):
+    for package, required in _SUPPORTED_VERSIONS:
         version = importlib.metadata.version(package)
         if not version.startswith(required):
             raise ConfigError([f"{package} {version} is installed, but fleettrio requires {required}x"], hint=_HINT)
@@ -102,7 +95,6 @@ def install_reader() -> None:
         and "shortstr" in pamqp.decode.METHODS
         and hasattr(Connection, BLOCKED)
         and hasattr(Connection, UNBLOCKED)
-        and hasattr(aiormq.Channel, ON_CLOSE)
     ):
         raise ConfigError(["cannot read messages safely: pamqp or aiormq has unexpected internals"], hint=_HINT)
     pamqp.header.ContentHeader.unmarshal = _unmarshal  # type: ignore[method-assign]

@@ -50,7 +50,7 @@ _TLS_FIXES = (
     (
         (26, 32, *range(79, 95)),
         (
-            "reissue the certificates with the extensions that strict verification requires (Python 3.13 and newer):"
+            "reissue the certificates with the extensions that strict verification requires:"
             " critical basicConstraints and keyUsage for the CA, and authorityKeyIdentifier for the broker;"
             " `openssl x509 -req -extfile FILE` adds them"
         ),

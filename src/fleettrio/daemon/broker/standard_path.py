@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Coroutine, Sequence
 from typing import Any, Protocol, TypeVar, cast
 
 import aiormq
@@ -17,7 +17,7 @@ from aiormq.channel import Channel
 from pamqp.commands import Basic
 
 from fleettrio.daemon.broker.connection import MAX_WRITTEN_FRAME, DeliveryCallback, ResultCallback
-from fleettrio.daemon.broker.library_compat import ON_CLOSE, describe_error
+from fleettrio.daemon.broker.library_compat import describe_error
 from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawDelivery, RawPublish
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE, RawHeaders, table_size
@@ -51,20 +51,10 @@ class StandardChannel:
         self.serial = serial
         self._on_results = on_results or (lambda _: None)
         channel.max_content_size = min(channel.max_content_size, MAX_WRITTEN_FRAME - channel.CONTENT_FRAME_SIZE)
-        self._is_closing = False
-        if on_results is not None:
-            setattr(channel, ON_CLOSE, functools.partial(self._aio_on_close, getattr(channel, ON_CLOSE)))
-
-    async def _aio_on_close(self, acknowledge: Callable[[Any], Awaitable[None]], frame: Any) -> None:
-        """Acknowledge the broker's Channel.Close only after the publishes that have started (rule 13)."""
-        self._is_closing = True
-        async with self._channel.lock:
-            await self._channel.write_queue.join()
-            await acknowledge(frame)
 
     @property
     def is_closed(self) -> bool:
-        return self._is_closing or self._channel.is_closed
+        return self._channel.is_closed
 
     async def call(self, what: str, method: str, **arguments: Any) -> Any:
         async def aio_call_after_acks() -> Any:
@@ -126,16 +116,13 @@ class StandardChannel:
         self._on_results([PublishResult(publish_id, *_status_of(task))])
 
     async def _aio_publish(self, message: RawPublish) -> None:
-        if self._is_closing:
-            raise aiormq.ChannelInvalidStateError
-        table = {key: value if isinstance(value, str) else bytearray(value) for key, value in message.headers.items()}
         await self._channel.basic_publish(
             message.body,
             exchange=message.exchange,
             routing_key=message.routing_key,
             properties=Basic.Properties(
                 content_type=message.content_type or None,
-                headers=cast(Any, table),
+                headers=dict(message.headers),
                 delivery_mode=2 if message.persistent else 1,
                 expiration=str(message.expiration_ms) if message.expiration_ms > 0 else None,
             ),

@@ -1,27 +1,27 @@
-"""A standard asyncio event loop that a Trio task runs in steps, for Python versions without trio-asyncio.
+"""A standard asyncio event loop that a Trio task runs in steps. trio-asyncio does not support Python 3.14 or later.
 
 The loop never blocks. When it has nothing to do it stops, and the Trio task waits in its place: for its selector (an
 epoll or kqueue descriptor) to become readable, for its next timer, or for a Trio task to schedule a callback. So
-asyncio callbacks and Trio tasks share one thread and may call each other directly, as they do under trio-asyncio.
+asyncio callbacks and Trio tasks share one thread and may call each other directly.
 
 No wake-up is lost, because the task waits only after an iteration that found no I/O and no ready callback. Work that
 arrives after that poll either makes the selector readable (sockets and other threads) or cancels the wait (`call_soon`
 and `call_at`).
-
-Importing trio-asyncio replaces asyncio's functions that find the running loop, so a process can use only one of them.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import selectors
-from collections.abc import Callable
+import traceback
+from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import trio
 
-__all__ = ("SteppedLoop",)
+__all__ = ("open_loop",)
 
 _POLLS_PER_STEP = 8
 """Maximum number of loop iterations before yielding to other Trio tasks."""
@@ -41,10 +41,11 @@ class _Selector(selectors.DefaultSelector):
         return events
 
 
-class SteppedLoop(asyncio.SelectorEventLoop):
+class _SteppedLoop(asyncio.SelectorEventLoop):
     """An event loop that works while a Trio task is in `run`."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_error: Callable[[BaseException], None]) -> None:
+        self._on_error = on_error
         self._polls = 0
         self._sleep_s = 0.0
         self._wait = trio.CancelScope()
@@ -64,6 +65,15 @@ class SteppedLoop(asyncio.SelectorEventLoop):
     def call_at(self, *args: Any, **kwargs: Any) -> asyncio.TimerHandle:  # type: ignore[override]
         self._wake()
         return super().call_at(*args, **kwargs)
+
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        """Report the failure of one of our callbacks. Log others, such as those that a closing connection abandons."""
+        frames = traceback.walk_tb(getattr(context.get("exception"), "__traceback__", None))
+        is_ours = any(frame.f_globals.get("__name__", "").startswith("fleettrio.") for frame, _ in frames)
+        if is_ours and "future" not in context:
+            self._on_error(context["exception"])
+        else:
+            super().default_exception_handler(context)
 
     def _wake(self) -> None:
         if self._sleep_s:
@@ -98,3 +108,20 @@ class SteppedLoop(asyncio.SelectorEventLoop):
             return
         with trio.move_on_after(self._sleep_s) as self._wait:
             await trio.lowlevel.wait_readable(self._poller.fileno())
+
+
+@contextlib.asynccontextmanager
+async def open_loop() -> AsyncIterator[asyncio.AbstractEventLoop]:
+    """Run an asyncio loop in Trio's thread, and shut it down on exit. An error in one of our callbacks is raised."""
+
+    async def fail(error: BaseException) -> None:
+        raise error
+
+    async with trio.open_nursery() as nursery:
+        # The shield keeps the loop running while cancelled sessions close their connections.
+        loop, running = _SteppedLoop(lambda error: nursery.start_soon(fail, error)), trio.CancelScope(shield=True)
+        nursery.start_soon(loop.run, running)
+        try:
+            yield loop
+        finally:
+            running.cancel()

@@ -89,7 +89,7 @@ class _Writer(asyncio.StreamWriter):
     def close(self) -> None:
         """Close the transport unless it is closing already, as it is once the peer has disconnected.
 
-        Closing a TLS transport again detaches it, after which `write` and, on Python 3.11.2, `abort` fail.
+        Closing a TLS transport again detaches it, after which `write` fails.
         """
         if not self.is_closing():
             super().close()

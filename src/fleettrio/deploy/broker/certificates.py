@@ -1,7 +1,7 @@
 """The managed broker's certificate authority and its server certificate.
 
 Every host pins the CA, so it is never replaced and outlives any fleet. It is also small, because invitations contain
-it. Both certificates have the extensions that strict verification (Python 3.13 and newer) requires.
+it. Both certificates have the extensions that strict verification requires.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def _load_authority(files: BrokerFiles) -> tuple[x509.Certificate, _Key]:
     try:
         certificate = x509.load_pem_x509_certificate(files.ca_file.read_bytes())
         key = serialization.load_pem_private_key(read_private(files.ca_key_file) or b"", None)
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         pass
     else:
         if isinstance(key, _Key) and key.public_key() == certificate.public_key():
@@ -114,7 +114,7 @@ def _is_good(
 ) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)
-    except (ValueError, InvalidSignature):
+    except ValueError, InvalidSignature:
         return False
     is_current = certificate.not_valid_before_utc <= now < certificate.not_valid_after_utc - RENEW_BEFORE
     return is_current and any(extension.value == names for extension in certificate.extensions)

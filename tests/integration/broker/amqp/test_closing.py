@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -14,16 +15,15 @@ from fleettrio.daemon.broker import amqp
 from fleettrio.daemon.broker.port import PublishStatus
 from fleettrio.daemon.broker.streams import Streams
 from fleettrio.errors import SessionLost
+from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.proxy import Proxy
 from tests.integration.broker.amqp.inbox import LIMIT_S, message, next_result
-from tests.support.interpreters import INTERPRETERS, environment
 
 
-@pytest.mark.parametrize("python", INTERPRETERS)
-def test_tls_connections_dropped_while_closing_close_without_an_error(broker, vhost, python):
+def test_tls_connections_dropped_while_closing_close_without_an_error(broker, vhost):
     program = Path(__file__).with_name("drop_while_closing.py")
-    command = [INTERPRETERS[python], "-P", program, broker.uri(vhost=vhost, secure=True), broker.ca_file]
-    done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=300)
+    command = [sys.executable, "-P", program, broker.uri(vhost=vhost, secure=True), broker.ca_file]
+    done = subprocess.run(command, env=clean_environment(), capture_output=True, text=True, timeout=300)
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
 

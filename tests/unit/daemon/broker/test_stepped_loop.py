@@ -13,20 +13,16 @@ import trio
 import trio.testing
 
 from fleettrio.daemon.broker import amqp
-from tests.support.stepped_loop import use_stepped_loop
+from fleettrio.daemon.broker.stepped_loop import open_loop
+from fleettrio.wire.headers import table_size
 
 LIMIT_S = 60
-
-
-@pytest.fixture(autouse=True)
-def _stepped(monkeypatch):
-    use_stepped_loop(monkeypatch)
 
 
 @contextlib.asynccontextmanager
 async def idle_loop():
     with trio.fail_after(LIMIT_S):
-        async with amqp._open_loop() as loop:
+        async with open_loop() as loop:
             await trio.testing.wait_all_tasks_blocked()  # returns only if the loop does not spin
             yield loop
 
@@ -101,6 +97,23 @@ async def test_loop_serves_the_clean_up_of_a_cancelled_user():
     assert loop.is_closed()
 
 
+async def test_error_in_our_callback_is_raised_after_the_clean_up_and_another_is_not():
+    async def use():
+        async with idle_loop() as loop:
+            loop.call_soon(int, "a library's error")
+            await trio.testing.wait_all_tasks_blocked()
+            loop.call_soon(table_size, None)
+            try:
+                await trio.sleep_forever()
+            finally:
+                results.append(await result_of(loop, asyncio.sleep(0, "closed")))
+
+    results = []
+    with pytest.RaisesGroup(AttributeError):
+        await use()
+    assert results == ["closed"]
+
+
 def test_interrupt_in_a_callback_reaches_the_main_task_and_leaves_the_loop_running():
     async def interrupted():
         async with idle_loop() as loop:
@@ -116,10 +129,10 @@ def test_only_the_adapter_imports_the_amqp_libraries():
     code = """
 import importlib, pkgutil, sys
 from fleettrio.daemon import broker
-adapter = {"amqp", "library_compat", "standard_path", "stepped_loop", "streams", "trio_asyncio_loop"}
+adapter = {"amqp", "library_compat", "standard_path", "stepped_loop", "streams"}
 for name in {module.name for module in pkgutil.iter_modules(broker.__path__)} - adapter:
     importlib.import_module(f"fleettrio.daemon.broker.{name}")
 import fleettrio.cli.admin.broker, fleettrio.daemon.runtime.supervisor, fleettrio.daemon.runtime.relay.service
-assert not {"aio_pika", "aiormq", "pamqp", "trio_asyncio"} & set(sys.modules)
+assert not {"aio_pika", "aiormq", "pamqp"} & set(sys.modules)
 """
     subprocess.run([sys.executable, "-c", code], check=True)
