@@ -5,8 +5,6 @@ FLEETTRIO_TRACE=1      enable line tracing for coverage; never use this for a wh
 FLEETTRIO_DEBUG=1      disable optimisation, add debug symbols and write an annotated `_fast.html` next to the source
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import shutil

@@ -3,8 +3,6 @@
 Run `python benchmarks/mcp_shim.py [ROUNDS]` with fleettrio importable. Times are medians in milliseconds.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 import time

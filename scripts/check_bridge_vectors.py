@@ -4,8 +4,6 @@ The folder has `cases.json`, the roots `sender/` and `receiver/`, and envelopes 
 runs through the real commands, and exporting each message must reproduce its envelopes byte for byte.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

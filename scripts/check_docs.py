@@ -5,8 +5,6 @@ pyproject.toml, and checks the commits of the recorded benchmark results. Run by
 The state tables and the performance figures are checked by their own tests.
 """
 
-from __future__ import annotations
-
 import ast
 import functools
 import re

@@ -7,8 +7,6 @@ The last cells upgrade a managed broker from 3.10 to 4.2. `matrix.py upgrade` ru
 this interpreter.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import dataclasses

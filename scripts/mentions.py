@@ -3,8 +3,6 @@
 `check_docs.py` applies this to the manual, and tests/architecture/test_hints.py to the strings of the source.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Iterator

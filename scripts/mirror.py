@@ -2,9 +2,9 @@
 
 Usage: mirror.py [wheels] [conda] [git]
 
-`wheels` has fleettrio's locked dependencies, the build requirements, py-rattler, uv, pipx, Celery and the AMQP libraries
-of earlier releases. `conda` is a channel with RabbitMQ, Python and tmux from conda-forge. `git` is an installation of
-the newest git there. A part is downloaded again only when what it should hold has changed.
+`wheels` has fleettrio's locked dependencies, the build requirements, py-rattler, uv, pipx, Celery and the AMQP
+libraries of earlier releases. `conda` is a channel with RabbitMQ, Python and tmux from conda-forge. `git` is an
+installation of the newest git there. A part is downloaded again only when what it should hold has changed.
 """
 
 import asyncio

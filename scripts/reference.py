@@ -4,8 +4,7 @@ Only the text between `<!-- generated: NAME -->` and `<!-- end -->` is replaced.
 and Python version, because `check_docs.py` compares it with the committed pages.
 """
 
-from __future__ import annotations
-
+import annotationlib
 import ast
 import functools
 import inspect
@@ -279,7 +278,7 @@ def tool_names() -> Iterator[str]:
 
 def function_row(function: Callable[..., object]) -> tuple[str, str, str]:
     """Return a function's call, result type and docstring, as the user of the blocking client sees them."""
-    signature = inspect.signature(function)
+    signature = inspect.signature(function, annotation_format=annotationlib.Format.STRING)
     parameters = [
         each.replace(name=each.annotation[len("Unpack[") : -1]) if each.kind is each.VAR_KEYWORD else each
         for each in signature.parameters.values()

@@ -1,7 +1,5 @@
 """Regenerate the generated parts of `docs/` and the MCP shim's `tools.json`. Run by `make docs`."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

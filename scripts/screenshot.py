@@ -1,7 +1,5 @@
 """Take the README's screenshot of the dashboard: a real run with scripted agents on a second host, in Chromium."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Baseline: aio-pika used as documented, with many publishes in flight. `--uvloop` runs it on uvloop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

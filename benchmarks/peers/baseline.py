@@ -4,8 +4,6 @@ It runs inside the application's process, so it has no local socket, routing, ac
 resume after a restart. Each side's store is in the job's `folder` and is kept from one round to the next.
 """
 
-from __future__ import annotations
-
 import collections
 import pathlib
 import time

@@ -5,8 +5,6 @@ and commits it before the application sees it. It then commits the outcome and r
 which the sender commits. Both sides store the body, and one commit and one receipt cover a whole batch.
 """
 
-from __future__ import annotations
-
 import hashlib
 import pathlib
 import sqlite3

@@ -1,7 +1,5 @@
 """Celery with its durable settings, echoing tasks. WINDOW is the prefetch of each of its worker processes."""
 
-from __future__ import annotations
-
 import os
 
 import job

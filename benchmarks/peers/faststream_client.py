@@ -1,7 +1,5 @@
 """Baseline: FastStream on RabbitMQ, with manual acknowledgements and persistent, confirmed publishes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -3,8 +3,6 @@
 The first eight bytes of a message hold its sequence number, so a consumer can detect losses and duplicates.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

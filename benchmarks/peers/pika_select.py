@@ -1,7 +1,5 @@
 """Baseline: pika's callback-based `SelectConnection`, with many publishes in flight."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Baseline for the upper bound: a plain socket, pre-encoded frames and the minimum that AMQP requires."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

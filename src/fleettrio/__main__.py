@@ -4,8 +4,6 @@
 before the rest of the CLI is imported. So is `remote`, which must stay small.
 """
 
-from __future__ import annotations
-
 import sys
 
 __all__ = ("main",)

@@ -4,8 +4,6 @@ Wall-clock time is exchanged between hosts and compared with `expiresAt`. Monoto
 They are distinct types so that the type checker rejects mixing them.
 """
 
-from __future__ import annotations
-
 from typing import NewType
 
 import msgspec

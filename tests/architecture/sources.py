@@ -1,7 +1,5 @@
 """Every Python file of the project, parsed once, for tests that read source."""
 
-from __future__ import annotations
-
 import ast
 import functools
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Outside `integrations`, code asks a harness's record what it can do, and never tests its name."""
 
-from __future__ import annotations
-
 import ast
 
 import pytest

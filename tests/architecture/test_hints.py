@@ -1,7 +1,5 @@
 """Every command, option, setting, tool and page that the source's texts name exists."""
 
-from __future__ import annotations
-
 import ast
 import functools
 import inspect

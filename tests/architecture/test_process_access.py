@@ -1,7 +1,5 @@
 """Only `fleettrio._util.processes` depends on how the operating system describes processes."""
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -1,7 +1,5 @@
 """Structural rules that the linters cannot express, checked on the syntax tree."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import math

@@ -3,8 +3,6 @@
 `make docs` replaces the text between each pair of markers. The rest of the page is edited directly.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path

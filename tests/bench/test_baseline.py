@@ -1,7 +1,5 @@
 """The baseline peer really encrypts, verifies, deduplicates and stores, and commits before anything leaves it."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import sqlite3

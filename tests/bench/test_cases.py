@@ -1,7 +1,5 @@
 """Microbenchmark cases run and exclude one-off costs."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The regression gate: its bounds, the repeatability of its counts and the planted regressions."""
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 

@@ -1,7 +1,5 @@
 """Traffic generators and peers: message accounting, failure reporting and process clean-up."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The in-process benchmarks, which assemble daemon components directly."""
 
-from __future__ import annotations
-
 from fleettrio.bench.benchmarks import single_message
 from fleettrio.daemon.broker.port import BrokerSession
 

@@ -1,7 +1,5 @@
 """The tables in `docs/performance.md` match the recorded results."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Charts of recorded results, and plotting errors."""
 
-from __future__ import annotations
-
 import importlib.util
 import pathlib
 import sys

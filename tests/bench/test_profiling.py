@@ -1,7 +1,5 @@
 """Flame graph rendering and profiler errors."""
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Recording replaces a benchmark's results, and results must cite a commit of the repository."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import subprocess

@@ -1,7 +1,5 @@
 """Result rows: ratios, goals, regression detection and formatting."""
 
-from __future__ import annotations
-
 import pathlib
 
 import msgspec

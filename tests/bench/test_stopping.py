@@ -1,7 +1,5 @@
 """Clean-up after a failed or interrupted benchmark run."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import signal

@@ -1,7 +1,5 @@
 """Frame and message counting for the wire benchmark, and start-up patches."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import subprocess

@@ -3,8 +3,6 @@
 The default scenario also runs in `tests/release/e2e/fleet/test_without_rabbitmq.py`, as a new user would run it.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import re

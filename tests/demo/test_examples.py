@@ -1,7 +1,5 @@
 """The sample bodies cover realistic content and are shipped with the package."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 

@@ -1,7 +1,5 @@
 """The narrator's colours, progress lines and timeouts."""
 
-from __future__ import annotations
-
 import io
 import re
 

@@ -1,7 +1,5 @@
 """The demo's worker derives its log and replies from the bytes that it actually received."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

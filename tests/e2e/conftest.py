@@ -1,7 +1,5 @@
 """Module-scoped fixtures for end-to-end tests: a private tmux server and a fleet of two hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

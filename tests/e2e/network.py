@@ -7,8 +7,6 @@ of a pipe from the test, so the kernel kills everything on the machine when the 
 Root switches to another user id. Other users need unprivileged user namespaces, in which they get that id.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Examine the test's broker from a simulated machine: `probe.py ports HOST` or `probe.py guest HOST PORT`."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import ssl

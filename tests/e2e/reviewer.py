@@ -1,7 +1,5 @@
 """The manual's fake agent: check the diff in a message against three rules."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -16,8 +16,6 @@ The installation block has no comment, and runs on `laptop`. A launcher for the 
 `pip` would install; `tests/release/e2e/ssh/test_installation.py` has real installations.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import dataclasses

@@ -1,7 +1,5 @@
 """Fixtures for tests that inject faults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """A two-host fleet in which the operator on alpha sends tasks to workers in tmux panes on beta."""
 
-from __future__ import annotations
-
 import os
 
 from fleettrio.schema import MessageView

@@ -4,8 +4,6 @@ Each round verifies that the daemon died at the intended step. The fail point mu
 hold the row for that step before the restart.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Any

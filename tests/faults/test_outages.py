@@ -4,8 +4,6 @@ alpha reaches the broker through a proxy, and beta directly. Durations are measu
 command.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import fcntl

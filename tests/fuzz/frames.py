@@ -4,8 +4,6 @@ An input is a 12-byte `PLAN` followed by the stream. The plan has the frame size
 which channel 1 is registered again (0 for never), and chunk sizes that repeat (0 for all the rest).
 """
 
-from __future__ import annotations
-
 import itertools
 import struct
 

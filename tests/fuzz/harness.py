@@ -1,7 +1,5 @@
 """Shared code of the differential fuzz targets, which `scripts/fuzz.sh` runs. See that script for the environment."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import hashlib

@@ -1,7 +1,5 @@
 """Fuzz the signed header: both implementations decode any input alike, and accepted input re-encodes unchanged."""
 
-from __future__ import annotations
-
 from tests.fuzz.harness import compare, fast, fuzz, pure
 
 # isort: split

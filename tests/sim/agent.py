@@ -1,7 +1,5 @@
 """A simulated push agent, and the transport that injects messages into it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The ask workload: entities send questions, long-poll for the answers and answer the questions of others."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fleettrio.core.model import requests as ask

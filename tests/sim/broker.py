@@ -1,7 +1,5 @@
 """The simulation's broker: `fleettrio.testing.broker_model` with dropped, duplicated and forged messages."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING

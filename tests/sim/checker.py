@@ -4,8 +4,6 @@ The checker duplicates none of the core's logic. It compares the statuses that s
 and clients really received.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import math

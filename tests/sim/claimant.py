@@ -1,7 +1,5 @@
 """The claim workload: entities claim keys on other hosts, and some stop waiting for the result."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """A simulated client of a pull entity."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """A step-by-step version of the loop in `fleettrio.daemon.runtime.tasks.deliver`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from fleettrio.core.model import actions as do

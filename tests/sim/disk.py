@@ -3,15 +3,12 @@
 The disk is an in-memory SQLite connection that outlives the processes, so a crash preserves only committed data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import math
 import sqlite3
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -31,7 +28,6 @@ from tests.support.write_order import check_write_order
 
 __all__ = ("SyncStore", "is_store_failure", "new_disk")
 
-T = TypeVar("T")
 DUMMY_PATH = Path("in-memory")
 
 
@@ -104,7 +100,7 @@ class _SyncWriter(Writer):
 
 
 class _SyncReader(Reader):
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         try:
             return query(self._connection)
         except STATEMENT_ERRORS as error:

@@ -1,7 +1,5 @@
 """Scheduled faults that affect a whole host, such as restarts, partitions, freezes and clock steps."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Each run enables a few kinds of fault until it is healed. Code calls `Faults.fir
 must inject the fault if the result is true.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import Counter

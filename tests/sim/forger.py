@@ -5,8 +5,6 @@ recalls for other hosts' messages. `tests.sim.tampering` adds attacks on the enc
 agent or change the status that a sender sees.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

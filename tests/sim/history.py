@@ -4,8 +4,6 @@ This is the checker's only input. Messages are identified by a number in their b
 the body.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import math

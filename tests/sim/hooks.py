@@ -3,8 +3,6 @@
 The agent gets either all messages of a result or, if the hook is killed before it prints, none.
 """
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """A simulated host."""
 
-from __future__ import annotations
-
 import functools
 import sqlite3
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ A mutant temporarily patches functions of the gateway. `make mutants` runs each 
 guarantee, and prints that seed. A mutant that survives 1,000 seeds reveals a gap in the faults or the checker.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

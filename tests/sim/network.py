@@ -4,8 +4,6 @@ Traffic to the broker keeps its order within a connection, and traffic from the 
 lane can fall far behind the control lane. A cut loses the traffic in flight, and each end detects it separately.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ The process may crash or lose a broker connection before every side effect (`Pro
 actions and on both sides of each commit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 

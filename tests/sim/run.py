@@ -1,7 +1,5 @@
 """Run one seed: start the hosts, apply the features' workloads with faults, heal, let everything expire, and check."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -1,7 +1,5 @@
 """The message workload: sends, broadcasts, replies, retries and cancellations."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Awaitable, Callable

@@ -3,11 +3,9 @@
 This is a step-by-step version, without nurseries, of `session`, `supervisor` and `tasks` in `fleettrio.daemon.runtime`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -44,7 +42,6 @@ if TYPE_CHECKING:
 
 __all__ = ("Port", "Sessions")
 
-T = TypeVar("T")
 BODY_LIMIT = 2**18
 HEARTBEAT_S, QUIET_HEARTBEAT_S = 5.0, 11.0
 """Heartbeat intervals. A quiet run uses the longest interval at which a host still appears online."""
@@ -57,7 +54,7 @@ WINDOW_BYTES = 4_400
 """Room for about three messages, so that backlogs form."""
 
 
-class Port(Generic[T]):
+class Port[T]:
     """A sink for the executor's actions. The process may crash at each send."""
 
     def __init__(self, process: Process, callback: Callable[[T], None]) -> None:
@@ -324,7 +321,7 @@ class Sessions:
             await self.realm.handle(ev.InboxBound(owner.gid))
 
 
-def _drain(channel: trio.MemoryReceiveChannel[list[T]], limit: int) -> list[T]:
+def _drain[T](channel: trio.MemoryReceiveChannel[list[T]], limit: int) -> list[T]:
     """Receive whole batches without blocking, until there are at least `limit` items or the channel is empty."""
     batch: list[T] = []
     while len(batch) < limit:

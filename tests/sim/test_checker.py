@@ -1,7 +1,5 @@
 """The checker, on histories that are written by hand."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

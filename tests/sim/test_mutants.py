@@ -1,7 +1,5 @@
 """The deliberate bugs in `tests.sim.mutants` still apply. `make mutants` checks that the simulation detects them."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """The guarantees hold for pool tasks, workers and queued sends under simulated faults."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.pools import run_pool_seed

@@ -1,7 +1,5 @@
 """The guarantees hold under simulated faults (`tests.sim.run`). `make sim` runs many more seeds."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.run import run_seed

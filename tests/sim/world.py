@@ -7,8 +7,6 @@ time, in time order. A step that models a slow operation, such as typing into an
 other steps run meanwhile.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random

@@ -1,7 +1,5 @@
 """The two AMQP implementations, fast and standard (`stock`), and which one a session is expected to use."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.config.broker import BrokerSettings

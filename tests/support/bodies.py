@@ -1,7 +1,5 @@
 """Examples of every control body."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fleettrio.ids import Leaf

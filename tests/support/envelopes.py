@@ -1,7 +1,5 @@
 """Envelopes, keys and a fleet for wire tests, with a lead on host alpha and a worker on host beta."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

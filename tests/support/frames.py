@@ -1,7 +1,5 @@
 """The header fields of a typical framed message."""
 
-from __future__ import annotations
-
 from fleettrio.transports.text.frame import FrameInfo
 
 FACTS = FrameInfo(

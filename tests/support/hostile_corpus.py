@@ -3,8 +3,6 @@
 `leaks` reports what survived sanitising. It deliberately shares no code with the sanitiser.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ The structures follow the declarations in XNU's <sys/proc.h> and <sys/sysctl.h>,
 psutil still runs its Linux code.
 """
 
-from __future__ import annotations
-
 import ctypes
 import stat
 from ctypes import c_byte, c_char, c_int, c_short, c_size_t, c_uint, c_uint64, c_void_p

@@ -1,7 +1,5 @@
 """Real git repositories for tests, with controlled commit times and authors."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A project, and the repository of a run on it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

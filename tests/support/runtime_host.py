@@ -1,7 +1,5 @@
 """A test host with a real store, executor and tasks, an in-memory broker, and fake agents that record their input."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -4,8 +4,6 @@ Unlike launchd, it never restarts a service, and reports every exit that it did 
 manual page, and has not been compared with the real program.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import plistlib

@@ -1,19 +1,13 @@
 """Helpers for reading a session's batches of deliveries and publish results."""
 
-from __future__ import annotations
-
-from typing import Generic, TypeVar
-
 import trio
 
 from fleettrio.daemon.broker.port import BrokerSession, PublishResult, RawDelivery
 
 __all__ = ("ItemReceiver", "consume_items", "receive_results")
 
-T = TypeVar("T")
 
-
-class ItemReceiver(Generic[T]):
+class ItemReceiver[T]:
     """Receives one item at a time from a memory channel of lists."""
 
     def __init__(self, lists: trio.MemoryReceiveChannel[list[T]]) -> None:

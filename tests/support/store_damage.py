@@ -1,7 +1,5 @@
 """Damage a store file as a failing disk would. The store must be closed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 PAGE_BYTES = 8192

@@ -1,7 +1,5 @@
 """Fixtures for transport tests: a private tmux server and a set of hostile message bodies."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 import pytest

@@ -4,8 +4,6 @@ Tests that use it are marked `needs_root`. The manager shares their process ids 
 no logind, so `loginctl` is a fake, and `log_out` does what logind does to the manager of a user without lingering.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

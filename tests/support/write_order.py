@@ -1,7 +1,5 @@
 """Check that a list of store actions changes each row in the order in which the core decided the changes."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.actions import RecordInbox, RecordSent, StoreMessage
 from fleettrio.daemon.store.tables import LEDGER, OUTBOX
 

@@ -1,7 +1,5 @@
 """A transport for GNU screen. `TerminalTransport` does the delivery; this module only drives the terminal."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

@@ -11,8 +11,6 @@ Invariants (see `docs/reference/wire.md`):
    `Broken` for a connection. Programming errors raise `ValueError`.
 """
 
-from __future__ import annotations
-
 from fleettrio._pure.bundles import MAX_MEMBERS, pack_bundle, unpack_bundle
 from fleettrio._pure.contents import ContentHeader, RawHeaders, read_content_header, read_header_table
 from fleettrio._pure.forms import RESERVED_NAMES, is_gid, is_key, is_msg_id, is_name, is_trace_id, is_word

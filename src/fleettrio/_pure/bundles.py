@@ -4,8 +4,6 @@ A bundle is `BUNDLE_MAGIC` and then, for each member, its header, signature, pro
 length prefix of two bytes.
 """
 
-from __future__ import annotations
-
 from fleettrio._pure.tables import DecodeError, take_counted
 
 __all__ = ("BUNDLE_MAGIC", "MAX_MEMBERS", "Member", "pack_bundle", "unpack_bundle")

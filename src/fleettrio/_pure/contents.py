@@ -5,8 +5,6 @@ arbitrary bytes in a content header, and a failing parser would close the connec
 entries are skipped by their length, and a parse error is recorded as the `problem` of that one message.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio._pure.tables import DecodeError, take, take_counted, take_value

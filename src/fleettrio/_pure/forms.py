@@ -1,7 +1,5 @@
 """Syntax checks for the names and ids of the wire format."""
 
-from __future__ import annotations
-
 import re
 
 __all__ = ("RESERVED_NAMES", "is_gid", "is_key", "is_msg_id", "is_name", "is_trace_id", "is_word")

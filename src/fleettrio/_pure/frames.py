@@ -6,10 +6,6 @@
    after which nothing more is parsed.
 """
 
-from __future__ import annotations
-
-from typing import TypeAlias
-
 import msgspec
 
 from fleettrio._pure.contents import ContentHeader, RawHeaders, read_content_header
@@ -63,10 +59,10 @@ class Broken(msgspec.Struct, frozen=True):
     reason: str
 
 
-Incoming: TypeAlias = Delivered | Returned | Confirm | Broken | bytes
+type Incoming = Delivered | Returned | Confirm | Broken | bytes
 """An item returned by `FrameReader.feed`. `bytes` is one complete frame that the reader does not handle."""
 
-_Method: TypeAlias = tuple[bytes, str, int, int, str, str]
+type _Method = tuple[bytes, str, int, int, str, str]
 """A message's method frame: method id, consumer tag or reply text, tag or reply code, redelivered, exchange, key."""
 
 

@@ -4,8 +4,6 @@
 accepted `b`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from fleettrio.errors import MalformedEnvelope

@@ -5,11 +5,9 @@
 2. Unknown fields are preserved. An unknown kind is accepted with any optional fields.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -18,8 +16,6 @@ from fleettrio._pure.header import Value, decode_header, encode_header
 from fleettrio.errors import MalformedEnvelope, UnsupportedVersion
 
 __all__ = ("Field", "Form", "KindRule", "Layout")
-
-T = TypeVar("T")
 
 
 class Form(enum.IntEnum):
@@ -101,7 +97,7 @@ class KindRule(msgspec.Struct, frozen=True):
     """The required `fromSalt`. Empty allows any."""
 
 
-class Layout(Generic[T]):
+class Layout[T]:
     """Converts between headers and instances of the struct `cls`, validating in both directions."""
 
     def __init__(

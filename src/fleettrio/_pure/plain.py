@@ -5,8 +5,6 @@ in its shortest form. Tags, floats, nulls and indefinite lengths are not allowed
 decoder.
 """
 
-from __future__ import annotations
-
 __all__ = ("is_plain",)
 
 _BYTES, _TEXT, _LIST, _MAP = 2, 3, 4, 5

@@ -5,8 +5,6 @@ of the specification). Only the properties that fleettrio uses are written. Head
 by key.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping, Sequence
 from typing import Protocol

@@ -1,7 +1,5 @@
 """A bounded set of recently seen ids."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Sequence
 

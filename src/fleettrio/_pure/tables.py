@@ -1,7 +1,5 @@
 """Read AMQP field tables without recursion, by skipping nested values according to their length."""
 
-from __future__ import annotations
-
 __all__ = ("DecodeError", "take", "take_counted", "take_value")
 
 _FIXED_SIZES = {

@@ -3,8 +3,6 @@
 A leaf is a message's hash; a proof links it to the signed root.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 

@@ -6,8 +6,6 @@ input and output are both pipes, or that shares a new parent's input. A model's 
 writes to a file. Where a process's streams are unknown, a helper is a child in its parent's session.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from fleettrio._util.process_trees import Members, end_tree, members_of

@@ -1,7 +1,5 @@
 """Identify the installed code. The version cannot, because every commit between two releases has the same one."""
 
-from __future__ import annotations
-
 import os
 import zlib
 

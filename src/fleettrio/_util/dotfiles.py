@@ -3,8 +3,6 @@
 A file that has changed since it was read is never overwritten.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import os
@@ -59,7 +57,7 @@ def read_dotfile(path: Path) -> Dotfile:
         if found.st_size > SIZE_LIMIT:
             raise ConfigError([f"{path} is too large for a settings file ({found.st_size} bytes)"])
         return Dotfile(path, target, target.read_bytes())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return Dotfile(path, target, None)
     except OSError as problem:
         raise ConfigError([f"{path} cannot be read: {problem.strerror}"]) from problem

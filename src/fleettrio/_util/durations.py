@@ -1,7 +1,5 @@
 """Format approximate durations for people. `wire.kinds.format_duration_ms` formats exact limits."""
 
-from __future__ import annotations
-
 __all__ = ("format_duration",)
 
 

@@ -1,7 +1,5 @@
 """Cryptographically secure random bytes, without a system call for each message."""
 
-from __future__ import annotations
-
 import os
 
 __all__ = ("random_bytes",)

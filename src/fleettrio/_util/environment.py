@@ -1,7 +1,5 @@
 """Select the environment variables that pass from a caller to the processes that fleettrio starts."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 

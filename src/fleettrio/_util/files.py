@@ -1,7 +1,5 @@
 """Durable file operations. Folders have mode 0700 and files 0600. Failures raise `OSError`."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl
@@ -128,7 +126,7 @@ def read_tail(path: Path | str, size: int) -> bytes:
             return os.pread(fd, size, max(0, info.st_size - size)) if stat.S_ISREG(info.st_mode) else b""
         finally:
             os.close(fd)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return b""
 
 

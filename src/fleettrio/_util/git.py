@@ -7,8 +7,6 @@ Since git 2.54, a configuration file can define hooks too. That release can disa
 writes a ref or an index also needs `without_programs`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

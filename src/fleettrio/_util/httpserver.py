@@ -1,7 +1,5 @@
 """Serve an ASGI application with Uvicorn on a socket that is already listening."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -45,7 +45,7 @@ def getenv(name: str) -> str:
     return posix.environ.get(name.encode(), b"").decode(*_CODEC)
 
 
-def home_folders(env: "Mapping[str, str]") -> tuple[str, str, str]:
+def home_folders(env: Mapping[str, str]) -> tuple[str, str, str]:
     """Return the configuration, state and run folders. Raise `OSError` if they would depend on the working directory.
 
     They are under `FLEETTRIO_HOME` in `env`, or else in the default locations of this process's user. The run folder
@@ -61,7 +61,7 @@ def home_folders(env: "Mapping[str, str]") -> tuple[str, str, str]:
     return _default_folder("XDG_CONFIG_HOME", "~/.config"), state, _join(state, "run")
 
 
-def socket_path(env: "Mapping[str, str]") -> str:
+def socket_path(env: Mapping[str, str]) -> str:
     """Return the path of the socket that a client connects to. Raise `OSError` as `home_folders` does."""
     if shared := env.get(SOCKET_VARIABLE):
         if not (path := _expand(shared)).startswith("/"):
@@ -103,7 +103,7 @@ def _expand(path: str) -> str:
         return path
 
 
-def connect_client(connection: "socket", path: "str | PathLike[str]") -> None:
+def connect_client(connection: socket, path: str | PathLike[str]) -> None:
     """Connect to the daemon from an address that shows this process to be the client itself.
 
     A relay forwards only bytes, so nothing behind one can imitate that.
@@ -129,7 +129,7 @@ class SocketAddress:
     bit keeps other users from replacing it. Entering may raise `OSError`.
     """
 
-    def __init__(self, path: "str | PathLike[str]") -> None:
+    def __init__(self, path: str | PathLike[str]) -> None:
         self._path = posix.fspath(path)
         self._descriptor = -1
         self._link = ""

@@ -1,7 +1,5 @@
 """File locks that record their holder's pid. The kernel releases them however the process exits."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -4,8 +4,6 @@ The shell gets no terminal, because a start-up file might attach it to the user'
 prints its variables twice: after `-c`, and on its standard input, in case a start-up file hands over to another shell.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

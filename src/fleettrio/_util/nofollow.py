@@ -4,8 +4,6 @@ Each component is opened relative to its parent, so nothing outside the root can
 concurrently.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -4,8 +4,6 @@ Every line logged inside `log_context(...)` carries `trace_id` and `msg_id`. Mes
 logged.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -1,7 +1,5 @@
 """Keep the end of a program's output as plain text, in bounded memory."""
 
-from __future__ import annotations
-
 import re
 
 __all__ = ("OutputTail",)

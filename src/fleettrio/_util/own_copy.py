@@ -6,8 +6,6 @@ runtime/NAME/         Python, tmux or both, from conda-forge
 partial-NAME/         an archive that is being unpacked
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -1,7 +1,5 @@
 """List the processes of this machine."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -9,8 +9,6 @@ locks, which children inherit and Linux does not enforce. Other systems have no 
 drops its environment, leaves its session and loses its parent.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import os

@@ -10,8 +10,6 @@ psutil is imported on first use, because the CLI imports this module. It does ev
 A process may exit at any moment, so no look-up raises an exception. Reading arguments or an environment may block.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import glob
@@ -23,7 +21,7 @@ import struct
 import sys
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -62,7 +60,6 @@ __all__ = (
     "working_in",
 )
 
-T = TypeVar("T")
 
 _POLL_S = 0.05
 _RLIMIT_LOCKS = 10
@@ -300,12 +297,12 @@ def suspend(pid: int) -> None:
             time.sleep(0.005)
 
 
-def _ask_psutil(pid: int, read: Callable[[psutil.Process], T], default: T) -> T:
+def _ask_psutil[T](pid: int, read: Callable[[psutil.Process], T], default: T) -> T:
     import psutil
 
     try:
         return read(psutil.Process(pid)) if pid > 0 else default
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return default
 
 

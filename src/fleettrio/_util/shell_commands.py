@@ -1,7 +1,5 @@
 """Run set-up and checks, which execute what agents wrote: without a token, a terminal or input, and to their end."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import selectors

@@ -4,8 +4,6 @@ Without lingering, logind stops that manager and all its units shortly after the
 process that stays in its login session keeps the session open, and so survives a logout.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess
@@ -35,7 +33,7 @@ def logout_kills_sessions(env: Mapping[str, str]) -> bool:
 def _logind_has(env: Mapping[str, str], setting: str, *user: str) -> bool:
     try:
         return _run(env, "loginctl", "show-user", *user, f"--property={setting}").stdout == f"{setting}=yes\n".encode()
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
 
 
@@ -63,7 +61,7 @@ def scope_prefix(env: Mapping[str, str]) -> tuple[str, ...]:
         for candidate in ((*prefix, _SPARE_OTHERS, "--"), (*prefix, "--")):
             if _run(env, *candidate, "/bin/sh", "-c", "").returncode == 0:
                 return candidate
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         pass
     return ()
 

@@ -3,8 +3,6 @@
 `socket.create_connection` gives each address the whole time limit. Trio and asyncio have their own implementations.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import selectors

@@ -1,7 +1,5 @@
 """Read text that people have typed, pasted or saved with an editor."""
 
-from __future__ import annotations
-
 import codecs
 import re
 import unicodedata

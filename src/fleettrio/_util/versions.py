@@ -1,7 +1,5 @@
 """Compare versions as numbers, and define the release floor."""
 
-from __future__ import annotations
-
 import functools
 
 __all__ = ("FLOOR", "is_below_floor", "predates")

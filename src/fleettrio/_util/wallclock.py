@@ -4,8 +4,6 @@
 clock skew affects a fleet.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The adapter's entry point. Its arguments are the words of an `AcpCommand`."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import signal

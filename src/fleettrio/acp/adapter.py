@@ -5,8 +5,6 @@ adapter assumes that order. Unless the program is known to keep it, the first an
 Once a program has sent text later, all its answers are marked. If an answer has already left, its recipient is warned.
 """
 
-from __future__ import annotations
-
 import collections
 import json
 import os

@@ -6,8 +6,6 @@ Invariants:
 3. The text is not altered. Whatever cannot be passed on is marked.
 """
 
-from __future__ import annotations
-
 from fleettrio._util.answers import MAX_BODY_BYTES, omission
 from fleettrio.acp.connection import Json, as_object
 

@@ -8,8 +8,6 @@ Invariants:
 4. A request whose text was cut is allowed only by a reply that ends with the word `incomplete`.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import dataclasses

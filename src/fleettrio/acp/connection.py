@@ -1,7 +1,5 @@
 """JSON-RPC 2.0 over a child's standard input and output, with one message per line."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools
@@ -99,7 +97,7 @@ class Connection:
         text = strip_terminal_codes(line).decode("utf-8", "replace").strip()
         try:
             message = self._decode(as_object(json.loads(text)))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             if text.startswith('{"') or '"jsonrpc"' in text:
                 raise Failure(f"the program wrote a malformed message: {shorten(text, _MAX_QUOTED)}") from None
             message = {}

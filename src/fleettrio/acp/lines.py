@@ -1,7 +1,5 @@
 """Read lines of bounded length, and write the adapter's lines for the daemon."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -4,8 +4,6 @@ That program keeps a prompt open for a subagent, but not for a background comman
 which there is no prompt, and whose end ACP does not report.
 """
 
-from __future__ import annotations
-
 from fleettrio._util.answers import MAX_BODY_BYTES, fit_answer
 from fleettrio.acp.connection import Json
 from fleettrio.acp.lines import emit

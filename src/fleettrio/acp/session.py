@@ -1,7 +1,5 @@
 """Initialise an ACP program, and open its session in the requested mode."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 

@@ -1,9 +1,7 @@
 """The error and the callback types of the package."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -11,9 +9,9 @@ from fleettrio.errors import USAGE, FleetTrioError
 
 __all__ = ("Call", "FileError", "Progress", "no_progress")
 
-Call: TypeAlias = Callable[[str, msgspec.Struct], Any]
+type Call = Callable[[str, msgspec.Struct], Any]
 """Calls a socket method, always on the same connection, and returns the result type in `schema.METHODS`."""
-Progress: TypeAlias = Callable[[int, int], object]
+type Progress = Callable[[int, int], object]
 """Receives the bytes done and the total. It may raise an exception to cancel the work."""
 
 

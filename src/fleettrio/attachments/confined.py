@@ -8,8 +8,6 @@ Invariants:
 4. It is not a likely secret (see `likely_secrets`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -3,8 +3,6 @@
 No filter is run. A file that has one is plaintext in the worktree, and in its stored form in git's objects.
 """
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Collection, Iterable, Sequence
@@ -69,7 +67,7 @@ def _status(path: Path) -> tuple[bool, Iterable[str]]:
         with tempfile.TemporaryDirectory(prefix="fleettrio-git-") as scratch:
             repo = ScratchRepository(Path(tree), Path(scratch), confined=False)  # no object or error is passed on
             return bool(repo.staged([name])), worktree_filters(repo, [name]).values()
-    except (FileError, OSError):  # git is missing or refuses the repository, so assume that every filter applies
+    except FileError, OSError:  # git is missing or refuses the repository, so assume that every filter applies
         files = (folder / ".gitattributes" for folder in path.parents if folder.is_relative_to(tree))
         texts = (file.read_text(errors="replace") for file in files if file.is_file())
         return False, re.findall(r"\sfilter=(\S+)", "\n".join(texts))

@@ -10,8 +10,6 @@ Invariants:
 5. The recipient's side runs no git command. It reads the bundle's header and suggests commands.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex
@@ -155,7 +153,7 @@ def handover_instructions(paths: Iterable[Path], short: str) -> Instructions | N
             header = _HEADER.match(file.read(_MAX_HEADER))
         has_diff = DIFF in saved and saved[DIFF].stat().st_size > 0
         omitted = read_omissions(saved[OMISSIONS]) if OMISSIONS in saved else {}
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return None
     if header is None:
         return None

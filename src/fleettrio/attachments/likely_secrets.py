@@ -4,8 +4,6 @@ The rules catch accidents and simple requests. They cannot recognise a secret th
 Each rule for files returns why a file is a likely secret, or an empty string.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -4,8 +4,6 @@ The attachment is plain text, so that a host of any release can show it. It has 
 kind, followed by the paths, each indented by two spaces. A reader takes only the reason codes and the paths from it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Upload everything that one message attaches: files, and the sender's git work."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import tempfile

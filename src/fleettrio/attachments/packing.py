@@ -1,7 +1,5 @@
 """Write a git pack, and stop as soon as it is known to exceed its limit. Every function blocks."""
 
-from __future__ import annotations
-
 import heapq
 import os
 from collections.abc import Mapping, Sequence

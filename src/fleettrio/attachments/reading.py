@@ -1,7 +1,5 @@
 """Check files and upload them to the daemon, one piece at a time."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

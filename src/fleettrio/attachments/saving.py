@@ -6,8 +6,6 @@ Invariants:
 3. A call that fails or is interrupted removes every file that it created.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib

@@ -6,8 +6,6 @@
 3. Changes to likely secrets are left out until they are staged. A confined caller cannot send them at all.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterable
 from pathlib import Path

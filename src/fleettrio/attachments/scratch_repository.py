@@ -5,8 +5,6 @@ decide what counts as a change, so attributes that name a filter or a diff drive
 repository is used only for commands that read refs and settings, unless `write` is called.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -3,8 +3,6 @@
 The commit exists only in the `ScratchRepository`. The same worktree always gives the same commit.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterable, Sequence

@@ -13,8 +13,6 @@ is one message sent between two hosts through the broker. `benchmarks/README.md`
 - Profiler: `profiling`. Regression gate: `gate`, `instructions` and `counts`.
 """
 
-from __future__ import annotations
-
 __all__ = ("BENCHMARKS", "HEADLINE")
 
 HEADLINE = "headline"

@@ -5,8 +5,6 @@ answer requests, then sends heartbeats until it is killed. The agents in the ros
 measurement is the daemon that receives the heartbeats.
 """
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Give the commands that report on a host something to show."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from fleettrio.schema import Attach, Confirm, Pull, Send

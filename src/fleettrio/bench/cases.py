@@ -8,8 +8,6 @@ prints the CPU seconds per item. Dependencies of individual cases are imported l
 dominate the count.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sys
 from collections import OrderedDict

@@ -1,7 +1,5 @@
 """`fleettrio bench`: measure messaging cost, throughput and latency against other clients on this machine."""
 
-from __future__ import annotations
-
 import pathlib
 
 import click

@@ -1,7 +1,5 @@
 """State shared by the benchmarks of one run: round count, progress output, scratch folder and private broker."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """A fake agent for each delivery path. Each logs when it reads a message, which ends a latency measurement."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -4,8 +4,6 @@ The gate checks only counts, which do not depend on the machine's load. `--plant
 detect, and `--update` derives the bounds from the current code.
 """
 
-from __future__ import annotations
-
 import argparse
 import concurrent.futures
 import pathlib

@@ -1,7 +1,5 @@
 """The result of one round of a throughput benchmark, and per-process CPU accounting."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 from collections.abc import Sequence

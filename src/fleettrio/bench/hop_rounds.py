@@ -1,7 +1,5 @@
 """Interleaved rounds of throughput measurements, and the rows made from them."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Two real daemons on one broker, for sending traffic between them and checking it at both ends."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """An in-process host with the real gateway, executor and store, but no local socket or broker."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -1,13 +1,10 @@
 """Install Claude Code's hook as `fleettrio setup` does, and run it as an agent whose events can be verified."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shlex
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TypeVar
 
 from fleettrio._util.dotfiles import read_dotfile, write_dotfile
 from fleettrio.errors import FleetTrioError
@@ -22,7 +19,6 @@ HOOK = tuple(shlex.split(hook_command("claude", Style.PORTABLE)))
 _AGENT = "runs-hook"
 _EVENTS = (("UserPromptSubmit", "working"), ("Stop", "idle"))
 """The events of a turn, and the agent's state after each."""
-_T = TypeVar("_T")
 
 
 class EventLost(FleetTrioError):
@@ -41,7 +37,7 @@ class InstalledHook:
         self._host = host
         self._events = ((turn, *event) for turn in itertools.count() for event in _EVENTS)
 
-    def report(self, run: Callable[[Mapping[str, str], bytes], _T]) -> _T:
+    def report[T](self, run: Callable[[Mapping[str, str], bytes], T]) -> T:
         """Call `run` with the environment and the next event, and return its result. Raises `EventLost`."""
         turn, name, state = next(self._events)
         event = {"hook_event_name": name, "prompt": "hello", "session_id": "s", "prompt_id": str(turn)}

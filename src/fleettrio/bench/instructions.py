@@ -4,8 +4,6 @@ A single process builds each case and runs it between two snapshots, so start-up
 `python -m fleettrio.bench.instructions [--pure] [CASE…]` prints the counts.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pathlib

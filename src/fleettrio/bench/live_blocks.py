@@ -1,7 +1,5 @@
 """Count a daemon's live Python memory blocks, which unlike its resident size do not depend on the allocator."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import signal

@@ -1,7 +1,5 @@
 """Run the selected benchmarks in sequence, then print, record and compare their results."""
 
-from __future__ import annotations
-
 import importlib
 import pathlib
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ Python imports `sitecustomize` at start-up, so a folder with that module at the 
 process of a host.
 """
 
-from __future__ import annotations
-
 import os
 import pathlib
 import secrets

@@ -1,7 +1,5 @@
 """Run the AMQP clients in `benchmarks/peers`, which `setup.py` also copies into the installed package."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import importlib.util

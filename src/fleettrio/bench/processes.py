@@ -1,7 +1,5 @@
 """Start the helper processes of a benchmark, collect their output and ensure that they exit."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import subprocess

@@ -3,8 +3,6 @@
 py-spy samples the daemons 200 times per second. This slows them down, so a profiling run reports no throughput.
 """
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import shutil

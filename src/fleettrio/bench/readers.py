@@ -8,8 +8,6 @@
 Each message appends `{"event": "turn", "at": SECONDS, "parent": PID}` to LOG, with the wall-clock time.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pathlib

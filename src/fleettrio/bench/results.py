@@ -4,8 +4,6 @@ A ratio compares fleettrio with a peer and is oriented so that higher is better 
 It is the median of the per-round ratios. A goal bounds either the ratio or the measured value.
 """
 
-from __future__ import annotations
-
 import pathlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,19 +1,14 @@
 """Sampling and statistics. Cases run in alternation so that all of them see the same machine conditions."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import statistics
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TypeVar
 
 __all__ = ("Samples", "alternate", "cpu_per_item", "fastest", "interleaved", "quantile", "ratios", "wall_per_item")
 
 _MIN_S = 0.05
-
-T = TypeVar("T")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -35,7 +30,7 @@ class Samples:
         return (high - low) / 2 / abs(self.median)
 
 
-def alternate(cases: Mapping[str, Callable[[], T]], rounds: int) -> Iterator[tuple[int, str, T]]:
+def alternate[T](cases: Mapping[str, Callable[[], T]], rounds: int) -> Iterator[tuple[int, str, T]]:
     """Run each case once per round and yield `(round, name, result)`, reversing the order in every second round."""
     for number in range(rounds):
         names = list(cases)
@@ -51,7 +46,7 @@ def interleaved(cases: Mapping[str, Callable[[], float]], rounds: int) -> dict[s
     return {name: Samples(tuple(found)) for name, found in values.items()}
 
 
-def fastest(candidates: Sequence[T], rate: Callable[[T], float], rounds: int) -> T:
+def fastest[T](candidates: Sequence[T], rate: Callable[[T], float], rounds: int) -> T:
     """Return the candidate with the highest median rate in up to three rounds. One round often picks by chance."""
     rates = interleaved({str(each): functools.partial(rate, each) for each in candidates}, min(rounds, 3))
     return max(candidates, key=lambda each: rates[str(each)].median)

@@ -1,7 +1,5 @@
 """Scrape a daemon's metrics over HTTP, as Prometheus does."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 from typing import Self

@@ -1,7 +1,5 @@
 """A private OpenSSH server on loopback, which needs no root and reads nothing from `~/.ssh`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Count the bytes, AMQP frames and published messages that pass through a proxy in front of the broker."""
 
-from __future__ import annotations
-
 import dataclasses
 import threading
 from collections.abc import Callable

@@ -5,8 +5,6 @@ it is connected, and both print a `Report` as JSON when they finish. They use th
 work as possible, because they share the machine with the daemons being measured.
 """
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import os

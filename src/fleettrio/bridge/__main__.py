@@ -1,7 +1,5 @@
 """The entry point of `fleettrio-bridge` and `python -m fleettrio.bridge`."""
 
-from __future__ import annotations
-
 import sys
 
 from fleettrio.errors import FAILED, STOPPED

@@ -15,8 +15,6 @@ Files are named by the derived transfer id. An id that the sender chose could im
 it appears only inside receipts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Collection, Iterable
@@ -185,7 +183,7 @@ def _recorded_digest(seen: Path) -> str:
         return msgspec.json.decode(seen.read_bytes(), type=Receipt).payload_sha256
     except FileNotFoundError:
         return ""
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         raise Refused("conflict", f"the transfer was seen before, but its record {seen} is damaged") from None
 
 

@@ -1,7 +1,5 @@
 """The bot client: spool a plain AMQ message, and write the wrapper that restricts a bot to doing so."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import shlex

@@ -1,7 +1,5 @@
 """Transfer envelopes as files: export them to a folder, and apply them from one."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
@@ -85,7 +83,7 @@ def find_envelopes(bridge: Bridge, sources: Iterable[Path]) -> tuple[list[Path],
                 continue
             try:
                 envelope = parse(read_item(path, MAX_ENVELOPE_BYTES))
-            except (Refused, FileNotFoundError):
+            except Refused, FileNotFoundError:
                 order[path] = ""  # reported when it is applied
                 continue
             if is_shared and envelope.dest_host != bridge.host:

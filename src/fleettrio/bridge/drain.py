@@ -1,7 +1,5 @@
 """Consume a local AMQ inbox, for hosts that do not have `amq`."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from pathlib import Path

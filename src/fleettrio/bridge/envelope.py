@@ -1,7 +1,5 @@
 """Parse, sign and verify `amq-bridge` envelopes of wires 1 and 2. No I/O."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import codecs
@@ -193,7 +191,7 @@ def _decode_payload(wire: int, string: msgspec.Raw) -> bytes:
         for start in range(0, len(text), _CHUNK):
             chunk = bytes(text[start : start + _CHUNK])
             output.write(binascii.a2b_base64(chunk + b"=" * (-len(chunk) % 4), strict_mode=True))
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise Refused("malformed", "the payload is not base64") from None
     payload = output.getvalue()
     split = len(payload) // 3 * 4

@@ -3,8 +3,6 @@
 Errors never quote their input, which could be a private key.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Keep `[bridge]` in `fleettrio.toml` in step with the root that the daemon uses."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from fleettrio.bridge.amq.root import Root

@@ -3,8 +3,6 @@
 The daemon prunes its spool, and another command may be sending too, so any file can vanish at any time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Container, Iterator, Sequence

@@ -3,8 +3,6 @@
 A full quarantine evicts nothing, because it may hold the only copy of a message. New items then stay at their source.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

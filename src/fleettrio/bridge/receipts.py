@@ -1,7 +1,5 @@
 """The three kinds of receipt: stored by the rendezvous, committed to the Maildir, and taken by the consumer."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The reasons for which the bridge refuses one envelope or spooled message, and continues with the next."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Delete the bridge's old records. `seen`, `staged`, inboxes and unsent messages are never pruned."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Load and validate `bridge.toml`. The path of the rendezvous URL is a secret, so errors never quote the URL."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """A log for problems that recur with every retry, or as often as a remote party likes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

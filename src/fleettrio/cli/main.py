@@ -6,8 +6,6 @@ Exit codes: 0 success, 2 usage error, 3 failed, 4 expired, 5 unknown outcome, 6 
 130 interrupted. A broken output pipe exits silently with 3.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import os

@@ -10,8 +10,6 @@ Every module that this one loads must put its slow imports inside functions or u
 and compare the two parsers.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 
@@ -40,7 +38,7 @@ def exit_if_handled(command: str, arguments: list[str]) -> None:
     try:
         positional, options = parse(command, arguments)
         socket = socket_path(os.environ)
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return
     prepare_streams()
     commands: dict[str, Callable[..., int]] = {"send": _send, "reply": _reply, "inbox": _take}

@@ -1,7 +1,5 @@
 """`stop` and `prune`: stop agents and runs on any host, and clean up after them."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shlex

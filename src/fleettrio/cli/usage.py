@@ -1,7 +1,5 @@
 """Print `fleettrio --help` without loading click or any command."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import textwrap

@@ -1,7 +1,5 @@
 """The async form of the client, for asyncio and Trio through AnyIO."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
@@ -10,7 +8,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from pathlib import Path
 from socket import socket as Socket  # noqa: N812
-from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, Unpack, overload
+from typing import Any, Concatenate, Literal, Self, Unpack, overload
 
 import anyio
 import anyio.lowlevel
@@ -25,9 +23,6 @@ from fleettrio.schema import InboxMessage
 
 __all__ = ("AsyncClaim", "AsyncClient", "AsyncMessage", "connect_async")
 
-P = ParamSpec("P")
-T = TypeVar("T")
-R = TypeVar("R", bound=contextlib.AbstractAsyncContextManager[Any, None])
 
 _CLEAN_UP_S = 5.0
 
@@ -92,7 +87,7 @@ async def _offload(work: Callable[[], object], stop: Callable[[], object]) -> No
                 await anyio.to_thread.run_sync(running.acquire, True, _CLEAN_UP_S)
 
 
-async def _run(operation: Operation[T]) -> T:
+async def _run[T](operation: Operation[T]) -> T:
     with contextlib.closing(operation):
         step: Callable[[], Effect] = operation.__next__
         while True:
@@ -104,7 +99,7 @@ async def _run(operation: Operation[T]) -> T:
             step = functools.partial(operation.send, await _perform(effect))
 
 
-def _method(
+def _method[**P, T](
     operation: Callable[Concatenate[Any, P], Operation[T]],
 ) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
     """Turn an operation into an async method with the same parameters and docstring."""
@@ -116,7 +111,7 @@ def _method(
     return method
 
 
-class _Opening(Generic[R]):
+class _Opening[R: contextlib.AbstractAsyncContextManager[Any, None]]:
     """The result of a call that can be used with either `await` or `async with`."""
 
     def __init__(self, opening: Coroutine[Any, Any, R]) -> None:
@@ -190,7 +185,7 @@ class _Inbox:
             raise StopAsyncIteration from None
 
 
-class _Results(Generic[T]):
+class _Results[T]:
     """The iterator of `map`. Like `_Inbox`, it survives a cancelled step, and also one that raised."""
 
     def __init__(self, step: Callable[[], Operation[T | None]]) -> None:

@@ -11,8 +11,6 @@ Invariants:
    requests, so that it outlasts an outage, and the part of a shutdown in which the daemon has no broker.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """The blocking form of the client. It imports no event loop."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
@@ -9,7 +7,7 @@ import os
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar, Unpack, overload
+from typing import Any, Concatenate, Literal, Self, Unpack, overload
 
 from fleettrio.client.effects import Operation, run
 from fleettrio.client.errors import ClientClosed, ClientError
@@ -20,11 +18,8 @@ from fleettrio.schema import InboxMessage
 
 __all__ = ("Claim", "Client", "Message", "connect")
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def _method(operation: Callable[Concatenate[Any, P], Operation[T]]) -> Callable[Concatenate[Client, P], T]:
+def _method[**P, T](operation: Callable[Concatenate[Any, P], Operation[T]]) -> Callable[Concatenate[Client, P], T]:
     """Turn an operation into a blocking method with the same parameters and docstring."""
 
     @functools.wraps(operation)

@@ -1,7 +1,5 @@
 """Interpret the result of `cancel`, for the command and the MCP tool."""
 
-from __future__ import annotations
-
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.schema import MessageView, Shown
 

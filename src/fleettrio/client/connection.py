@@ -1,7 +1,5 @@
 """A blocking client for the daemon's local socket. It avoids importing Trio, so that commands start quickly."""
 
-from __future__ import annotations
-
 import socket
 
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing, SocketDenied

@@ -3,8 +3,6 @@
 A rerun must repeat no finished work. It is refused as a whole if none of its keys is known, or one has another text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Sequence
 
 from fleettrio.client.batch import MAX_BYTES, MAX_MESSAGES

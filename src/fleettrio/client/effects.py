@@ -3,8 +3,6 @@
 A driver that is cancelled or interrupted closes the generator, so an operation's clean-up never yields.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import selectors
@@ -12,7 +10,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Generator
-from typing import Any, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 __all__ = ("Acquire", "Effect", "Invoke", "Offload", "Operation", "Ready", "Semaphore", "Sleep", "run")
 
@@ -59,9 +57,8 @@ class Offload(NamedTuple):
     stop: Callable[[], object]
 
 
-T = TypeVar("T")
-Effect: TypeAlias = Ready | Acquire | Sleep | Invoke | Offload
-Operation: TypeAlias = Generator[Effect, bool, T]
+type Effect = Ready | Acquire | Sleep | Invoke | Offload
+type Operation[T] = Generator[Effect, bool, T]
 
 
 def _perform(effect: Effect) -> bool:
@@ -83,7 +80,7 @@ def _perform(effect: Effect) -> bool:
     return True
 
 
-def run(operation: Operation[T]) -> T:
+def run[T](operation: Operation[T]) -> T:
     """Perform an operation's effects in this thread, and return its result."""
     with contextlib.closing(operation):
         step: Callable[[], Effect] = operation.__next__

@@ -1,7 +1,5 @@
 """Attach and save files for the Python clients. The work blocks, so the async client does it in a worker thread."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Keep a message from expiring while its sender waits for it. Used only if the sender has set no lifetime."""
 
-from __future__ import annotations
-
 import math
 
 from fleettrio.schema import Send

@@ -5,8 +5,6 @@ response that it does not recognise exactly, such as an error or a result from a
 are therefore either records or structs, which have the same attributes.
 """
 
-from __future__ import annotations
-
 from _json import encode_basestring, make_encoder, make_scanner
 from binascii import a2b_base64, b2a_base64
 
@@ -108,7 +106,7 @@ class _LightCodec(BaseCodec):
             is_known = not scanner.unknown and " ".join(vars(response.result)) == RESULTS.get(method)
             if is_known and response.id == request_id:
                 return response.result
-        except (ValueError, TypeError, AttributeError, StopIteration, SystemError):
+        except ValueError, TypeError, AttributeError, StopIteration, SystemError:
             pass  # the scanner reports bad syntax with one of the last two, as long as `json` is not loaded
         from fleettrio.client.protocol import decode_response
 

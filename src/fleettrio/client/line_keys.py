@@ -1,7 +1,5 @@
 """Derive the idempotency keys of a batch from its texts, so that they can be added, removed and reordered."""
 
-from __future__ import annotations
-
 import collections
 import hashlib
 

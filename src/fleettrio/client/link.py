@@ -3,8 +3,6 @@
 `cli.quick` depends on this module, so it must not import anything that is slow to load.
 """
 
-from __future__ import annotations
-
 import _socket
 import errno
 import os
@@ -20,14 +18,13 @@ from fleettrio.errors import USAGE
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from types import TracebackType
-    from typing import Any, ClassVar, Self, TypeVar
+    from typing import Any, ClassVar, Self
 
     import msgspec
 
     from fleettrio.schema import Welcome
 
     Params = msgspec.Struct | dict[str, Any]
-    _S = TypeVar("_S", bound=_socket.socket)
 
 __all__ = (
     "ATTACH_HINT",
@@ -162,7 +159,7 @@ class Link:
             time.sleep(_RETRY_S)
             try:
                 self._reopen()
-            except (DaemonMissing, DaemonEnded):
+            except DaemonMissing, DaemonEnded:
                 continue
             return
         raise DaemonEnded("the daemon stopped and was not restarted in time", hint=STATUS_HINT)
@@ -238,7 +235,7 @@ class Link:
         return chunk
 
 
-def open_socket(path: str | os.PathLike[str], kind: type[_S]) -> _S:
+def open_socket[S: _socket.socket](path: str | os.PathLike[str], kind: type[S]) -> S:
     """Connect to the daemon's socket. Raise `DaemonMissing` or `SocketDenied` if that fails."""
     try:
         connection = kind(_socket.AF_UNIX, _socket.SOCK_STREAM)

@@ -1,7 +1,5 @@
 """The state of one `map` call: a batch whose results are returned in input order."""
 
-from __future__ import annotations
-
 import collections
 import time
 import weakref

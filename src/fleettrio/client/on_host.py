@@ -1,7 +1,5 @@
 """Call a method on a host that this one manages, as that host's operator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -10,8 +10,6 @@ Invariants:
    therefore not a loop, but programs that keep triggering each other reach the daemon's limit on depth.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import dataclasses
@@ -23,7 +21,7 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Any, Generic, Literal, TypedDict, TypeVar, Unpack
+from typing import Any, Literal, TypedDict, Unpack
 
 import msgspec
 
@@ -65,8 +63,6 @@ from fleettrio.schema.steering import Decide, Interrupt, Interrupted, Peek, Peek
 
 __all__ = ("RECONNECT_S", "AttachOptions", "BaseClient", "BroadcastOptions", "MapOptions", "Operations", "SendOptions")
 
-M = TypeVar("M", bound=BaseMessage[Any])
-K = TypeVar("K", bound=BaseClaim[Any])
 
 OnStatus = Callable[[MessageView], object]
 
@@ -129,7 +125,7 @@ class _Awaited:
         self.from_inbox: InboxMessage | None = None
 
 
-class Operations(Generic[M, K]):
+class Operations[M: BaseMessage[Any], K: BaseClaim[Any]]:
     """The state and operations of one client. `M` and `K` are its types of message and claim."""
 
     def __init__(
@@ -594,7 +590,7 @@ class Operations(Generic[M, K]):
         yield from self.pool.run(Use.CALL, release)
 
 
-class BaseClient(Generic[M, K]):
+class BaseClient[M: BaseMessage[Any], K: BaseClaim[Any]]:
     """The part of a client that is the same in its blocking and async forms."""
 
     _message_type: type[M]

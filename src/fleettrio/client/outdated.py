@@ -1,7 +1,5 @@
 """Refuse to use a daemon that was not restarted after an upgrade, if its release is too old."""
 
-from __future__ import annotations
-
 from fleettrio import __version__
 from fleettrio._util.versions import FLOOR, predates
 from fleettrio.client.errors import CallFailed

@@ -4,8 +4,6 @@ Only that time counts, not the pauses between tasks. A quick worker therefore an
 when the next batch begins.
 """
 
-from __future__ import annotations
-
 import collections
 
 __all__ = ("AHEAD_S", "FETCH_S", "MIN_SAMPLES", "STEPS", "Pace")

@@ -11,8 +11,6 @@ Invariants:
 4. A pool belongs to one process. A forked child uses neither its connections nor its locks, which may be held for ever.
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import math
@@ -23,7 +21,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -49,7 +47,6 @@ from fleettrio.schema.messages import Ack
 
 __all__ = ("Channel", "NoChannel", "Pool", "Use")
 
-T = TypeVar("T")
 
 _LEASE_S = 120.0
 """The duration of the daemon's lease on a fetched message."""
@@ -253,7 +250,7 @@ class Pool:
 
         return (yield from self.run(Use.CALL, attempt))
 
-    def run(
+    def run[T](
         self,
         use: Use,
         work: Callable[[Channel], Operation[T]],
@@ -286,7 +283,7 @@ class Pool:
                     pause_s = max(_RETRY_S, min(2 * pause_s, problem.retry_ms / 1000, left_s))
             yield Sleep(pause_s)
 
-    def offload(self, work: Callable[[Callable[[str, msgspec.Struct], Any]], T]) -> Operation[T]:
+    def offload[T](self, work: Callable[[Callable[[str, msgspec.Struct], Any]], T]) -> Operation[T]:
         """Run `work`, which may block and gets a blocking `call` function, with the repetition of `run`."""
 
         def attempt(channel: Channel) -> Operation[T]:
@@ -335,7 +332,7 @@ class Pool:
             for channel in idle:
                 channel.close_socket()
 
-    def _attempt(
+    def _attempt[T](
         self, use: Use, work: Callable[[Channel], Operation[T]], deadline: float, queue_until: float
     ) -> Operation[T]:
         if not (yield Acquire(self._slots[use], max(0.0, queue_until - time.monotonic()))):
@@ -347,7 +344,7 @@ class Pool:
                 if is_new:
                     yield from self._greet(channel, deadline)
                 return (yield from work(channel))
-            except (ConnectionLost, DaemonMissing):
+            except ConnectionLost, DaemonMissing:
                 channel.is_spent, self._daemon_pid = True, 0
                 raise
             except GeneratorExit:

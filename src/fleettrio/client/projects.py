@@ -1,7 +1,5 @@
 """Keep a pool task in the project that its sender works in."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 

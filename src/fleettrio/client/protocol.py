@@ -1,7 +1,5 @@
 """The typed codec of the local socket's JSON-RPC protocol, which decodes results to the structs in `schema`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,10 +1,7 @@
 """The values that the client returns, and the translation of message statuses into errors."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
-from typing import Generic, TypeVar
 
 from fleettrio.client.errors import (
     MessageError,
@@ -19,8 +16,6 @@ from fleettrio.errors import EXPIRED, UNKNOWN
 from fleettrio.schema import FileView, InboxMessage, MessageView
 
 __all__ = ("BaseClaim", "BaseMessage", "Sent", "incomplete_error", "outcome_error", "wait_error")
-
-C = TypeVar("C")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -46,7 +41,7 @@ class Sent:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class BaseMessage(Generic[C]):
+class BaseMessage[C]:
     """The fields of a received message."""
 
     id: str
@@ -82,7 +77,7 @@ class BaseMessage(Generic[C]):
 
 
 @dataclasses.dataclass(frozen=True)
-class BaseClaim(Generic[C]):
+class BaseClaim[C]:
     """The fields of a granted claim."""
 
     key: str

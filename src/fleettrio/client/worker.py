@@ -14,8 +14,6 @@ Invariants:
    slot, and makes one call for each batch. Neither a result nor a message waits behind a slow task beyond `BATCH_S`.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """Classify the network addresses that settings name."""
 
-from __future__ import annotations
-
 import ipaddress
 
 __all__ = ("is_loopback",)

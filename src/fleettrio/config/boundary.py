@@ -3,8 +3,6 @@
 It guards against careless and misled agents, not against an attacker. Nothing below a writable folder can be hidden.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import glob

@@ -1,7 +1,5 @@
 """The `[broker]` and `[coordinator]` sections and their validation."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

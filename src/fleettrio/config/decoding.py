@@ -3,13 +3,11 @@
 Each invalid value is reported separately under its key, as in `broker.uris: must be a list, not a string`.
 """
 
-from __future__ import annotations
-
 import difflib
 import functools
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, Literal, TypeVar, get_args, get_origin
+from typing import Any, Literal, get_args, get_origin
 
 import msgspec
 
@@ -32,7 +30,6 @@ _BOUND = re.compile(r"Expected `(?P<type>int|float)` (?P<sign>[<>]=?) (?P<bound>
 _LENGTH = re.compile(r"Expected `(?P<type>\w+)` of length (?P<sign>[<>]=?) (?P<bound>\d+)")
 _CHOICE = re.compile(r"Expected `str` matching regex '\^\((?P<words>[\w|-]+)\)\$'")
 
-_Section = TypeVar("_Section", bound=msgspec.Struct)
 _fields_of = functools.cache(msgspec.structs.fields)  # it evaluates each annotation
 
 
@@ -67,7 +64,9 @@ def _type_names(names: str) -> str:
     return " or ".join(_TYPES.get(name, name) for name in names.split(" | "))
 
 
-def decode_section(kind: type[_Section], name: str, table: Mapping[str, Any], problems: list[str]) -> _Section:
+def decode_section[Section: msgspec.Struct](
+    kind: type[Section], name: str, table: Mapping[str, Any], problems: list[str]
+) -> Section:
     """Build a section from the valid values in `table`, and append an error to `problems` for each other value."""
     fields = {field.name: field for field in _fields_of(kind)}
     valid: dict[str, Any] = {}

@@ -1,7 +1,5 @@
 """Edit TOML files in place. Comments, line endings, symlinks and modes are preserved. The result is UTF-8."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import tomllib

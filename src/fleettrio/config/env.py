@@ -3,12 +3,10 @@
 A variable that resembles an override but matches no key is reported as an error, with the closest match.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -16,7 +14,7 @@ from fleettrio.config.decoding import suggest
 
 __all__ = ("apply_overrides", "override_keys")
 
-Sections: TypeAlias = Mapping[str, type[msgspec.Struct]]
+type Sections = Mapping[str, type[msgspec.Struct]]
 
 
 def override_keys(sections: Sections) -> dict[str, tuple[str, str]]:

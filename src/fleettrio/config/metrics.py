@@ -1,7 +1,5 @@
 """The `[metrics]` section and the syntax of its address."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 

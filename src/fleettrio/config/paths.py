@@ -1,7 +1,5 @@
 """Locations of the daemon's files: under `FLEETTRIO_HOME` if it is set, otherwise in the platform's usual folders."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -3,8 +3,6 @@
 A spawn request names a profile, never a command. Validation errors are reported as `profile.<name>.<key>`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """List the programs that the configuration tells the daemon to run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fleettrio.config.settings import Config

@@ -1,7 +1,5 @@
 """The `[regions]` section, which makes a daemon the relay of its region."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any
 

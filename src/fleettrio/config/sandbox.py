@@ -13,8 +13,6 @@ No file through which git finds its hooks or configuration is writable. In the c
 directory is read-only.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

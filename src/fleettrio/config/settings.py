@@ -4,14 +4,12 @@ All validation errors are reported together, each with its key. An unknown key i
 valid one. The file is optional: by default the host id derives from the host name and there is no broker.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 from urllib.parse import urlsplit
 
 import msgspec
@@ -262,7 +260,6 @@ class LogSection(msgspec.Struct, frozen=True):
     """
 
 
-_Section = TypeVar("_Section", bound=BrokerSection)
 SECTIONS: Mapping[str, type[msgspec.Struct]] = {
     "host": HostSection,
     "broker": BrokerSection,
@@ -457,7 +454,7 @@ def _read_tables(file: Path, problems: list[str]) -> tuple[dict[str, dict[str, A
     return tables, profiles
 
 
-def _resolve_login(paths: Paths, section: _Section) -> _Section:
+def _resolve_login[Section: BrokerSection](paths: Paths, section: Section) -> Section:
     return msgspec.structs.replace(
         section,
         uris=tuple(map(standard_uri, section.uris)),

@@ -1,7 +1,5 @@
 """What the store needs from a machine: a recent SQLite and a local disk."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Expand `~` in configured paths, commands and environment variables, which no shell reads."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence

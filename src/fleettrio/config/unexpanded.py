@@ -1,7 +1,5 @@
 """Find settings that are written as if a shell expanded them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

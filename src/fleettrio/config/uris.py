@@ -6,8 +6,6 @@ taken for the virtual host and shown. Here the login ends at the last `@`. The e
 meaning. It could also be a login followed by the host `prod`, so no part of it is ever shown.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import re

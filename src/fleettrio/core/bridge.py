@@ -7,8 +7,6 @@ Invariants:
 3. Open messages are queried, and recalls repeated, each time the courier connects.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 

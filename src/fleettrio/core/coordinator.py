@@ -18,8 +18,6 @@ Invariants:
    cross fleets.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Sequence
 

@@ -5,8 +5,6 @@ presence. `wire.envelope` has already checked `to` against the kind, and the que
 queue. A body that is invalid for its kind is refused as `malformed`, and an unsupported kind as `unknown-kind`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from fleettrio.core.control.server import ControlServer

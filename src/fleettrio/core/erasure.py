@@ -12,14 +12,12 @@ Rules:
 4. Until the first erasure, messages pay nothing for this: the delivery policy is added only then.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import itertools
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 
@@ -56,7 +54,6 @@ MAX_CALLS = 16
 MAX_KEPT = 64
 
 Name = tuple[MsgId, HostId]
-R = TypeVar("R", InboxRow, SentRow)
 
 
 class EraseRequested(Request, frozen=True):
@@ -94,7 +91,7 @@ def origin_of(row: InboxRow | SentRow, me: HostId) -> HostId:
     return row.from_host if isinstance(row, InboxRow) else me
 
 
-def redacted(row: R) -> R:
+def redacted[R: (InboxRow, SentRow)](row: R) -> R:
     """Return a row without its preview, and without what agents have said about it, which may quote it."""
     if row.kind not in MESSAGE_KINDS:
         return row

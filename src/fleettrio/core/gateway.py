@@ -12,8 +12,6 @@ Invariants:
 3. Message state outlives broker sessions.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -6,8 +6,6 @@ Invariants:
 3. The store is probed every 5 s, and the gateway resumes automatically once it is writable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 

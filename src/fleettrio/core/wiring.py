@@ -5,8 +5,6 @@ its attributes afterwards. The few calls to a component that is constructed late
 `DeliveryPolicies`. `Components` implements both, so this module shows every connection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The daemon's clocks, and detection of process stalls."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -12,8 +12,6 @@ The first SIGTERM or SIGINT starts a graceful shutdown: consumers stop, outstand
 writes to agents are finished. A second signal cancels everything immediately.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import gc

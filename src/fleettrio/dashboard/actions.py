@@ -1,7 +1,5 @@
 """The requests that the page can make. The dashboard offers no other access to the socket."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

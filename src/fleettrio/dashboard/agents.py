@@ -1,7 +1,5 @@
 """The queries and actions that concern one agent."""
 
-from __future__ import annotations
-
 import time
 
 from fleettrio import schema

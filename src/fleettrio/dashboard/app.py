@@ -1,7 +1,5 @@
 """The dashboard's routes: the page, its event stream and its requests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """The list of conversations and the search, with the page's filters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -4,11 +4,8 @@ Each job uses a new connection, so a restart of the daemon needs no recovery. Th
 token file: the daemon identifies it like any other process, and a job runs only if the result is the operator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import anyio
 import anyio.to_thread
@@ -21,8 +18,6 @@ from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.schema import Hello
 
 __all__ = ("Daemon", "Problem")
-
-T = TypeVar("T")
 
 
 class Problem(msgspec.Struct):
@@ -49,7 +44,7 @@ class Daemon:
         self.changed = anyio.Event()
         """Set and replaced after each action, so that event streams refresh at once."""
 
-    async def run(self, job: Callable[[Client], T], timeout_s: float) -> T:
+    async def run[T](self, job: Callable[[Client], T], timeout_s: float) -> T:
         """Return the result of `job`, or raise `FleetTrioError`."""
         with anyio.move_on_after(timeout_s):
             return await anyio.to_thread.run_sync(self._run, job, abandon_on_cancel=True)
@@ -59,7 +54,7 @@ class Daemon:
         previous, self.changed = self.changed, anyio.Event()
         previous.set()
 
-    def _run(self, job: Callable[[Client], T]) -> T:
+    def _run[T](self, job: Callable[[Client], T]) -> T:
         with Client.connect(self._path, self._token) as client:
             if not (welcome := client.welcome).is_person:
                 why = welcome.caller_problem or f"it is running as the agent {welcome.caller}"

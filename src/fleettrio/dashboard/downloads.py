@@ -1,7 +1,5 @@
 """Pass attachments from the daemon to the browser, one piece at a time and only ever as a download."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from functools import partial

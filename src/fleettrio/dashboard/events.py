@@ -1,7 +1,5 @@
 """Stream topics to a page as server-sent events. Each event is a JSON object of the values that have changed."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Sequence

@@ -5,8 +5,6 @@
 3. Everything below `/api/` needs the token, as a bearer credential. A cookie would also reach other local ports.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 

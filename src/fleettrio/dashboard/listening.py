@@ -1,7 +1,5 @@
 """Listen for questions to the operator while a page is open. Without a listener, the daemon refuses them."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import threading

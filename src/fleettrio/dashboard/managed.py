@@ -1,7 +1,5 @@
 """Reach a message on this host or, if it is named as `ID@HOST`, on a host that this one manages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

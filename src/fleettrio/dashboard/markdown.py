@@ -8,8 +8,6 @@ Every word of the text is in the tree. A block from which Markdown drops one, su
 cell, is kept verbatim too.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 import time

@@ -1,7 +1,5 @@
 """The requests for the text of messages."""
 
-from __future__ import annotations
-
 import time
 
 import msgspec

@@ -1,7 +1,5 @@
 """Send a task that got no answer again, as a new task of the operator."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio import schema

@@ -1,7 +1,5 @@
 """Read and change runs. The page names a run as `ID@HOST`, and one of its tasks as `ID@HOST/N`."""
 
-from __future__ import annotations
-
 import re
 from typing import Literal
 

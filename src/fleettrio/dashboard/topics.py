@@ -1,7 +1,5 @@
 """The data that an event stream follows. Each topic polls the daemon and returns named values."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

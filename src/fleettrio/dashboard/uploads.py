@@ -1,7 +1,5 @@
 """Pass files to the daemon, one piece at a time. It refuses a file beyond its limits at the first piece."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 
@@ -44,7 +42,7 @@ async def receive_file(daemon: Daemon, request: Request) -> Uploaded:
             with anyio.fail_after(CALL_TIMEOUT_S):
                 while len(pending) < PIECE_BYTES and (chunk := await anext(chunks, b"")):
                     pending.extend(chunk)
-        except (ClientDisconnect, TimeoutError):
+        except ClientDisconnect, TimeoutError:
             return b""
         piece, pending[:PIECE_BYTES] = bytes(pending[:PIECE_BYTES]), b""
         return piece

@@ -1,7 +1,5 @@
 """The bridge scenario: two hosts without a broker exchange a task and its reply, by files and then over HTTPS."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import secrets

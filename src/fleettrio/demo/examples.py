@@ -1,7 +1,5 @@
 """Realistic sample message bodies in several languages and formats."""
 
-from __future__ import annotations
-
 import dataclasses
 from importlib import resources
 

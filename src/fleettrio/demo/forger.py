@@ -1,7 +1,5 @@
 """Publish forged messages to the demo's broker, to show that a broker login is not enough to impersonate a host."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import time

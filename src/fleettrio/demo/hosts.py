@@ -1,7 +1,5 @@
 """A test host adapted for the demo."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

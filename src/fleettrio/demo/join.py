@@ -1,7 +1,5 @@
 """The join scenario: one host starts a managed broker and invites another, with the commands that an operator types."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -7,8 +7,6 @@ A task counts as answered only if four things agree: the body that was sent, the
 body and of the framed text), the reply, and the random number that the worker chose.
 """
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import hashlib

@@ -1,7 +1,5 @@
 """The demo's entry point: parse the options, run the stories and print the result."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import functools

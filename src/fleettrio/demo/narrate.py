@@ -3,15 +3,13 @@
 A slow step reports its progress: on a terminal in a single updating line, and elsewhere in an occasional new line.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from typing import TextIO, TypeVar
+from typing import TextIO
 
 from fleettrio.errors import FleetTrioError
 
@@ -24,8 +22,6 @@ _POLL_INTERVAL_S = 0.1
 _MAX_BACK_OFF_S = 0.5
 _BOLD, _DIM, _GREEN, _RED, _CYAN, _PLAIN = "\x1b[1m", "\x1b[2m", "\x1b[32m", "\x1b[31m", "\x1b[36m", "\x1b[0m"
 _CLEAR = "\r\x1b[K"
-
-T = TypeVar("T")
 
 
 class WaitTimeout(FleetTrioError):
@@ -83,7 +79,7 @@ class Narrator:
             finished.set()
             reporter.join()
 
-    def until(self, what: str, find: Callable[[], T | None], limit_s: float) -> T:
+    def until[T](self, what: str, find: Callable[[], T | None], limit_s: float) -> T:
         """Poll `find` and return its first truthy result. Raise `WaitTimeout` after `limit_s` seconds.
 
         `what` completes the phrase "waiting for ..." in progress lines and in the error.

@@ -1,7 +1,5 @@
 """Run the demo's worker in a private tmux server."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

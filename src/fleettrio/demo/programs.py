@@ -1,7 +1,5 @@
 """Download the programs that the demo needs and this machine lacks."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """The regions scenario: a stream of messages between two of three regions follows the fastest working route."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import time

@@ -1,7 +1,5 @@
 """The demo's git project, of which the lead and the coder each have a clone."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The project of the demo's run: its code, check and plan, and the scripted agents that work on it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 `Stage.restore` restarts anything that a story has killed, so that the next story begins with a working fleet.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets

@@ -15,8 +15,6 @@ sha256 shown number`), `asked` (`id answer`), `answered` (`id reply`) and `faile
 the stored body, `shown` is the hash of the framed text, and `stale` lists the frame's warnings about changed code.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import hashlib

@@ -1,7 +1,5 @@
 """Observe and control a `fleettrio.demo.worker` process through its log and hold files."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -8,8 +8,6 @@ Invariants:
 - A host that has joined no fleet is the only member of its own fleet, named `solo-…`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 

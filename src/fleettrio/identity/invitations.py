@@ -4,8 +4,6 @@ An invitation admits one key. That key may repeat its request, so that an interr
 invitation is closed: when the new host comes online, when it expires, or when another one replaces it.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

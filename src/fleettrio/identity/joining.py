@@ -4,8 +4,6 @@ The key and password are saved before the request is sent, and the fleet file be
 interrupted join therefore continues with the key that the owner may already have accepted.
 """
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 

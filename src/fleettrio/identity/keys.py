@@ -3,11 +3,8 @@
 All of them are private files (`identity.private_files`), and error messages never quote their contents.
 """
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 from nacl.signing import SigningKey
@@ -40,8 +37,6 @@ __all__ = (
     "write_pin",
     "write_rotation",
 )
-
-_File = TypeVar("_File", bound=msgspec.Struct)
 
 
 class HostKeyFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -219,7 +214,7 @@ def _to_json(value: msgspec.Struct) -> bytes:
     return msgspec.json.format(msgspec.json.encode(value)) + b"\n"
 
 
-def _from_json(data: bytes, kind: type[_File], file: Path, *, hex_fields: tuple[str, ...]) -> _File:
+def _from_json[File: msgspec.Struct](data: bytes, kind: type[File], file: Path, *, hex_fields: tuple[str, ...]) -> File:
     """Decode a key file. The error for a damaged file never quotes its contents."""
     try:
         value = msgspec.json.decode(decode_text(data), type=kind)

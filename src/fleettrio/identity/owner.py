@@ -1,7 +1,5 @@
 """Operations of the fleet's owner: create the fleet and change its hosts. Each signs a new revision."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ looser is refused, with the command that fixes it. Fixing the mode silently woul
 A restore or a shared volume can affect every file in the state folder, and then that command covers them all.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

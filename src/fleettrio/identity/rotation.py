@@ -6,8 +6,6 @@
 writes the files in an order from which the rotation can continue after a crash.
 """
 
-from __future__ import annotations
-
 import itertools
 import secrets
 

@@ -3,8 +3,6 @@
 A file's modification time does not tell: clients also record queued prompts, retries and the age of a running tool.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

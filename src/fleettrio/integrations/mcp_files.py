@@ -9,8 +9,6 @@ If a method for files fails or the tool call is cancelled, the daemon closes the
 A separate process keeps the proxy small and responsive, and still starts if fleettrio is upgraded during a session.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket
@@ -96,7 +94,7 @@ class _Daemon:
     def receive(self, kind: Any) -> Any:
         try:
             result = msgspec.json.decode(self._lines.readline())["result"]
-        except (OSError, KeyError, msgspec.DecodeError):
+        except OSError, KeyError, msgspec.DecodeError:
             raise _Ended from None
         if FAILURE in result:
             failure = msgspec.convert(result[FAILURE], Failure)

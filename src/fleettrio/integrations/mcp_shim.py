@@ -18,8 +18,6 @@ Invariants:
 6. The proxy exits at the end of its standard input, or on SIGTERM.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os
@@ -332,7 +330,7 @@ def _parse(line: bytes) -> dict[str, Any]:
     """Parse a line. Return an empty message if it is invalid, and leave the error to the daemon."""
     try:
         message = json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return message if isinstance(message, dict) else {}
 
@@ -400,6 +398,6 @@ def main(arguments: list[str]) -> int:
         return 2
     try:
         Shim(os.environ, _COMPAT_NAMES if arguments else "", _write_out).run(0)
-    except (BrokenPipeError, KeyboardInterrupt):
+    except BrokenPipeError, KeyboardInterrupt:
         pass  # the harness exited
     return 0

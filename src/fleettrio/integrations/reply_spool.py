@@ -9,8 +9,6 @@ SIGNER and the MAC are derived from the token, which is not stored. Whoever can 
 an agent whose token it has.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 import time

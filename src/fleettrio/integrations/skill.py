@@ -1,7 +1,5 @@
 """The skill that teaches a user's own agent to prepare runs and to exchange messages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 __all__ = ("SKILL",)

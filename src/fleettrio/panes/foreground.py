@@ -5,8 +5,6 @@ shell must therefore be distinguished from an agent that happens to be a shell s
 terminal in canonical mode silently discards everything beyond `MAX_CANONICAL_LINE` bytes of a line.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -19,13 +19,11 @@ Behaviour of herdr that this module and its callers must allow for:
   and an agent that disappeared during the wait are errors too. Only `NO_EFFECT_CODES` prove that nothing was written.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import trio
@@ -70,7 +68,6 @@ NO_EFFECT_CODES = frozenset(
 )
 """Codes of the errors that occur before any byte is written to the terminal."""
 
-T = TypeVar("T")
 
 STATUSES = ("idle", "working", "blocked", "done", "unknown")
 
@@ -107,7 +104,7 @@ class HerdrSocket:
     def __init__(self, path: str) -> None:
         self._path = path
 
-    async def call(
+    async def call[T](
         self, method: str, params: Mapping[str, object], result_type: type[T], limit_s: float = RESPONSE_TIMEOUT_S
     ) -> T:
         """Call `method` and decode its result. Raises `HerdrError`. A cancelled call may still take effect."""

@@ -4,8 +4,6 @@ Pids are reused, so a process is identified by its pid *and* its start time. Thi
 process other than the one that was originally started.
 """
 
-from __future__ import annotations
-
 import signal
 
 import msgspec

@@ -1,7 +1,5 @@
 """Types that describe a terminal, independent of the multiplexer that hosts it."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -16,8 +16,6 @@ The driver works around the following behaviour of tmux (observed with 3.3a):
 - `$TMUX` is unset, because it would make a bare `%3` refer to whichever server the daemon happens to run in.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

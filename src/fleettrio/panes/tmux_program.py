@@ -1,7 +1,5 @@
 """Choose the tmux program: the one on the PATH, or else the one that fleettrio has downloaded."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -13,8 +13,6 @@ This module works around the following behaviour of tmux:
   it misses output that the kernel has yet to pass on.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 Its token is the first line of its input. It exits when that input closes, so it never outlives its daemon.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import sys

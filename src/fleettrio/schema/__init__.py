@@ -7,8 +7,6 @@ Each module defines the types and methods of one subject, and `METHODS` combines
 generated from these docstrings.
 """
 
-from __future__ import annotations
-
 from fleettrio.schema import (
     activity,
     agents,

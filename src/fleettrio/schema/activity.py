@@ -1,7 +1,5 @@
 """The progress of pools and batches, the recent traffic of a host, and the requests of its conversations."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

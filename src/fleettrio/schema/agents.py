@@ -1,7 +1,5 @@
 """Attach and detach local agents, and issue their tokens."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """Synchronous questions and their answers."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.limits import MAX_POLL_S

@@ -1,7 +1,5 @@
 """What needs the operator, the report of tasks, and calls to the hosts that this one manages."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import msgspec

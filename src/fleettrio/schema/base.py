@@ -1,7 +1,5 @@
 """The `hello` handshake and the types that all socket methods share."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

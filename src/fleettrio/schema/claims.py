@@ -1,7 +1,5 @@
 """Claims: exclusive leases on work keys."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

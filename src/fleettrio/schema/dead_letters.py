@@ -1,7 +1,5 @@
 """Inspect, retry and delete dead letters: messages that the broker could not deliver."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

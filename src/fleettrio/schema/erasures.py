@@ -1,7 +1,5 @@
 """Erase the text of a message."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.schema.base import Line, Methods

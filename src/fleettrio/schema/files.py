@@ -3,8 +3,6 @@
 The daemon never opens a path that a caller names. Clients read and write files with their own permissions.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

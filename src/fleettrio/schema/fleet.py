@@ -1,7 +1,5 @@
 """Status, diagnostics and administration of this host and its fleet."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.limits import CLOCK_WARN_MS

@@ -1,7 +1,5 @@
 """List and search the text of sent and received messages."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

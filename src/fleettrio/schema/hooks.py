@@ -1,7 +1,5 @@
 """Hook events that a harness reports to the daemon."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """Look up or cancel what the caller has sent under its idempotency keys."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """The ssh links that this host keeps open."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.schema.base import Done, Line, Methods

@@ -1,7 +1,5 @@
 """Switch a connection to the Model Context Protocol (MCP)."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

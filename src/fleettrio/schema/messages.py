@@ -1,7 +1,5 @@
 """Wait for, fetch, inspect, trace and cancel messages."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """The daemon's Prometheus metrics."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.schema.base import Empty, Methods

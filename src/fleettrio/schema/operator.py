@@ -1,7 +1,5 @@
 """The operator's activity summary and notification channels."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.schema.base import Empty, Methods

@@ -1,7 +1,5 @@
 """The operator's overview of queues, pauses and recent conversations."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

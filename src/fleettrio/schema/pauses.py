@@ -1,7 +1,5 @@
 """Pause and resume delivery."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

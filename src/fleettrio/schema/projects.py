@@ -4,8 +4,6 @@ Commits travel as a git pack, in pieces. Every call but `project.offer` is safe 
 minutes without a call, or when that host's daemon stops.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

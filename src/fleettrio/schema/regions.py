@@ -1,7 +1,5 @@
 """Regions: the links, backlogs and routes of a relay."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """Start agents again after a reboot."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.schema.base import Empty, Line, Methods

@@ -1,7 +1,5 @@
 """Replace this host's signing key."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.schema.base import Methods

@@ -6,8 +6,6 @@ Another host requires the `manage` grant. It must also have the same release, ex
 cut, with a mark.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 import msgspec

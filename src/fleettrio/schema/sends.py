@@ -1,7 +1,5 @@
 """Send, broadcast, reply to and retry messages."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

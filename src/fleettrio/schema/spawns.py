@@ -1,7 +1,5 @@
 """Start and stop agents on any host, and clean up after them."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """See what an agent is doing, interrupt it, and decide its permission requests."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """Address several agents at once, see where they work, and put them away."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """Work on several tasks at once, with one call and one commit for each batch."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

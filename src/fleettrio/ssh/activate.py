@@ -4,8 +4,6 @@ Everything that fleettrio records about its own location, in services, hooks and
 link `current`. An upgrade therefore looks like `pip install` into one virtual environment, but takes effect at once.
 """
 
-from __future__ import annotations
-
 import compileall
 import contextlib
 import fcntl

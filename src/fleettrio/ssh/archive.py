@@ -1,7 +1,5 @@
 """Pack a folder for the other machine's `tar`."""
 
-from __future__ import annotations
-
 import os
 import tarfile
 from collections.abc import Iterator

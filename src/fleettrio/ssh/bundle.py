@@ -1,7 +1,5 @@
 """Collect this build of fleettrio and its dependencies for another machine."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import json
 import os

@@ -8,8 +8,6 @@ As in LEDBAT, the queue is measured one way, with the receiver's clock, so that 
 not close the window. The offset between the clocks cancels out: the queue is a frame's delay minus the lowest delay.
 """
 
-from __future__ import annotations
-
 import math
 
 __all__ = ("CLOCK_RANGE", "MAX_WINDOW", "MIN_WINDOW", "TARGET_S", "CongestionWindow", "clock_ms")

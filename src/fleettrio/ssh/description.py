@@ -1,7 +1,5 @@
 """The description of a host from which `connect` plans. Different releases exchange it: only add optional keys."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 

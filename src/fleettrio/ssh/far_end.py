@@ -4,8 +4,6 @@ It prints a greeting, then runs the tunnel on its standard input and output. It 
 therefore needs no service.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess
@@ -100,7 +98,7 @@ def _is_served(path: Path) -> bool:
         with socket.socket(socket.AF_UNIX) as client, SocketAddress(path) as address:
             client.setblocking(False)
             client.connect(address)
-    except (FileNotFoundError, ConnectionRefusedError):
+    except FileNotFoundError, ConnectionRefusedError:
         return False
     except OSError:
         pass  # such as a full backlog on Linux. macOS refuses then, and `up` finds the daemon running.

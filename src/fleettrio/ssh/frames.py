@@ -1,7 +1,5 @@
 """The frames of a tunnel (see `docs/reference/wire.md`), and an incremental parser for them."""
 
-from __future__ import annotations
-
 import enum
 import struct
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Each archive is unpacked beside its place and then renamed, so a failure leaves 
 Python and tmux once they have arrived.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The links that this host opens, as `fleettrio connect` has saved them for the daemon."""
 
-from __future__ import annotations
-
 import shlex
 
 import msgspec

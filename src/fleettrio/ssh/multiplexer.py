@@ -11,8 +11,6 @@ Invariants, whatever the other end sends and whether or not it reads:
 5. A stream may have `RESERVE` bytes in flight even if the window is full, so a transfer never holds back a ping.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from typing import NamedTuple

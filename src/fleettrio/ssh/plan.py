@@ -1,7 +1,5 @@
 """Decide what `fleettrio connect` may do, from the descriptions of this host and the other. Nothing here does I/O."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The kinds of machine on which `connect` can install fleettrio, and the wheels for each. Nothing here does I/O."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec

@@ -1,7 +1,5 @@
 """Find out what the other machine has. Nothing is changed there."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

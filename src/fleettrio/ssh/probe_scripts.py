@@ -3,8 +3,6 @@
 A script prints each fact on a line of its own, as `fleettrio-fact NAME=VALUE.`, and all other output is ignored.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable
@@ -122,7 +120,9 @@ if [ -h "$data/current" ]; then
     "$data/current/bin/python" -I -c {shlex.quote(_VERIFY)} "$data/current" && say intact yes
 fi
 python "$data/current/bin/python" && exit
-for name in python{PYTHON} python3; do for each in "$@" "$data"/runtime/*/bin; do python "$each/$name" && exit; done; done
+for name in python{PYTHON} python3; do
+    for each in "$@" "$data"/runtime/*/bin; do python "$each/$name" && exit; done
+done
 """
 
 

@@ -7,8 +7,6 @@
 The last two need the operator token. Each action imports only what it needs, since a tunnel runs all day.
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 import sys

@@ -4,8 +4,6 @@ The login shell there sees only the word `sh`. The script goes to its standard i
 that the output of start-up files can be ignored.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

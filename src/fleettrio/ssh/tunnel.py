@@ -4,8 +4,6 @@ The member's end listens on a Unix socket. For each connection to it, the other 
 loopback: no frame names an address. `multiplexer` has the limits.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

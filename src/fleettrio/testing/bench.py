@@ -4,8 +4,6 @@ A `Bench` starts fake agents and puts them into each `Situation`. The fixture of
 should cover all of `TERMINAL`, because an agent in a terminal can show a dialog at any time.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Run `fleettrio-bridge` on test hosts, as their operators would. All functions block."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ This module administers the running node's virtual hosts, users, queues and alar
 starts and stops it. All methods block.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator, Mapping

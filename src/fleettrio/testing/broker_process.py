@@ -4,8 +4,6 @@ The node listens only on loopback, has its own name and ports, and keeps its dat
 directory. Processes are stopped by pid. All methods block. See `fleettrio.testing.broker_node` for administration.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Throw-away TLS certificates for a private broker or rendezvous."""
 
-from __future__ import annotations
-
 import datetime as dt
 import tempfile
 from pathlib import Path

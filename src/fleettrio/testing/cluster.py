@@ -1,7 +1,5 @@
 """A private three-node RabbitMQ cluster on loopback, and a fleet that uses it. All methods block."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Measure the wall-clock and CPU time of a program from start to exit."""
 
-from __future__ import annotations
-
 import os
 import statistics
 import subprocess

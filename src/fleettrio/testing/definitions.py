@@ -3,8 +3,6 @@
 The permissions come from `fleettrio.core.model.topology` and match the output of `fleettrio broker permissions`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

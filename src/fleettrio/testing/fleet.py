@@ -1,7 +1,5 @@
 """Run a fleet of real daemons on this machine."""
 
-from __future__ import annotations
-
 import functools
 import secrets
 import shutil

@@ -3,8 +3,6 @@
 The hosts may be connected in any way: directly, through a throttled proxy or across relays.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import secrets

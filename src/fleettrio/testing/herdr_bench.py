@@ -1,7 +1,5 @@
 """The transport contract fixture for herdr. It omits `HIDDEN`, because herdr does not report copy mode."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -18,8 +18,6 @@ longer than a full-screen agent's pane fails unless the agent is idle (`agent_re
 its mouse wheel (`alt_screen_read_spec`).
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import json

@@ -1,7 +1,5 @@
 """Synthetic git repositories with long histories."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -4,8 +4,6 @@ A host is observed from outside, through its command line, local socket and log.
 daemon is stopped. Processes are stopped by pid. All methods block.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json
@@ -260,7 +258,7 @@ class Host:
             raise HostTrouble(f"the daemon on {self.name} exited:\n{self.last_words()}")
         try:
             return self.status().broker
-        except (DaemonMissing, ConnectionLost):
+        except DaemonMissing, ConnectionLost:
             return ""
 
     def kill(self) -> None:

@@ -4,8 +4,6 @@ A session is busy from a prompt until a status request has observed the turn or,
 As in opencode, `abort` drops the session's queued prompts and leaves its permission requests open.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import threading

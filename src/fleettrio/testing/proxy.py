@@ -9,8 +9,6 @@
 Each method has taken effect by the time it returns. One thread accepts connections, and four threads serve each one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import socket

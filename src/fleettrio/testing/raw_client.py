@@ -4,8 +4,6 @@ It is blocking, uses only the standard library, and opens one channel with publi
 anything that it sends.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import socket
 import struct

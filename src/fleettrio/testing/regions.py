@@ -1,7 +1,5 @@
 """Run a fleet of real daemons over several regions, each with its own virtual host and relay."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import secrets

@@ -1,7 +1,5 @@
 """A private rendezvous process on loopback, with TLS and a secret prefix."""
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 import sys

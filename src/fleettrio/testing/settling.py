@@ -1,7 +1,5 @@
 """Wait until the work in flight between test hosts is done. Everything is observed through their sockets."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re

@@ -1,7 +1,5 @@
 """Send numbered messages to a push agent, and compare what was confirmed with what was injected."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import re
 import shlex

@@ -1,19 +1,15 @@
 """Signal handling that lets the demo and the benchmarks stop their child processes when interrupted."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import trio
 
 __all__ = ("run_until_stopped", "stopped_by_signals")
 
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
-
-T = TypeVar("T")
 
 
 @contextlib.contextmanager
@@ -31,7 +27,7 @@ def stopped_by_signals() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def run_until_stopped(main: Callable[[], Awaitable[T]]) -> T:
+def run_until_stopped[T](main: Callable[[], Awaitable[T]]) -> T:
     """Run `main` under Trio. On a signal, cancel it, wait for it to finish and raise `KeyboardInterrupt`.
 
     Use this instead of `trio.run` inside `stopped_by_signals`, because an exception raised within Trio's internals

@@ -4,8 +4,6 @@
 the screen, and stop or replace the program.
 """
 
-from __future__ import annotations
-
 import abc
 import os
 import secrets

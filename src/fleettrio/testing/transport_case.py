@@ -4,8 +4,6 @@ Every case has a timeout, because a transport that is slow with one message dela
 raises `AssertionError` on an unexpected result.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable, Callable
 

@@ -10,8 +10,6 @@ situations it supports. With pytest:
 The docstring of each case states its guarantee. A violation raises `AssertionError`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

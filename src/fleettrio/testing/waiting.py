@@ -1,10 +1,7 @@
 """Poll for a condition that depends on another process."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from fleettrio.errors import FleetTrioError
 
@@ -15,14 +12,12 @@ BOUND_S = 90.0
 _POLL_INTERVAL_S = 0.02
 _MAX_POLL_INTERVAL_S = 1.0
 
-T = TypeVar("T")
-
 
 class HostTrouble(FleetTrioError, AssertionError):
     """An operation on a test host failed, or a wait timed out."""
 
 
-def wait_until(what: str, find: Callable[[], T | None], limit_s: float = BOUND_S, *, is_measured: bool = False) -> T:
+def wait_until[T](what: str, find: Callable[[], T | None], limit_s: float = BOUND_S, *, is_measured: bool = False) -> T:
     """Poll `find` and return its first truthy result.
 
     Raises `HostTrouble`, naming the condition `what`, after `limit_s` seconds. Costly polls are spaced further apart

@@ -3,8 +3,6 @@
 The daemon asks for an ability and never for a class. Such a check is slow, so a loop makes it once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Protocol, runtime_checkable
 

@@ -22,8 +22,6 @@ Some programs read their login only when they start. After a turn has failed for
 restarted just before its next message, and continues its conversation.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Mapping, Sequence

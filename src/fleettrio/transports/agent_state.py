@@ -12,8 +12,6 @@ Rules:
    is also working while its harness waits to retry a request.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Exponential backoff for polling a condition that is usually, but not always, met at once."""
 
-from __future__ import annotations
-
 import trio
 
 __all__ = ("Backoff",)

@@ -6,8 +6,6 @@ record the result. A delivery runs in this order:
     `reserve` (all checks) → commit the row as `injecting` → `deliver` (first byte written) → record the outcome
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Protocol, runtime_checkable
 

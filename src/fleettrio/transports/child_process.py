@@ -16,8 +16,6 @@ Invariants:
 7. The child cannot be made to repeat a failed write, so disk space is reserved ahead of its output.
 """
 
-from __future__ import annotations
-
 import array
 import contextlib
 import errno
@@ -313,7 +311,7 @@ class ChildProcess:
         """Restore the process identity, turn state and output offset that a previous daemon saved."""
         try:
             state = msgspec.json.decode(self._state_file.read_bytes(), type=_State)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return
         self._process = Process(state.pid, state.started) if state.pid > 1 else None
         self._saved = _Position(read=state.read, in_turn=state.in_turn, messages=state.messages, part=state.part)

@@ -1,7 +1,5 @@
 """Find the environment and version of the client that runs in an agent's terminal."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

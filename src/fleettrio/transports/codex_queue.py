@@ -9,8 +9,6 @@ It is used after `attach --transport codex-queue`, and for a pane whose screen i
    and `unconfirmed` otherwise. A usage error proves that nothing was queued; any other failure does not.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Mapping

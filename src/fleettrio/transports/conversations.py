@@ -1,7 +1,5 @@
 """Start a new conversation in a client's terminal, and judge what an agent's conversation holds when it is attached."""
 
-from __future__ import annotations
-
 import re
 
 from fleettrio.core.model.rows import Conversation, Entity

@@ -1,7 +1,5 @@
 """File operations that let a program's state and output outlast a killed daemon or a full disk."""
 
-from __future__ import annotations
-
 import functools
 import os
 import sys

@@ -1,7 +1,5 @@
 """The environment that each agent was attached with, kept in private files so that it survives a daemon restart."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 
 from fleettrio._util.environment import decode_environment, inheritable, without_secrets

@@ -1,7 +1,5 @@
 """Selection and construction of the transport for an agent."""
 
-from __future__ import annotations
-
 import hashlib
 import shlex
 import time

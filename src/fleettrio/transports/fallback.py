@@ -11,8 +11,6 @@ Invariants:
 4. The agent is gone only if every transport reports that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import msgspec

@@ -3,8 +3,6 @@
 A key is pressed only while the question is on the screen, and Enter only while the approving answer is selected.
 """
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Awaitable, Callable

@@ -8,8 +8,6 @@ composer. If none matches, the state is unknown and nothing is typed. The pane t
 reported separately, so that callers can weigh each against other sources.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import functools

@@ -12,8 +12,6 @@
    prompt hook reports the text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -8,8 +8,6 @@ It is used while nothing can be typed into an idle agent's pane, and leaves a dr
 3. The outcome is `submitted` if the prompt hook reports the nonce, and `unconfirmed` otherwise.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Awaitable, Callable

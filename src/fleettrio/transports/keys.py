@@ -14,8 +14,6 @@ Invariants:
    if the turn had just ended.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Protocol

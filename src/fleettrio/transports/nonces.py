@@ -8,8 +8,6 @@ prompt hook reports a marker, which is the most direct proof that the text becam
 so markers that are not expected are ignored.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections import OrderedDict

@@ -11,13 +11,11 @@ A faulty plugin affects only the agent that uses it:
 3. A delivery that raises is `unconfirmed`, because bytes may have been written. The traceback is logged.
 """
 
-from __future__ import annotations
-
 import functools
 import importlib.metadata
 import traceback
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import trio
@@ -37,8 +35,6 @@ CLOSE_LIMIT_S = 2.0
 _MAX_MESSAGE_CHARS, _MAX_TRACE_CHARS = 200, 4000
 
 log = get_logger("plugins")
-
-T = TypeVar("T")
 
 
 class PluginError(FleetTrioError):
@@ -89,7 +85,7 @@ class PluginTransport:
         """Return the state that the plugin reports, or `UNKNOWN` if it fails."""
         try:
             return AgentState(await self._call(lambda: self._plugin.state(), CHECK_LIMIT_S))  # noqa: PLW0108 - may be missing
-        except (PluginError, ValueError):
+        except PluginError, ValueError:
             return AgentState.UNKNOWN
 
     async def reserve(self, when: str) -> Reserved | NotReady:
@@ -139,7 +135,7 @@ class PluginTransport:
         except PluginError:
             return  # already logged, and there is no other way to release the plugin's resources
 
-    async def _call(self, call: Callable[[], Awaitable[T]], limit_s: float) -> T:
+    async def _call[T](self, call: Callable[[], Awaitable[T]], limit_s: float) -> T:
         with trio.move_on_after(limit_s):
             return await _guarded_await(self.name, call)
         raise PluginError(f"the transport {self.name} did not respond within {limit_s:g} s")
@@ -149,12 +145,12 @@ def _is_valid(result: NotReady | Delivery) -> bool:
     """Check that the fields have their declared types, because they are stored and sent to other hosts."""
     try:
         msgspec.json.decode(msgspec.json.encode(result), type=type(result))
-    except (msgspec.MsgspecError, TypeError, ValueError):
+    except msgspec.MsgspecError, TypeError, ValueError:
         return False
     return True
 
 
-def _guarded(name: str, call: Callable[[], T]) -> T:
+def _guarded[T](name: str, call: Callable[[], T]) -> T:
     """Call plugin code, converting every exception except `ConfigError` into `PluginError`."""
     try:
         return call()
@@ -164,7 +160,7 @@ def _guarded(name: str, call: Callable[[], T]) -> T:
         raise _plugin_error(name, error) from error
 
 
-async def _guarded_await(name: str, call: Callable[[], Awaitable[T]]) -> T:
+async def _guarded_await[T](name: str, call: Callable[[], Awaitable[T]]) -> T:
     try:
         return await call()
     except (Exception, SystemExit) as error:

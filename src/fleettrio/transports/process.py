@@ -11,8 +11,6 @@
    it reports that the session has ended. The cause of a failure has the end of the command's standard error.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The optional abilities of a transport: to show an agent's output, and to interrupt its turn."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 

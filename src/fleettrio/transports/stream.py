@@ -15,8 +15,6 @@
    crosses it all the same, the result is not its own.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path

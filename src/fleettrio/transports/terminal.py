@@ -21,8 +21,6 @@ Invariants:
 7. A paste that a crash has left in the composer is submitted by the next daemon. As a draft, it would block all others.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The terminal transport for programs that run in tmux panes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from fleettrio.panes.terminal import EnterForm, Screen

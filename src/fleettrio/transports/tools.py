@@ -1,7 +1,5 @@
 """Track which agents have the MCP tools, and phrase instructions in terms of the tools or commands they can use."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import re

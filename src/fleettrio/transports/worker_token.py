@@ -9,8 +9,6 @@ The token is valid only while the agent is a command or spawned agent on this ho
 the token of a former gid, which stays valid too.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 

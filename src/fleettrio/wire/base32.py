@@ -1,7 +1,5 @@
 """Lower-case base32 without padding, for lines that people copy. It has only letters and digits."""
 
-from __future__ import annotations
-
 import base64
 
 __all__ = ("from_base32", "to_base32")

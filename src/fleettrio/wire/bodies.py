@@ -5,8 +5,6 @@ names are in camel case and fields equal to their default are omitted. Unknown k
 version can add fields. Times are in milliseconds since the Unix epoch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Self
 

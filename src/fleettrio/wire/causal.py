@@ -7,8 +7,6 @@
    a staleness note.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Self
 

@@ -7,8 +7,6 @@ callers must pass a whole key and nonce, and a ciphertext that includes its tag.
 are bytes, or raise `CryptoError`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Any

@@ -4,8 +4,6 @@ The header is only a hint, because any publisher can set it. Only the latest ent
 `fleet.dlq` is certain to come from the broker. Parsing is bounded, never raises and skips invalid entries.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio._pure.tables import DecodeError, take_counted, take_value

@@ -5,10 +5,8 @@ offered key, so another holder of the line cannot repeat it with a different pas
 Neither contains a secret.
 """
 
-from __future__ import annotations
-
 import hmac
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 from nacl.bindings import crypto_sign, crypto_sign_seed_keypair
@@ -69,9 +67,6 @@ class JoinResponse(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """The agents of the machine that the host replaces. Only its own login may remove their queues."""
 
 
-_Body = TypeVar("_Body", JoinRequest, JoinResponse)
-
-
 def sign_request(request: JoinRequest, seed: bytes, mac_key: bytes) -> bytes:
     return dump_plain({**_sign(request, _REQUEST_CONTEXT, seed), "mac": _mac(request, mac_key)})
 
@@ -82,7 +77,7 @@ def read_request(data: bytes) -> tuple[JoinRequest, bytes] | None:
         outer = load(data, "join request", _MAX_REQUEST)
         body, signature, mac = (octets(outer, name, "join request") for name in ("body", "sig", "mac"))
         request = _decode(body, JoinRequest)
-    except (ConfigError, msgspec.ValidationError):
+    except ConfigError, msgspec.ValidationError:
         return None
     return (request, mac) if verify_many([(request.key, signature, _REQUEST_CONTEXT + body)]) == [True] else None
 
@@ -99,7 +94,7 @@ def read_response(data: bytes, owner: bytes, request: JoinRequest) -> JoinRespon
         if verify_many([(owner, signature, _RESPONSE_CONTEXT + body)]) != [True]:
             return None
         response = _decode(body, JoinResponse)
-    except (ConfigError, msgspec.ValidationError):
+    except ConfigError, msgspec.ValidationError:
         return None
     return response if response.nonce == request.nonce else None
 
@@ -108,7 +103,7 @@ def _encode(body: msgspec.Struct) -> bytes:
     return dump_plain(msgspec.to_builtins(body, builtin_types=(bytes,)))
 
 
-def _decode(data: bytes, kind: type[_Body]) -> _Body:
+def _decode[Body: (JoinRequest, JoinResponse)](data: bytes, kind: type[Body]) -> Body:
     return msgspec.convert(load(data, kind.__name__, _MAX_RESPONSE), kind, builtin_types=(bytes,))
 
 

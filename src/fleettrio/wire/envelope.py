@@ -9,8 +9,6 @@
    sender.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

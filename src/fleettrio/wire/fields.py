@@ -3,8 +3,6 @@
 An invalid field raises `ConfigError`. The message starts with `what`, the name of the document, and names the field.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NoReturn
 

@@ -9,8 +9,6 @@ Invariants, which hold whatever a header lists:
 3. The saved names of a message differ in more than case, and each has at most 255 bytes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import unicodedata

@@ -3,8 +3,6 @@
 The header lists the size and SHA-256 of each file, so a message's leaf covers the contents of its files.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import unicodedata

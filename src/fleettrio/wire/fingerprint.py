@@ -1,7 +1,5 @@
 """Human-readable fingerprints of a public key: a six-word phrase, and hex digits of the same digest."""
 
-from __future__ import annotations
-
 import hashlib
 
 from fleettrio.wire.wordlist import WORDS

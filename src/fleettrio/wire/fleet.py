@@ -7,8 +7,6 @@ The keys of one machine form a series, in which each rotation adds the next gene
 machine by starting a higher series, which revokes all keys of the lower ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

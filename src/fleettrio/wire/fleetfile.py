@@ -11,8 +11,6 @@ Those releases also reject an unknown name in a host's `grants`, so later grants
 name there is ignored.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from typing import Any

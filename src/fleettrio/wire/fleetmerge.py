@@ -11,8 +11,6 @@ Invariants:
 4. Merging a revision with one of its ancestors changes nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -3,8 +3,6 @@
 This module is deterministic: callers pass in the entropy and the time.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import re

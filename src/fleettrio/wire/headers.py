@@ -3,8 +3,6 @@
 The table reader, which never raises, is re-exported from `fleettrio._accel`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from fleettrio._accel import ContentHeader, RawHeaders, read_content_header, read_header_table, table_size

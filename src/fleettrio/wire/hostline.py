@@ -4,8 +4,6 @@ The signature proves possession of the key, not identity, so operators also comp
 (`fleettrio.wire.fingerprint`). Every field is validated before use, and an invalid line raises `ConfigError`.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import itertools

@@ -4,8 +4,6 @@ The line is `ft-invite-1:` and the base32 of a two-byte length, a CBOR map and a
 digits after the prefix, which mail and chat programs leave alone. The length identifies a truncated line.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 
@@ -124,7 +122,7 @@ def read_invitation(pasted: str) -> Invitation:
         raise _altered()
     try:
         found = msgspec.convert(load(signed[2:], "invitation", MAX_INVITATION), Invitation, builtin_types=(bytes,))
-    except (ConfigError, msgspec.ValidationError):
+    except ConfigError, msgspec.ValidationError:
         raise _altered() from None
     if not (is_fleet_id(found.fleet_id) and is_name(found.host) and len(found.owner) == len(found.secret) == 32):
         raise _altered()

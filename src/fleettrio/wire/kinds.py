@@ -1,7 +1,5 @@
 """Message kinds and their lifetimes."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Parse deliveries before their signatures are verified, and refuse the malformed ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -7,8 +7,6 @@ tags, and shared references alone let 256 KiB expand without limit, so tags neve
 error, the last of which is that the decoded value encodes to the same bytes.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import cbor2

@@ -7,15 +7,13 @@ second time, field by field, to produce a precise error message.
 On the wire, field names are in camel case and fields equal to their default are omitted.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import types
 import typing
 from collections.abc import Callable, Collection, Iterable, Mapping
 from operator import attrgetter
-from typing import Annotated, Any, ClassVar, Self, TypeVar
+from typing import Annotated, Any, ClassVar, Self
 
 import msgspec
 
@@ -53,8 +51,6 @@ _MAX_DEPTH = 4
 _MAX_NUMBER = 2**53
 _MAX_LIST = 20_000
 _PREDICATE = "holds"
-
-R = TypeVar("R", bound="Record")
 
 
 # --- field constraints --------------------------------------------------------------------------
@@ -212,7 +208,7 @@ def _split_annotation(kind: Any) -> tuple[Any, Any, Any]:
 # --- error reporting ----------------------------------------------------------------------------
 
 
-def _read_field_by_field(cls: type[R], value: object) -> R:
+def _read_field_by_field[R: "Record"](cls: type[R], value: object) -> R:
     """Convert `value` like `Record.from_map`, but one field at a time, so that an error can name the field."""
     if type(value) is not dict:
         raise ValueError(a_map.description)

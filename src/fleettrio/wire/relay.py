@@ -4,8 +4,6 @@ A packet is an ordinary signed message, but it travels only on the `fleet.relay`
 part of `Kind`, and gateways never receive them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, ClassVar
 

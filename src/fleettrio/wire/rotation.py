@@ -4,8 +4,6 @@ A request names no fleet, because a host uses the same key in its own fleet and 
 applying it twice changes nothing. An invalid request raises `ConfigError`.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

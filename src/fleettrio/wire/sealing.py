@@ -10,8 +10,6 @@ A sealed message wraps a finished (inner) one, and is then signed like any other
 5. A host sends only with content keys that it has generated.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ A project is named by the start of its root commit's id. Selectors are resolved 
 The name of an agent can be limited to a project in the same way, so that a later namesake does not match.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, Protocol

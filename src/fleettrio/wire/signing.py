@@ -10,8 +10,6 @@
 4. A sealed message is opened last, and a `VerifiedEnvelope` holds the message that was inside it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Protocol

@@ -1,7 +1,5 @@
 """The 256 words of fingerprint phrases, one per byte value. Never change them: recorded phrases would not match."""
 
-from __future__ import annotations
-
 __all__ = ("WORDS",)
 
 _TEXT = """

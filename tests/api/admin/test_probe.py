@@ -1,7 +1,5 @@
 """`doctor --probe` without an agent to probe."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.testing.hosts import Host

@@ -1,7 +1,5 @@
 """Exit codes that scripts can rely on, and the hints printed with errors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Each call of the Python client, against a real daemon."""
 
-from __future__ import annotations
-
 import pytest
 
 import fleettrio

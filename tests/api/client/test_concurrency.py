@@ -1,7 +1,5 @@
 """Concurrent and cancelled calls of the Python client."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 

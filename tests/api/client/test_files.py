@@ -1,7 +1,5 @@
 """Attachments through the Python clients, on one host."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

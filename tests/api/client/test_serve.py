@@ -1,7 +1,5 @@
 """`serve` against a real daemon, with the blocking client and the async one on asyncio and Trio."""
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import queue

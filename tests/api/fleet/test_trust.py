@@ -1,7 +1,5 @@
 """One-way trust is reported on both hosts with a fix, and revocation takes effect immediately."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

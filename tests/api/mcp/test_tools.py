@@ -1,7 +1,5 @@
 """Call the MCP tools with the SDK's client through `fleettrio mcp`, and check their effects on the other host."""
 
-from __future__ import annotations
-
 import functools
 from pathlib import Path
 from typing import Any

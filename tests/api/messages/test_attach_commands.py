@@ -1,7 +1,5 @@
 """`send --attach`, `reply --attach-git` and `files` against a real daemon, on one host."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Scheduled messages: their due time, and drift since they were written."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

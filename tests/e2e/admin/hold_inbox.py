@@ -3,8 +3,6 @@
 Usage: python hold_inbox.py URI HOST GID
 """
 
-from __future__ import annotations
-
 import sys
 
 import trio

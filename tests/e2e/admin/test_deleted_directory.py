@@ -1,7 +1,5 @@
 """Every command works in a deleted working directory, or names that as the cause."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

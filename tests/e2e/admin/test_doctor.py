@@ -1,7 +1,5 @@
 """`fleettrio doctor` detects injected faults and suggests a fix for each."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

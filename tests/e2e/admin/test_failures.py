@@ -1,7 +1,5 @@
 """Problems that block a daemon or a delivery are reported, and unaffected work continues."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Inbox queues on the broker: deletion, overflow, and group names that would act as wildcards."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The operator's inbox, activity summary and notifications, and nudges typed into real panes, on a standalone host."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import shlex

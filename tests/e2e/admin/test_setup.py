@@ -1,7 +1,5 @@
 """`setup` and `uninstall`, tested with a fake harness that reads the installed settings."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

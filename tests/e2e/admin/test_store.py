@@ -1,7 +1,5 @@
 """A store that is restored, rolled back or damaged never delivers twice, never blocks an inbox, and is reported."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import sqlite3

@@ -6,8 +6,6 @@ Prints one JSON line per claim. A grant has `key`, `fence`, `from` and `until` (
 the claim was not released). A denial has `key`, `fence` and `held_by`.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import sys
@@ -41,7 +39,7 @@ class Claimant:
                 if error.reason == "refused":
                     return None
                 raise
-            except (ConnectionLost, DaemonMissing, OSError):
+            except ConnectionLost, DaemonMissing, OSError:
                 self._client = None
                 time.sleep(_POLL_S)
             else:

@@ -1,7 +1,5 @@
 """After a restart, the daemon finds agents that were away, and ignores detached agents and unrelated programs."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import shlex

@@ -1,7 +1,5 @@
 """Each key has at most one holder, across concurrent processes, hosts and daemon crashes."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import subprocess

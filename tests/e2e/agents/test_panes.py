@@ -1,7 +1,5 @@
 """Attach agents that are already running in tmux or herdr, and deliver messages to them on a standalone host."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

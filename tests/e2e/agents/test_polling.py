@@ -1,7 +1,5 @@
 """A push agent can poll its inbox. Delivery is at most once, and the sender sees the outcome."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

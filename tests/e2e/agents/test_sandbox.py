@@ -1,7 +1,5 @@
 """The example sandbox with real bubblewrap, and the environment of the programs that the daemon starts."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

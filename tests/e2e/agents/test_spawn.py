@@ -1,7 +1,5 @@
 """`spawn`, `stop` and `prune` with real daemons, a real broker and real panes."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import re

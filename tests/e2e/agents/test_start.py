@@ -1,7 +1,5 @@
 """`fleettrio claude|codex|opencode` start an attached agent in a pane without changing the user's settings."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

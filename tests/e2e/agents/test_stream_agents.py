@@ -1,7 +1,5 @@
 """Transports other than tmux, on a real daemon: long-running stream programs, HTTP and plugins."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

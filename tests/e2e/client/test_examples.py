@@ -1,7 +1,5 @@
 """The example workers, run as shipped, and the modules that each form of the client imports."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The Python client across daemon crashes, at the points where the result of a call is in doubt."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

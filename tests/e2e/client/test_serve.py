@@ -1,7 +1,5 @@
 """`serve` when the worker or its daemon blocks, is signalled or crashes."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import queue

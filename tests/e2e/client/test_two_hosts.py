@@ -1,7 +1,5 @@
 """The Python client between two hosts, through a real broker."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,7 +1,5 @@
 """Output and exit codes of `init`, `host` and `config`, run as real processes with private homes."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

@@ -1,7 +1,5 @@
 """A production-style fleet: TLS, one login per host, and only the permissions that `fleettrio broker` prints."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 

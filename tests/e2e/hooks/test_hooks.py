@@ -1,7 +1,5 @@
 """Agents with hooks: delivery timing, automatic replies, wake-ups and hook failures."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The opencode plugin, run by a fake opencode under Node: the events it reports and the messages it adds to prompts."""
 
-from __future__ import annotations
-
 import functools
 import json
 import time

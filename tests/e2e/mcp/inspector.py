@@ -4,8 +4,6 @@ Each call starts a new client, and its effect is checked with the fleettrio CLI 
 its registry, so it is not part of `make test`.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Identifying the caller of an MCP tool: by the local socket's rules, or by the session id that Codex sends."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The `fleettrio mcp` shim: it starts quickly, survives daemon restarts and responds to every request."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

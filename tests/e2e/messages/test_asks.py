@@ -1,7 +1,5 @@
 """Questions from a worker in a pane to its lead on another host, with real daemons and a real broker."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import signal

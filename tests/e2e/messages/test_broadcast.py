@@ -1,7 +1,5 @@
 """Broadcasts, sends to several recipients, and traces across three hosts."""
 
-from __future__ import annotations
-
 import base64
 import functools
 import json

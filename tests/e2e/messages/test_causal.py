@@ -1,7 +1,5 @@
 """A malicious `causal` field neither blocks its message nor reveals anything about files outside the worktree."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 from pathlib import Path

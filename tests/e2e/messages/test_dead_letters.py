@@ -1,7 +1,5 @@
 """Dead letters: the sender is notified exactly once, whatever the cause, and the operator can retry or drop them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Delegating a task and receiving its reply, immediately or after the daemons and the broker have restarted."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Drift detection when code changes between sending and delivery, on two hosts with real panes and repositories."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The exit codes of a wait that times out, and of a message that expires behind a draft in a terminal."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.testing.agents.room import TmuxRoom

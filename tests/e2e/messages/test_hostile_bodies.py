@@ -1,7 +1,5 @@
 """Send all hostile sample bodies as one message, and check the bytes that reach a pane, an MCP client and the log."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

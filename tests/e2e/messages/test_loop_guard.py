@@ -1,7 +1,5 @@
 """The loop guard, pausing, poison messages and safe mode, on two hosts."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Messages written without a broker connection arrive once, even after a crash."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.testing.fleet import Fleet

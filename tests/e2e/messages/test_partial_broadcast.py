@@ -1,7 +1,5 @@
 """A broadcast that the broker refuses for one full inbox."""
 
-from __future__ import annotations
-
 import functools
 
 import pytest

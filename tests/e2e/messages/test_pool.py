@@ -1,7 +1,5 @@
 """An agent gives tasks to a pool of workers on two hosts."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -4,8 +4,6 @@ A refused message is counted and never delivered. It affects nothing else: the v
 next, on the same connection.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Drift detection against real git worktrees, including malicious `causal` fields."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Git hand-over between real repositories."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

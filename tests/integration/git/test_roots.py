@@ -1,7 +1,5 @@
 """The cache of root commits, against real git."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,7 +1,5 @@
 """Launcher fixtures: a fleettrio home with a private tmux server, and a git repository."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """A requested working directory must be under one of the profile's roots once symlinks are resolved."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

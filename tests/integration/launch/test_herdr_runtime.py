@@ -1,7 +1,5 @@
 """Starting, awaiting and stopping agents in herdr workspaces."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -1,7 +1,5 @@
 """Starting, awaiting, adopting and stopping agents in a real tmux server."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

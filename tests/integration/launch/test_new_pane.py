@@ -1,7 +1,5 @@
 """The pane created for a user outside tmux reports its program's exit, however late tmux notices it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import psutil

@@ -1,7 +1,5 @@
 """Per-agent worktrees in a real repository. Removing one never loses work and runs nothing that its agent planted."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

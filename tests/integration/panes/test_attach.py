@@ -1,7 +1,5 @@
 """Attaching a running agent from its own terminal or another one, and identifying its processes afterwards."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

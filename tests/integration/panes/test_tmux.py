@@ -1,7 +1,5 @@
 """The tmux driver against a real server: writes are all-or-nothing, and no call crashes the server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Whatever an agent leaves in a checkout is saved, is judged truly, and reaches no other attempt."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

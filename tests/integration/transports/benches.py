@@ -1,7 +1,5 @@
 """Fake agents for running the transport contract against the process, HTTP and stream transports."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Delivery through `codex queue`: the one-line notice, confirmation by the prompt hook, and exit codes."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Run the cases of `fleettrio.testing.transport_contract` against the built-in transports."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

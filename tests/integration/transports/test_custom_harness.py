@@ -1,7 +1,5 @@
 """User-defined harness files, which add support for a program without any code."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

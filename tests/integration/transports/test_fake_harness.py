@@ -1,7 +1,5 @@
 """The fake Claude Code and Codex reproduce the hook behaviour that other tests rely on."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The herdr transport, against a fake server that reproduces herdr's behaviour."""
 
-from __future__ import annotations
-
 import os
 import unicodedata
 from typing import TYPE_CHECKING, Any

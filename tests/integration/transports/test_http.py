@@ -1,7 +1,5 @@
 """The HTTP transport for opencode: delivery, faulty responses and URL validation."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -9,8 +9,6 @@ Invariants for every case, whatever its outcome:
 `make panes` runs each case twenty times. The default is once.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import re

@@ -1,7 +1,5 @@
 """The process transport: exact input, a separate session, and no leftover processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Run the transport contract against the example plugin for GNU screen."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import secrets

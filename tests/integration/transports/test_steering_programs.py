@@ -1,7 +1,5 @@
 """The output and interrupts of command and stream agents."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """The stream transport: turns, restarts, output limits, and adoption after a daemon restart."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

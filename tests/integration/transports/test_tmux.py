@@ -1,7 +1,5 @@
 """The tmux transport against real panes, with each outcome checked against the fake agent's log."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """The default run from a built package, which has no checkout and here no extension."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import subprocess

@@ -1,7 +1,5 @@
 """The fake agent of each delivery path reads consecutive messages and logs the time."""
 
-from __future__ import annotations
-
 import pathlib
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Connect two machines with `up --with-broker`, `invite` and `join`, and check what the network can reach."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

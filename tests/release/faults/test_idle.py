@@ -1,7 +1,5 @@
 """Idle daemons use little CPU and memory."""
 
-from __future__ import annotations
-
 import functools
 import os
 import time

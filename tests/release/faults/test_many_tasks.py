@@ -1,7 +1,5 @@
 """Send a stream of tasks while the broker is killed twice and the recipient's daemon once."""
 
-from __future__ import annotations
-
 import collections
 import concurrent.futures
 import contextlib

@@ -1,7 +1,5 @@
 """A disk that stops responding delays the messages that need it, and nothing else."""
 
-from __future__ import annotations
-
 import concurrent.futures
 
 import pytest

@@ -4,8 +4,6 @@
 client, the witness, holds a delivery without acknowledging it, to prove that the timeout is in effect.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Fixtures that call `attach` and `detach` on behalf of fake processes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

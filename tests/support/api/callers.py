@@ -1,7 +1,5 @@
 """Callers for tests that call socket methods directly."""
 
-from __future__ import annotations
-
 import trio
 
 from fleettrio.daemon.api.agents.spawn import SpawnMethods

@@ -1,7 +1,5 @@
 """Recognise hints that name a command which is also an MCP tool."""
 
-from __future__ import annotations
-
 import re
 
 HAVE_A_TOOL = re.compile(

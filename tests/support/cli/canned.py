@@ -1,7 +1,5 @@
 """Canned results for the fake daemon. Fields that a peer controls contain hostile text."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A fake daemon that serves canned results on a real socket, and a runner for CLI commands."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import io

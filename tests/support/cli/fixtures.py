@@ -1,7 +1,5 @@
 """Fixtures for CLI tests: a temporary `FLEETTRIO_HOME`, a fake daemon and a command runner."""
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Helpers for ASK and ANSWER tests. By default worker@beta asks lead@alpha."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model import actions as do

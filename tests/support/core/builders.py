@@ -5,8 +5,6 @@ and publishes collect in `out` until a test or `World` routes them. `summarise()
 string each, for tests to compare.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

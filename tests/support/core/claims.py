@@ -1,7 +1,5 @@
 """Call procedures on another host, as claims do, and read their results."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fleettrio.core.control.rpc import RpcResult

@@ -1,7 +1,5 @@
 """Agents in worktrees, and results of the drift check."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model import events as ev

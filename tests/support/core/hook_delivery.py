@@ -1,7 +1,5 @@
 """A fake agent that fetches its messages through hooks, wake-up calls and polls."""
 
-from __future__ import annotations
-
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered

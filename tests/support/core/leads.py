@@ -1,7 +1,5 @@
 """Hosts in separate fleets whose leads share only a coordinator's vhost and fleet file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -1,7 +1,5 @@
 """Agents that message each other until the loop guard holds a message."""
 
-from __future__ import annotations
-
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Entity, InboxRow

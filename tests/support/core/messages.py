@@ -1,7 +1,5 @@
 """A common first step for scenarios, and builders for signed messages that bypass the sender's core."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model import actions as do

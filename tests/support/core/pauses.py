@@ -1,7 +1,5 @@
 """Pause and resume agents."""
 
-from __future__ import annotations
-
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.requests import PauseRequested
 from fleettrio.ids import HostId, MsgId

@@ -1,7 +1,5 @@
 """Helpers for SPAWN and STOP tests, in which alpha starts and stops agents on beta."""
 
-from __future__ import annotations
-
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask

@@ -1,7 +1,5 @@
 """Start an agent's turn and report its status."""
 
-from __future__ import annotations
-
 from fleettrio.core.model import events as ev
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, World

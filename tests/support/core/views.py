@@ -1,7 +1,5 @@
 """Rows of a message, and the view that its sender has of it."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.ids import MsgId

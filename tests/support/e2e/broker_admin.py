@@ -1,10 +1,8 @@
 """Inspect and modify queues on the test broker as its administrator."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import trio
 
@@ -17,8 +15,6 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.waiting import BOUND_S
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
 
-T = TypeVar("T")
-
 
 class VirtualHost(Protocol):
     """A virtual host on the test broker, used by a fleet or by a coordinator."""
@@ -30,7 +26,7 @@ class VirtualHost(Protocol):
     def vhost(self) -> str: ...
 
 
-def run_as_admin(target: VirtualHost, action: Callable[[BrokerSession], Awaitable[T]]) -> T:
+def run_as_admin[T](target: VirtualHost, action: Callable[[BrokerSession], Awaitable[T]]) -> T:
     """Run `action` in an administrator's session and return its result."""
     assert target.broker is not None
     settings = BrokerSettings(uris=(target.broker.uri("guest", target.vhost, password="guest"),))

@@ -1,7 +1,5 @@
 """Fixtures that run a test against a real daemon with the blocking client, and the async one on asyncio and Trio."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect

@@ -1,7 +1,5 @@
 """Read the results of `fleettrio doctor`."""
 
-from __future__ import annotations
-
 from fleettrio.testing.hosts import Host
 
 

@@ -1,7 +1,5 @@
 """Build and publish messages without a daemon, with control over every field and the signing key."""
 
-from __future__ import annotations
-
 import dataclasses
 import secrets
 import time

@@ -1,7 +1,5 @@
 """A fake Claude Code or Codex in a tmux pane, with the hooks that `fleettrio claude` and `fleettrio codex` set up."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

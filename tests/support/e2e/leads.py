@@ -1,7 +1,5 @@
 """Two independent fleets on one broker, whose leads communicate through a coordinator's virtual host."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import secrets

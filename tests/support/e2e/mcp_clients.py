@@ -1,7 +1,5 @@
 """MCP clients for tests: the official SDK's and a raw JSON-RPC one. Each starts its own `fleettrio mcp` process."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

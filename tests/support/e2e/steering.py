@@ -57,7 +57,7 @@ class SlowAgent:
     def is_running(self, msg_id):
         try:
             return psutil.Process(int((self._folder / short_id(msg_id)).read_text())).status() != psutil.STATUS_ZOMBIE
-        except (FileNotFoundError, psutil.NoSuchProcess):
+        except FileNotFoundError, psutil.NoSuchProcess:
             return False
 
     def finish(self, msg_id):

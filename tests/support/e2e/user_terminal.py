@@ -1,7 +1,5 @@
 """An operator's terminals on one host. `claude`, `codex` and `opencode` on PATH are fakes; everything else is real."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -110,7 +108,7 @@ class Workstation:
         """Return this host's agents by name, excluding the operator. The result is empty if no daemon is running."""
         try:
             agents = self.host.status().fleet.agents
-        except (DaemonMissing, ConnectionLost):
+        except DaemonMissing, ConnectionLost:
             return {}
         return {agent.name: agent for agent in agents if agent.name != "human"}
 

@@ -1,7 +1,5 @@
 """Agents for end-to-end tests: the demo worker, which reads tasks and replies through the CLI, and a fake agent."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets

@@ -3,8 +3,6 @@
 A suite is a folder one or two levels below `tests`.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import Counter

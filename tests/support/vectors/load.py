@@ -1,7 +1,5 @@
 """The frozen vectors, for parametrised tests."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 from typing import Any

@@ -5,8 +5,6 @@
 Only add vectors. Other implementations are built against the existing ones, including their names.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

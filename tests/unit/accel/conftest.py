@@ -3,8 +3,6 @@
 `make test-fallback` and `make test-pure` set FLEETTRIO_EXPECT to the required implementation, and a test asserts it.
 """
 
-from __future__ import annotations
-
 import importlib.util
 
 from tests.unit.accel.implementations import COMPILED

@@ -1,7 +1,5 @@
 """The hot-path implementations under test: the pure one, and the compiled one if it is in use."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import subprocess

@@ -3,8 +3,6 @@
 It runs in a separate process, because memory retained by other tests could hide a leak or look like one.
 """
 
-from __future__ import annotations
-
 import gc
 import resource
 import sys

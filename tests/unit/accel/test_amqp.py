@@ -1,7 +1,5 @@
 """Both AMQP codecs agree with pamqp and with each other, on valid, fragmented and corrupted input."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Mapping

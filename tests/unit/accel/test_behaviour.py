@@ -1,7 +1,5 @@
 """Behaviour of both implementations that the frozen vectors do not cover: limits, errors and `SeenSet`."""
 
-from __future__ import annotations
-
 import enum
 import random
 from collections import OrderedDict, deque

@@ -1,7 +1,5 @@
 """The compiled extension loads, releases the GIL and does not leak memory."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import subprocess

@@ -1,7 +1,5 @@
 """Both `Layout` implementations produce the same record, the same bytes or the same error."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

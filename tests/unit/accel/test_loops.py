@@ -1,7 +1,5 @@
 """The loops in the compiled extension make no Python calls, according to `cython -a`."""
 
-from __future__ import annotations
-
 import html
 import pathlib
 import re

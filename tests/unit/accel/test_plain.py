@@ -1,7 +1,5 @@
 """In both implementations, `is_plain` accepts exactly the bytes that `dump_plain` can produce."""
 
-from __future__ import annotations
-
 from types import ModuleType
 
 import pytest

@@ -1,7 +1,5 @@
 """How `_accel` selects the compiled or the pure implementation."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Both implementations pass the frozen vectors, and the vector file matches its generator."""
 
-from __future__ import annotations
-
 import pathlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Checking files and uploading them in pieces."""
 
-from __future__ import annotations
-
 import os
 import socket
 import tracemalloc

@@ -1,7 +1,5 @@
 """Saving attachments: nothing is overwritten, and nothing is left after a failure."""
 
-from __future__ import annotations
-
 import os
 import resource
 

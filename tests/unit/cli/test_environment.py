@@ -1,7 +1,5 @@
 """Commands in a locale other than UTF-8, with broken standard streams, and after operating system errors."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """Hints are printed in the form that their reader can follow."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

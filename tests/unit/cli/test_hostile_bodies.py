@@ -1,7 +1,5 @@
 """Hostile message bodies are sanitised in CLI output, in a pipe and on a terminal."""
 
-from __future__ import annotations
-
 import pathlib
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Ctrl-C while a command's modules are still being imported."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Top-level help, lazy imports, and the text that the reference pages are generated from."""
 
-from __future__ import annotations
-
 import collections
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The parts of the quick path that have a counterpart in click, msgspec or the sanitiser must agree with it."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect

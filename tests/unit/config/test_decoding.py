@@ -1,7 +1,5 @@
 """Validation errors name the invalid value and the requirement, without msgspec's notation."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import msgspec

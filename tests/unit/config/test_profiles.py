@@ -1,7 +1,5 @@
 """Decoding and validation of `[[profile]]` tables."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

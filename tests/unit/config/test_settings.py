@@ -1,7 +1,5 @@
 """Loading the configuration: defaults, the file, environment overrides and validation."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

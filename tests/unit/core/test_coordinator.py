@@ -1,7 +1,5 @@
 """Messages between the leads of two fleets: delivery, receipts and the isolation of the two realms."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

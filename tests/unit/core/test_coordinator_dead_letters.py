@@ -1,7 +1,5 @@
 """Dead-lettered COORD messages: who may report them, and how reports rank against the recipient's receipts."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import actions as do

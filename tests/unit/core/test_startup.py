@@ -1,7 +1,5 @@
 """Recovery at start-up, using only the rows that the previous process stored."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model import actions as do

@@ -4,8 +4,6 @@ Each rule applies one step to one host, and Hypothesis combines them. The assert
 They inspect only the injected messages, the stored rows and the results returned to callers.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hypothesis import HealthCheck, assume, settings

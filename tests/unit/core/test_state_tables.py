@@ -1,7 +1,5 @@
 """Check the documented state tables and message kinds against a real core."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model.rows import InboxState, SentState, SpawnState

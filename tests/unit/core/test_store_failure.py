@@ -1,7 +1,5 @@
 """Nothing is acknowledged, delivered or accepted while the store is not writable, and the gateway recovers."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import events as ev

@@ -1,7 +1,5 @@
 """The accepted range of the wall-clock offset."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

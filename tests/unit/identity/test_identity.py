@@ -1,7 +1,5 @@
 """Creating, validating and importing keys and fleet files."""
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

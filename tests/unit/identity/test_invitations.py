@@ -1,7 +1,5 @@
 """The owner's decision on a join request."""
 
-from __future__ import annotations
-
 import secrets
 
 import msgspec

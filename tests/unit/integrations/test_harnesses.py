@@ -1,7 +1,5 @@
 """The hook commands, MCP server entries and Codex trust hashes that harnesses are configured with."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The hook program starts quickly, times out quickly and never obstructs the harness."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The registry of harnesses, and the literal tables that must agree with it."""
 
-from __future__ import annotations
-
 import pkgutil
 from importlib import resources
 

@@ -1,7 +1,5 @@
 """Adding and removing entries preserves every other byte of a JSON settings file."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which parts of an included file or of a variable count as secrets."""
 
-from __future__ import annotations
-
 import json
 
 from fleettrio.runs.git.secret_values import secret_values, values_of_files, values_of_variable

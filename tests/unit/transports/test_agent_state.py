@@ -1,7 +1,5 @@
 """Combining sources of agent state: the newest harness report overrides the screen, and blocked overrides all."""
 
-from __future__ import annotations
-
 import json
 import os
 from typing import TYPE_CHECKING

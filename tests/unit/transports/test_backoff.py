@@ -1,7 +1,5 @@
 """Exponential backoff between polls."""
 
-from __future__ import annotations
-
 import trio
 import trio.testing
 

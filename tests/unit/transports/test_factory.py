@@ -1,7 +1,5 @@
 """Selection of an agent's transports."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model.rows import Entity

@@ -1,7 +1,5 @@
 """The fallback chain: the first available transport delivers, and any transport can veto a delivery."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """Screen parsing for each built-in harness, and validation of harness files."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

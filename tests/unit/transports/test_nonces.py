@@ -1,7 +1,5 @@
 """A prompt reported by a hook confirms only the delivery whose marker it contains."""
 
-from __future__ import annotations
-
 from fleettrio.transports.nonces import MAX_EXPECTED, PromptConfirmations, carries_frame
 from fleettrio.transports.text.frame import frame
 from tests.support.frames import FACTS

@@ -1,7 +1,5 @@
 """Transport plugins are found by name, and their failures affect only the agent that uses them."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Buffered random bytes are never handed out twice."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Logging without secrets, counters, fail points and the clock offset."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Process inspection with real processes, on Linux and on simulated macOS."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

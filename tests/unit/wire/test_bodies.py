@@ -1,7 +1,5 @@
 """Encoding, decoding and validation of the message bodies that gateways exchange."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Encoding, decoding and validation of the `causal` header field."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Parsing `x-death` is bounded and never raises, because any publisher can set that header."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

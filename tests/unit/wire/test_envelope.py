@@ -1,7 +1,5 @@
 """Envelope round trips, field validation, lifetimes and ids."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

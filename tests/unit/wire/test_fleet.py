@@ -1,7 +1,5 @@
 """Key lookup, grants and expiry of a `Fleet`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Signing, reading and validating the fleet file."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Creating and reading host lines, and key fingerprints."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 

@@ -1,7 +1,5 @@
 """Invitation lines, join requests and join responses."""
 
-from __future__ import annotations
-
 import textwrap
 
 import msgspec

@@ -1,7 +1,5 @@
 """Property tests of the wire format: both implementations agree, and they accept only canonical input."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

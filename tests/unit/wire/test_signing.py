@@ -1,7 +1,5 @@
 """Signing, and the verifier's checks and their order."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any

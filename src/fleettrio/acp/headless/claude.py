@@ -1,7 +1,5 @@
 """Drive `claude -p` through `stream-json` and its control requests, as observed in 2.1.358."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import uuid

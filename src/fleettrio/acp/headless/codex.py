@@ -1,7 +1,5 @@
 """Drive `codex app-server`, as observed in 0.177.4."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

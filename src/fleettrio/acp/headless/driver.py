@@ -1,7 +1,5 @@
 """The base of the drivers of Claude Code and Codex: the line protocol with the daemon, and the state of a turn."""
 
-from __future__ import annotations
-
 import abc
 import json
 import os

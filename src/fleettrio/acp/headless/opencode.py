@@ -1,7 +1,5 @@
 """Drive `opencode acp` with the ordinary adapter, and the plugin `opencode.js`."""
 
-from __future__ import annotations
-
 import functools
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Decide the requests of an unattended client, and keep its journal."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path

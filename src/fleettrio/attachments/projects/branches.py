@@ -8,8 +8,6 @@ Invariants:
 3. If a branch has the name of one of NAME's folders, the slashes in NAME become hyphens.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -5,8 +5,6 @@ Invariants:
 2. The agent's host learns that the work was fetched only once refs lead to all of it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import secrets

@@ -5,8 +5,6 @@ Invariants:
 2. A name moves only if it is where a sender left it, and no worktree has it checked out. So no agent loses a commit.
 """
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Mapping

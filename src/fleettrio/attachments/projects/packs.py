@@ -3,8 +3,6 @@
 A pack holds only objects, so its sender chooses no ref, setting or path. git checks each object before it keeps any.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import tempfile

@@ -4,8 +4,6 @@ Host calls share their connection with heartbeats, so a piece is sized to take a
 repeat, which lets a transfer outlast a lost link.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

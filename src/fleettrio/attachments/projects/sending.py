@@ -1,7 +1,5 @@
 """Send the caller's worktree to the host on which agents will work on it. The caller's repository does not change."""
 
-from __future__ import annotations
-
 import fnmatch
 from collections.abc import Callable, Iterator
 from pathlib import Path

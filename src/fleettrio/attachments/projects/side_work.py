@@ -3,8 +3,6 @@
 Worktrees share their branches and stashes, so the reflog of the worktree's HEAD decides whose they are.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import NamedTuple

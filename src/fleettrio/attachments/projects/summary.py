@@ -4,8 +4,6 @@ The branch may begin with the caller's own uncommitted work. A merge would commi
 files are still uncommitted. The command then picks only the agent's commits.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from fleettrio._util.usertext import escaped

@@ -4,8 +4,6 @@ The peer is `benchmarks/peers/baseline.py`. At 1 KiB, each side uses its fastest
 messages in flight. For the inboxes, consecutive messages go to different agents, each with its own connection.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Spools are filled beforehand, and timing starts when a courier reports that it i
 that the inbox holds exactly the messages that were sent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib

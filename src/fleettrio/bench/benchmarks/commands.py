@@ -7,8 +7,6 @@ The hook runs as `setup` installs it, shells included, and reports the starts an
 The commands that only report are compared with `send`, by CPU time, on a host whose agents each have a task.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import statistics

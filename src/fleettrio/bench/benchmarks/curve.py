@@ -4,8 +4,6 @@ The set-up is that of `hop`: two hosts with default settings, connected through 
 is pika, which neither signs nor stores messages. `fleettrio bench plot` draws the curves.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

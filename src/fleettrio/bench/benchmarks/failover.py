@@ -1,7 +1,5 @@
 """The time until messages flow again after a node of a three-node cluster with quorum queues is killed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fleettrio.bench.context import Context

@@ -5,8 +5,6 @@ the stores never fill up and the peak memory belongs to the files. Its content i
 already has is not transferred again.
 """
 
-from __future__ import annotations
-
 import filecmp
 import os
 import sys

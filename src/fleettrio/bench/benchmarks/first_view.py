@@ -1,7 +1,5 @@
 """Time the dashboard's first view in headless Chromium."""
 
-from __future__ import annotations
-
 from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.testing.dashboard import open_browser, running_dashboard
 from fleettrio.testing.hosts import Host

@@ -3,8 +3,6 @@
 It needs only the installed package. A row that lacks the extension, the broker, pika or Celery says what to install.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator
 

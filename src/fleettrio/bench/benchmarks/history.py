@@ -5,8 +5,6 @@ prose whose words follow Zipf's law. As in `metrics_cost`, signals switch the ke
 Indexing waits for an idle host, so it is not part of the hop, and has a row of its own.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import os

@@ -6,8 +6,6 @@ hosts. A peer is a publisher and a consumer process that use confirms and acknow
 encrypts, signs and stores messages, so only that comparison has a goal.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any

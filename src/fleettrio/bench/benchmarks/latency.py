@@ -1,7 +1,5 @@
 """Latency of single messages: request and reply against the peers, an agent's requests, and each delivery path."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

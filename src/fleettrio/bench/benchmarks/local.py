@@ -5,8 +5,6 @@ as the recipient pulls and acknowledges them. The peer inserts a body and a stat
 body back, with 64 messages per commit. Both commit with fsync.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

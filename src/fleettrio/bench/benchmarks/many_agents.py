@@ -1,7 +1,5 @@
 """Attach time, memory and idle CPU of a host with a thousand agents."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import time

@@ -4,8 +4,6 @@ The cost is far below the noise between two runs, and even two identical daemons
 switch recording on and off in the same daemons, between batches that are short enough to share machine conditions.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

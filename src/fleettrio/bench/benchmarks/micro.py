@@ -1,7 +1,5 @@
 """Microbenchmarks of the hot path against other libraries and the pure-Python implementation."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Scrape time and the dashboard's first view on a large host, the cost of metrics, `peek` and the overview."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The time that a managed host which does not answer adds to the overview."""
 
-from __future__ import annotations
-
 from fleettrio.bench.context import Context
 from fleettrio.bench.results import Row, ratio_at_least, row
 from fleettrio.bench.samples import Samples

@@ -1,7 +1,5 @@
 """The time from start to exit of `peek` at an agent on another host, compared with `ping` of that agent."""
 
-from __future__ import annotations
-
 from fleettrio.bench.context import Context
 from fleettrio.bench.results import Row, ratio_at_least, row
 from fleettrio.bench.samples import Samples

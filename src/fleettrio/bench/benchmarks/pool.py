@@ -4,8 +4,6 @@ An agent with a token sends each batch with `send --lines --wait`. The members a
 reply at once.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

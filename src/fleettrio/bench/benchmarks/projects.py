@@ -1,7 +1,5 @@
 """The traffic of a second `spawn --from-here`, after one commit, as a share of the repository."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

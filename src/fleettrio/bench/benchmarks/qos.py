@@ -1,7 +1,5 @@
 """Ping times during floods, and the throughput that quality of service and encryption each cost."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Iterator

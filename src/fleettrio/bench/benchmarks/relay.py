@@ -3,8 +3,6 @@
 The relayed case has four daemons with default settings: two end hosts and two relays, in two virtual hosts of one node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fleettrio.bench.benchmarks.many_agents import rss_mib

@@ -4,8 +4,6 @@ Each send goes through a real daemon, which takes a snapshot of the worktree and
 repositories are synthetic, with a linear history and no commit graph.
 """
 
-from __future__ import annotations
-
 import functools
 import pathlib
 import statistics

@@ -1,7 +1,5 @@
 """What a run costs for each task, if the agent and the check take no time."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -5,8 +5,6 @@ host alternates between a batching and a non-batching publisher on the same stor
 equally and cancels out of the ratio.
 """
 
-from __future__ import annotations
-
 import functools
 import pathlib
 import statistics

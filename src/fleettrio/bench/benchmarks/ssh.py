@@ -4,8 +4,6 @@ The laptop runs a managed broker. Box reaches it through the link, and desk dire
 set up with a user's commands, so their daemons are not child processes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

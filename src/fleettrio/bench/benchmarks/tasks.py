@@ -4,8 +4,6 @@ An agent on alpha sends tasks to four worker processes on beta, which echo them.
 `benchmarks/peers/celery_tasks.py`, with as many worker processes. Both have their default prefetch, or the same one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

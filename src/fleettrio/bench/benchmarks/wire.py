@@ -1,7 +1,5 @@
 """Wire overhead in bytes and frames per message, batch signature checks, and the latency cost of batching."""
 
-from __future__ import annotations
-
 import collections
 import os
 from collections.abc import Iterator
@@ -75,7 +73,7 @@ def _pika_traffic(peers: Peers, tap: FrameTap, window: int) -> tuple[float, floa
     tap.reset()
     try:
         peers.hop(PEERS["pika"], _PEER_COUNT, window)
-    except (MeasurementFailed, PeerMissing):
+    except MeasurementFailed, PeerMissing:
         return None
     return tap.size / _PEER_COUNT, tap.frames / _PEER_COUNT
 

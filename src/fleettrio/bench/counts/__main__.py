@@ -1,7 +1,5 @@
 """Print the counts of messages without checking them: `python -m fleettrio.bench.counts [WORKLOAD…]`."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

@@ -4,8 +4,6 @@ RabbitMQ groups deliveries and confirms by timing. This server answers everythin
 real AMQP adapter sees the same reads in every run. It implements only what a healthy session uses.
 """
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import socket

@@ -1,7 +1,5 @@
 """The bounds in `benchmarks/gates.toml`: read them, compare counts with them, and derive them from counts."""
 
-from __future__ import annotations
-
 import pathlib
 import platform
 import sys

@@ -1,7 +1,5 @@
 """Count a process's instructions and fsyncs with Valgrind's cachegrind, which needs no hardware counters."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import re

@@ -4,8 +4,6 @@ While the daemons run, nothing else does. Each therefore finds the same input at
 fires the same timers in every run.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import json

@@ -3,8 +3,6 @@
 Those that only waste instructions or rows are sized from the counts of the unchanged code, so they stay at 30 %.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import pathlib
 from collections.abc import Callable, Mapping

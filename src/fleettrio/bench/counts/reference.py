@@ -4,8 +4,6 @@ A build with profile-guided optimisation needs 20 % fewer instructions for a com
 Dividing by a similar workload from the standard library makes one set of bounds valid for every build.
 """
 
-from __future__ import annotations
-
 import os
 import pathlib
 import sys

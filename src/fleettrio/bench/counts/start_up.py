@@ -1,7 +1,5 @@
 """Count the instructions of whole commands, from the start of Python to its exit, against a running daemon."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import pathlib
 import tempfile

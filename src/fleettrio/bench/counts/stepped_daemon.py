@@ -9,8 +9,6 @@ command from `lock_step`. Every source of variation is replaced below the daemon
 - The broker is reached through a Unix socket, where a write is readable as soon as it returns.
 """
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import contextlib

@@ -1,7 +1,5 @@
 """A buffered Unix socket that never blocks, because its peer may be paused."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 

@@ -3,8 +3,6 @@
 Each count includes the work that follows delivery: acknowledgements, receipts, deferred commits and the checkpoint.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import pathlib

@@ -1,7 +1,5 @@
 """Describe the machine and software versions that are recorded with every result."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import os
 import pathlib
@@ -44,7 +42,7 @@ def commit() -> str:
     try:
         short = _git(root, "rev-parse", "--short=10", "HEAD")
         return short + ("+" if _git(root, "status", "--porcelain", "--untracked-files=no", "--", "src") else "")
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return ""
 
 

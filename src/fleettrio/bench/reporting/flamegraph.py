@@ -4,8 +4,6 @@ Each box is a function, drawn above its caller with a width proportional to its 
 or machine-specific paths, so it can be committed.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import html
 import re

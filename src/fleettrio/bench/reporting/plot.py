@@ -4,8 +4,6 @@ There is one chart per varied parameter (`Row.at`), with one panel per unit and 
 matplotlib, an optional dependency that nothing else uses.
 """
 
-from __future__ import annotations
-
 import importlib
 import pathlib
 from collections.abc import Iterable, Sequence

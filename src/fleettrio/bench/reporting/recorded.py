@@ -3,8 +3,6 @@
 Each file holds the latest run of one benchmark. They are the only source for the tables in `docs/performance.md`.
 """
 
-from __future__ import annotations
-
 import csv
 import pathlib
 import time

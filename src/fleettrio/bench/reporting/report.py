@@ -1,7 +1,5 @@
 """Print benchmark results as 80-column tables, with a summary of the goals."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from fleettrio.bench.results import Row
@@ -22,7 +20,7 @@ def print_rows(rows: Iterable[Row]) -> None:
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
 
     def print_line(cells: Sequence[str]) -> None:
-        print("  " + "  ".join(map(str.ljust, cells, widths)).rstrip())
+        print("  " + "  ".join(map(str.ljust, cells, widths, strict=True)).rstrip())
 
     print()
     print_line(_HEADERS)

@@ -1,7 +1,5 @@
 """The AMQ message file: a line `---json`, a JSON header, a line `---` and the body."""
 
-from __future__ import annotations
-
 import datetime as dt
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """AMQ's rule for host names and handles. A valid name is safe in a path, a URL and a terminal."""
 
-from __future__ import annotations
-
 import re
 
 from fleettrio.bridge.amq.root import FLEET_HANDLE

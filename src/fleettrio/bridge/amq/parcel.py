@@ -4,8 +4,6 @@ The body is the base64 encoding of the CBOR map `{fleet, sig, proof, body}`. The
 that ids sort in sending order. That of a chunk has a suffix (`names.is_chunk`).
 """
 
-from __future__ import annotations
-
 import base64
 
 import msgspec

@@ -1,7 +1,5 @@
 """The layout of a bridge root. Callers must validate host names and handles before using them in a path."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -4,8 +4,6 @@ A message is the file `new/<id>.md`, and `new/<id>.dest` names its destination a
 durable before the message appears. `fleettrio-bridge` moves both files to `sent/` when it pushes or exports them.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from pathlib import Path

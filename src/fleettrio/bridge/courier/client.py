@@ -3,8 +3,6 @@
 The URL's path is a secret. Errors name only the host, and never quote a response, which could repeat the path.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import signal
@@ -79,7 +77,7 @@ class Client:
         try:
             self._url = httpx2.URL(url)
             self._url.raw_host.decode().encode("idna")  # the resolver's check of label lengths
-        except (httpx2.InvalidURL, ValueError):
+        except httpx2.InvalidURL, ValueError:
             raise ConfigError(["the rendezvous URL is invalid"], hint=_HINTS["not-found"]) from None
         self.address = self._url.netloc.decode()
         self.batch_size = 1
@@ -119,7 +117,7 @@ class Client:
         body = self._request("DELETE", url, {}, None, protocol.MAX_RECEIPT_BYTES)
         try:
             return msgspec.json.decode(body, type=protocol.Purged)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise self._error("bad-response", "the response is not the result of a purge") from None
 
     def _post(self, path: str, content: bytes, expected: list[protocol.Receipt]) -> None:

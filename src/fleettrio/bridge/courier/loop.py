@@ -4,8 +4,6 @@ Pushing, and polling for each handle, are separate jobs that take turns on one t
 and each job has its own backoff, so that neither a backlog nor a failure in one job starves the others.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import random
@@ -148,7 +146,7 @@ class _Pusher:
                     _log_refusal(self._log, result)
                 if count == MAX_BATCH or time.monotonic() > until:
                     return 0
-        except (FleetTrioError, OSError):
+        except FleetTrioError, OSError:
             self._pass = self._listed = None
             raise
         self._pass = None

@@ -1,7 +1,5 @@
 """Move envelopes between a bridge root and its rendezvous. Every step is safe to interrupt and to repeat."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import socket

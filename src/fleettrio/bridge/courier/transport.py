@@ -3,8 +3,6 @@
 httpx2 has no option for a network backend, and httpcore2 does not export its stream, so this uses two private names.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 

@@ -1,7 +1,5 @@
 """The routes of the rendezvous. Handlers call the store on the event loop, which serialises access to it."""
 
-from __future__ import annotations
-
 import contextlib
 import hmac
 import re

@@ -1,7 +1,5 @@
 """Bound the memory for the bodies that the rendezvous is receiving or sending."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 `amq-bridge` rejects unknown fields in a response, so extensions are optional and selected by headers.
 """
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import re

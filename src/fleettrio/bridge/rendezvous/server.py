@@ -1,7 +1,5 @@
 """The rendezvous server's certificate, and its limits on the number of connections and on what each can consume."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from asyncio.sslproto import SSLProtocol

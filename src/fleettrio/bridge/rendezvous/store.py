@@ -7,8 +7,6 @@ Chunks of attachments have a second queue per alias, which is served last and gi
 An alias's other items may take twice the space that is still free, so that an alias that nobody polls leaves room.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -4,8 +4,6 @@ These commands use only the AMQP port, so they do not need the management plugin
 defined in `core.model.topology`. A resource that the login may not inspect is reported as such, not as a problem.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """`fleettrio broker rebuild`: give the managed broker a new database with the same logins."""
 
-from __future__ import annotations
-
 import os
 
 import click

@@ -1,7 +1,5 @@
 """The `doctor` checks that need no daemon: programs, files, harness settings and the broker's port."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import re

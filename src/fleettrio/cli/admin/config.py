@@ -1,7 +1,5 @@
 """`fleettrio config`: show, validate and locate the configuration."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`up`, `down`, `restart` and `demo`: start and stop the daemon, or run a temporary fleet."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Sequence

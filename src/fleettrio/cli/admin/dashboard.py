@@ -1,7 +1,5 @@
 """`fleettrio dashboard`: serve the web dashboard on loopback."""
 
-from __future__ import annotations
-
 import os
 import secrets
 

@@ -1,7 +1,5 @@
 """`fleettrio dlq`: inspect, retry and delete dead letters."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio.cli.common.body import quote_body, write_body

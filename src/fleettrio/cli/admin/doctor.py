@@ -1,7 +1,5 @@
 """`fleettrio doctor`: run the offline checks and the daemon's own, and apply fixes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 

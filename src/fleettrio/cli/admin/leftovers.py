@@ -1,7 +1,5 @@
 """What outlasts `fleettrio uninstall`: the programs that fleettrio started, and the installation itself."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

@@ -1,7 +1,5 @@
 """Start and stop the daemon and the managed broker, through their services if those are installed."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -4,8 +4,6 @@ The command reads the files itself, so it works while the daemon is stopped or s
 may use it. Only `--trace` asks the daemon, with the caller's rights.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import os

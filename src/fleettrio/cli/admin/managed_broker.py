@@ -1,7 +1,5 @@
 """Set up, start and stop the managed broker, for `up`, `down` and `broker run`."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime as dt
 import os

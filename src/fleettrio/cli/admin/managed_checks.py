@@ -1,7 +1,5 @@
 """The `doctor` checks of the managed broker, which need no daemon."""
 
-from __future__ import annotations
-
 import datetime as dt
 from collections.abc import Iterator
 

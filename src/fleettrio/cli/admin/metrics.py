@@ -1,7 +1,5 @@
 """`fleettrio metrics`: print the daemon's Prometheus metrics."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio.cli.common.connect import connect

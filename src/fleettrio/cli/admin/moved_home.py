@@ -4,8 +4,6 @@ Each start of the daemon records where the home is. After a move the record is r
 is repeated. Nothing in the old folders is changed, and a host that is still there keeps its services.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -47,7 +45,7 @@ def _recorded(paths: Paths) -> _Location | None:
     try:
         named, real = json.loads(read_private(paths.location_file) or b"")
         return _Location(Paths(*map(Path, named)), Paths(*map(Path, real)))
-    except (ConfigError, TypeError, ValueError):
+    except ConfigError, TypeError, ValueError:
         return None
 
 

@@ -1,7 +1,5 @@
 """`fleettrio notify`: show and test the operator's notification channels."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio.cli.common.connect import connect

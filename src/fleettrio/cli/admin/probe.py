@@ -5,8 +5,6 @@
 - `not-delivered`: the message was not delivered in time. It is recalled, and the reason is reported.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import time

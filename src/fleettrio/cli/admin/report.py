@@ -1,7 +1,5 @@
 """`fleettrio status --since`: every task of a period, with its outcome."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from fleettrio._util.durations import format_duration

@@ -1,7 +1,5 @@
 """`fleettrio service`: install, remove and inspect the services that start this host's programs at boot."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The `doctor` check of what a logout would stop."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from fleettrio._util.locks import lock_holder

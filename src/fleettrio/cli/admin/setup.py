@@ -1,7 +1,5 @@
 """`fleettrio setup`: add fleettrio to a harness's settings files, or remove it."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import sys

@@ -1,7 +1,5 @@
 """`fleettrio status`: show the state of the daemon and its broker connection."""
 
-from __future__ import annotations
-
 import click
 import msgspec
 

@@ -1,7 +1,5 @@
 """`backup` and `restore`, and the repair that `doctor --fix store` runs."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

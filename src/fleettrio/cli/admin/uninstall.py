@@ -1,7 +1,5 @@
 """`fleettrio uninstall`: undo all setups, stop the daemon and optionally delete its data."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -1,7 +1,5 @@
 """`fleettrio acp`: run a program that speaks the Agent Client Protocol as an agent."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -1,7 +1,5 @@
 """`attach`, `detach` and `token`: register agents on this host and issue their tokens."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

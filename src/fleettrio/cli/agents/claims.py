@@ -1,7 +1,5 @@
 """`claim` and `release`: exclusive leases on work keys, each granted by a single host."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio.cli.common.connect import connect

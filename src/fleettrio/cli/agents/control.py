@@ -1,7 +1,5 @@
 """Follow SPAWN and STOP requests to their outcomes, one or several, and print those."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fleettrio.cli.common.display import one_line

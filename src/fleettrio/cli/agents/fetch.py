@@ -1,7 +1,5 @@
 """`fleettrio fetch`: bring agents' work into this repository, as branches."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio.attachments.projects.fetching import describe_fetched, fetch_failed, fetch_work

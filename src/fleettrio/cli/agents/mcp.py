@@ -1,7 +1,5 @@
 """The help entry for `fleettrio mcp`. To start faster, `fleettrio.__main__` runs the shim without this module."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio.integrations.mcp_shim import main

@@ -1,7 +1,5 @@
 """`pause` and `resume`: suspend and resume delivery for an agent, a host, a trace or the fleet."""
 
-from __future__ import annotations
-
 import click
 import msgspec
 

@@ -1,7 +1,5 @@
 """`peek --follow`: poll an agent, and redraw the report on a terminal or print its changes to a pipe."""
 
-from __future__ import annotations
-
 import contextlib
 import difflib
 import sys

@@ -4,8 +4,6 @@ The daemon starts spawned agents. The others start as with `fleettrio HARNESS --
 because their API keys were not saved. An agent stays away unless it gets the provider and restrictions that it had.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -1,7 +1,5 @@
 """`list` and `ping`: show the fleet's agents and hosts, and test connectivity."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio.cli.agents.roster_view import show_roster

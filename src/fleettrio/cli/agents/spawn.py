@@ -1,7 +1,5 @@
 """`fleettrio spawn`: start agents on any host."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

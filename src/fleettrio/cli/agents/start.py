@@ -4,8 +4,6 @@ Inside tmux, the command execs the harness, which keeps the process and terminal
 the command creates a session on fleettrio's own tmux server, runs itself again there and attaches the terminal.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

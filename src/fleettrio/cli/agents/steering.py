@@ -1,7 +1,5 @@
 """`peek`, `interrupt`, `approve` and `deny`: see what an agent is doing, end its turn, and decide its requests."""
 
-from __future__ import annotations
-
 import sys
 
 import click

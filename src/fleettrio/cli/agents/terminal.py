@@ -1,7 +1,5 @@
 """`fleettrio peek --terminal`: open an agent's terminal, through ssh if it is on a connected host."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

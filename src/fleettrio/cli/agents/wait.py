@@ -1,7 +1,5 @@
 """`fleettrio wait --agent`: wait until an agent is idle or blocked."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """`export` and `apply-file`: transfer envelopes as files."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Options and output that several bridge commands share."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

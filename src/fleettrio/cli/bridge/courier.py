@@ -1,7 +1,5 @@
 """`push`, `poll` and `run`: transfer envelopes through a rendezvous."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 

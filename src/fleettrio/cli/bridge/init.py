@@ -1,7 +1,5 @@
 """`init` and `identity`: create a bridge root and manage its signing key."""
 
-from __future__ import annotations
-
 import os
 
 import click

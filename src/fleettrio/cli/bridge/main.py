@@ -1,7 +1,5 @@
 """The command table of `fleettrio-bridge`. Command modules are imported on demand."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """`send` and `drain`: write and read plain AMQ messages."""
 
-from __future__ import annotations
-
 import re
 import sys
 

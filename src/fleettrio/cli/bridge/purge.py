@@ -1,7 +1,5 @@
 """`fleettrio-bridge purge`: free the space that one destination takes on the rendezvous."""
 
-from __future__ import annotations
-
 import contextlib
 
 import click

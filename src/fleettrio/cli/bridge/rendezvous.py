@@ -1,7 +1,5 @@
 """`fleettrio-bridge rendezvous`: run the server that couriers dial."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`status`: summarise a bridge root from its files. It changes nothing and opens no connection."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Iterator, Mapping

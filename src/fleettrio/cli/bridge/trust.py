@@ -1,7 +1,5 @@
 """`trust`: add, list and remove peers and their public keys."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -3,8 +3,6 @@
 `Group` applies this to every command, so that all of them treat `~`, encodings, repeated options and free text alike.
 """
 
-from __future__ import annotations
-
 import collections
 import re
 import sys

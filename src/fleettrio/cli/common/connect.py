@@ -1,7 +1,5 @@
 """Connect to the local daemon, using the socket path and token from the environment."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time
@@ -15,13 +13,11 @@ from fleettrio.client.link import RECONNECT_S
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Mapping
-    from typing import TypeVar
 
     from fleettrio.client.connection import Client
     from fleettrio.client.link import Link
     from fleettrio.schema import Attach, Attached, Reloaded
 
-    _L = TypeVar("_L", bound=Link)
 
 __all__ = (
     "attach_with_env",
@@ -44,7 +40,7 @@ def connect(*, warns: bool = True, waits: bool = True) -> Client:
     return connect_as(Client, resolve_socket(os.environ), warns=warns, waits=waits)
 
 
-def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = True, waits: bool = True) -> _L:
+def connect_as[L: Link](kind: type[L], path: str | os.PathLike[str], *, warns: bool = True, waits: bool = True) -> L:
     """Connect to the socket at `path` with the given kind of client. If `warns`, report a daemon of another version.
 
     If `waits`, an unattended command waits for a daemon that is restarting.
@@ -54,7 +50,7 @@ def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = Tr
         try:
             client = kind.connect(path, os.environ.get(TOKEN_VARIABLE, ""))
             break
-        except (DaemonMissing, DaemonEnded):
+        except DaemonMissing, DaemonEnded:
             if time.monotonic() >= deadline:
                 raise
         time.sleep(0.1)

@@ -1,7 +1,5 @@
 """Identify the tmux pane that this command runs in. Unlike `cli.common.panes`, this does not import Trio."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Mapping
@@ -28,7 +26,7 @@ def current_pane(env: Mapping[str, str]) -> str:
     command = [tmux_program(), "-u", "-S", socket, "display-message", "-p", "-t", pane, "#{pane_tty}"]
     try:
         done = subprocess.run(command, capture_output=True, text=True, timeout=_TMUX_TIMEOUT_S, check=False)
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     if done.stdout.strip() != process.tty:
         return ""

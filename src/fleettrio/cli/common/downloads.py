@@ -1,7 +1,5 @@
 """Show what a command downloads."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@
 the caller is not the operator.
 """
 
-from __future__ import annotations
-
 import os
 
 from fleettrio._util.locations import LINKS_FILE, home_folders
@@ -30,7 +28,7 @@ def ssh_commands(text: str) -> list[str]:
         from fleettrio.ssh.links import read_links
 
         links = read_links(resolve_paths(os.environ))
-    except (FleetTrioError, OSError):
+    except FleetTrioError, OSError:
         return []
     commands = []
     for found in (found for form in _FORMS for found in re.finditer(form, text)):

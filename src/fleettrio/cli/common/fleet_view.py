@@ -1,7 +1,5 @@
 """Format the fleet overview for `status`, `list` and `fleettrio` without a command."""
 
-from __future__ import annotations
-
 import os
 import time
 

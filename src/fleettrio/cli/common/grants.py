@@ -1,7 +1,5 @@
 """Parse grants from the command line, and explain what they allow."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio.wire.fleet import ALL_GRANTS, DEFAULT_GRANTS, Fleet, is_grant

@@ -1,7 +1,5 @@
 """The base classes for commands that have subcommands or many options."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType

@@ -4,8 +4,6 @@ Such a command still runs, because scripts may depend on that. Combinations that
 the commands themselves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Keep Ctrl-C from cutting, repeating or dropping a result."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from collections.abc import Iterator

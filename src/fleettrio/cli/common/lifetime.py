@@ -1,7 +1,5 @@
 """The life cycle of the commands that run until they are stopped."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys

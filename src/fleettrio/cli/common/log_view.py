@@ -1,7 +1,5 @@
 """Parse the lines of the daemon's log, and format them. A log is untrusted, so all output is escaped."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime as dt
 import json
@@ -53,7 +51,7 @@ def parse_lines(lines: Iterable[bytes]) -> Iterator[Entry]:
 def _decode(line: str) -> dict[str, object] | None:
     try:
         record = _DECODER.decode(line)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return None
     return record if _string(record, "event") else None
 

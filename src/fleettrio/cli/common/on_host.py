@@ -1,7 +1,5 @@
 """Run a command against a host that this one manages, as that host's operator."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

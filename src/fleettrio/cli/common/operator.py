@@ -5,8 +5,6 @@ only the environment is checked: the operator token identifies the operator, whi
 marker variable identifies an agent. This home's set-up and checks are never the operator.
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 

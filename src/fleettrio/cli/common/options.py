@@ -1,10 +1,8 @@
 """Parameter types and options that several commands share."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -25,8 +23,6 @@ __all__ = (
     "since_ms",
     "timeout_option",
 )
-
-_F = TypeVar("_F", bound=Callable[..., Any])
 
 
 class TimeType(click.ParamType[float | Reading]):
@@ -86,16 +82,16 @@ key_option = click.option(
 )
 
 
-def timeout_option(default: str) -> Callable[[_F], _F]:
+def timeout_option[F: Callable[..., Any]](default: str) -> Callable[[F], F]:
     """Return the `--timeout` option for a command that has `--wait`."""
     return click.option(
         "--timeout", type=DURATION, default=default, show_default=True, help="Time limit for --wait (50, 30s, 2h)."
     )
 
 
-def delivery_options(command: _F) -> _F:
+def delivery_options[F: Callable[..., Any]](command: F) -> F:
     """Add the waiting and delivery options that `send` and `broadcast` share."""
-    options: list[Callable[[_F], _F]] = [
+    options: list[Callable[[F], F]] = [
         click.option(
             "--wait",
             cls=WaitOption,

@@ -4,8 +4,6 @@ Output is wrapped to at most 80 columns and is unstyled in a pipe. Text is sanit
 terminal. Results go to standard output; notes, errors and progress go to standard error.
 """
 
-from __future__ import annotations
-
 import codecs
 import os
 import sys
@@ -66,7 +64,7 @@ def width() -> int:
     """Return the terminal width, clamped to between 40 and 80 columns."""
     try:
         return max(40, min(WIDTH, os.get_terminal_size(sys.stdout.fileno()).columns or WIDTH))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return WIDTH
 
 

@@ -1,7 +1,5 @@
 """Show long output through the pager that git would use."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -3,8 +3,6 @@
 A session on the user's server would inherit that server's environment, or need the agent's on a command line.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Resolve the working directory and the paths given on the command line."""
 
-from __future__ import annotations
-
 import os
 
 from fleettrio.errors import FleetTrioError

@@ -3,8 +3,6 @@
 Open it before any other check, so that the program at the other end of a named pipe sees its end after a refusal.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

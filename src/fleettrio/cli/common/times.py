@@ -4,8 +4,6 @@ Text with two plausible meanings is refused, unless one of them is an establishe
 warning that says how the text was read.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 import re
 import time
@@ -137,7 +135,7 @@ def _time(text: str, now: float, *, is_past: bool = False) -> Reading | None:
         clock = dt.time(hour, int(found["minute"] or 0), int(found["second"] or 0), tzinfo=zone)
         days = _days(day, dt.datetime.fromtimestamp(now, zone).date(), is_past=is_past)
         readings = [reading for date in days for reading in _occurrences(dt.datetime.combine(date, clock))]
-    except (ValueError, OverflowError):  # a field is out of range
+    except ValueError, OverflowError:  # a field is out of range
         return None
     possible = [reading for reading in readings if (reading.seconds <= now) == is_past]
     if not possible:

@@ -3,8 +3,6 @@
 They would otherwise act on a home here, or start a second daemon, while their requests go to the shared socket.
 """
 
-from __future__ import annotations
-
 from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses import HARNESSES

@@ -4,8 +4,6 @@ These commands edit the fleet file and then ask a running daemon to reload it, w
 and `rotate` require a daemon.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 import os
 import sys

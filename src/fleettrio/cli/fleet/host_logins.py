@@ -1,7 +1,5 @@
 """Keep a host's broker login in step with the fleet file. For an external broker, print what to run."""
 
-from __future__ import annotations
-
 import shlex
 
 import click

@@ -1,7 +1,5 @@
 """`fleettrio host rotate`: replace this host's signing key. The daemon does the work (`runtime.rotation`)."""
 
-from __future__ import annotations
-
 import datetime as dt
 import os
 import time

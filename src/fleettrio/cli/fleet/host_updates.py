@@ -1,7 +1,5 @@
 """Report which hosts have the current fleet file, and which need a manual import."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from fleettrio.cli.common.connect import reload_daemon, try_connect
@@ -86,6 +84,6 @@ def _daemon_status() -> Status | None:
             return None
         with client:
             status: Status = client.call("status", Empty())
-    except (CallFailed, ConnectionLost):
+    except CallFailed, ConnectionLost:
         return None
     return status

@@ -1,7 +1,5 @@
 """`fleettrio init`: create the host key and, optionally, a fleet and the broker configuration."""
 
-from __future__ import annotations
-
 import os
 
 import click

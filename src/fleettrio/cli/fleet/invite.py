@@ -1,7 +1,5 @@
 """`fleettrio invite`: issue the line with which one host can join the fleet."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -1,7 +1,5 @@
 """`fleettrio join`: join a fleet with an invitation. Nothing is installed until the owner has accepted this host."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import os

@@ -1,7 +1,5 @@
 """`fleettrio regions`: show the links and routes between regions, and reload a relay."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import click

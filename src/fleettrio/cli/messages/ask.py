@@ -1,7 +1,5 @@
 """`ask` and `answer`: synchronous questions to a recipient that is currently listening."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import time

@@ -1,11 +1,9 @@
 """The options with which `send` and `reply` attach files and git work."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -19,12 +17,10 @@ from fleettrio.schema.files import Attachment
 
 __all__ = ("attach_options", "check_attach_options", "read_and_upload")
 
-_F = TypeVar("_F", bound=Callable[..., Any])
 
-
-def attach_options(command: _F) -> _F:
+def attach_options[F: Callable[..., Any]](command: F) -> F:
     """Add `--attach`, `--attach-git` and `--base`."""
-    options: list[Callable[[_F], _F]] = [
+    options: list[Callable[[F], F]] = [
         click.option(
             "--attach",
             multiple=True,

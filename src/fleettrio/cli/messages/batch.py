@@ -4,8 +4,6 @@ A reply is acknowledged only after it has been flushed. When the wait ends early
 result, with its last known status.
 """
 
-from __future__ import annotations
-
 import base64
 import collections
 import contextlib

@@ -1,7 +1,5 @@
 """Sum up a batch on standard error, and name the command that completes it."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import shlex

@@ -1,7 +1,5 @@
 """`fleettrio broadcast`: send one message to a group or the whole fleet."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio.cli.common.body import read_body

@@ -4,8 +4,6 @@ Every line has a key. Without `--key`, the batch gets a random one. `saved_keys`
 results have been printed, so the same command continues an unfinished batch, but repeats a finished one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import sys

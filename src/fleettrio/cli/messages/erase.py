@@ -1,7 +1,5 @@
 """`fleettrio erase`: remove the text of a message from this host and from those that received it."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio.cli.common.connect import connect

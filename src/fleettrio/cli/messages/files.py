@@ -1,7 +1,5 @@
 """`fleettrio files`: save the attachments of a message."""
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`fleettrio history`: print or search the text of sent and received messages."""
 
-from __future__ import annotations
-
 import heapq
 import math
 import time

@@ -1,7 +1,5 @@
 """`inbox`, `show` and `cancel`: list, read, inspect and recall messages."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

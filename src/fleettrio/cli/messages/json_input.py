@@ -4,8 +4,6 @@ A message has the number of the line on which it starts. The items of an array a
 in a file with one array, the number is the item's position.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Iterator
@@ -67,6 +65,6 @@ def _items(value: bytes) -> list[bytes]:
     if value.startswith(b"[") and len(value) <= MAX_BYTES:
         try:
             return [bytes(item) for item in msgspec.json.decode(value, type=list[msgspec.Raw])]
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             pass
     return [value]

@@ -1,7 +1,5 @@
 """Read the lines of a batch, with the same result however an editor has saved them."""
 
-from __future__ import annotations
-
 import codecs
 import os
 import stat
@@ -83,7 +81,7 @@ def body_limit() -> int:
 
     try:
         return load_config().limits.body_bytes
-    except (FleetTrioError, OSError):  # as in a sandbox; the daemon still refuses each line that is too long
+    except FleetTrioError, OSError:  # as in a sandbox; the daemon still refuses each line that is too long
         return BODY_LIMIT
 
 

@@ -1,7 +1,5 @@
 """`reply --exec`: run a program, and let its exit code decide between a reply and a failure."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

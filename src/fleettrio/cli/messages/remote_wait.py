@@ -1,7 +1,5 @@
 """`wait ID@HOST`: follow messages that were sent on a managed host. Calls to a host are short, so it is polled."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Check the whole input of `send --lines --rerun-failed` before any of it is sent."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ A file in the state folder has the key, and a second one the hash of the input. 
 each command starts a new batch.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """`send` and `reply`: send a message and optionally wait for its reply."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

@@ -3,8 +3,6 @@
 Available lines are sent as a batch, without waiting for more input. An invalid line does not affect the others.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 import os

@@ -8,8 +8,6 @@ Rules:
    keeps the text that it had then.
 """
 
-from __future__ import annotations
-
 import collections
 import math
 import re

@@ -1,7 +1,5 @@
 """Tell how the input of `send --each` is laid out. Functions raise `TaskFileError` for a line that is unclear."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """`fleettrio trace`: show a conversation's messages and journal entries from all hosts, in causal order."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

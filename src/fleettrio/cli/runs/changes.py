@@ -1,7 +1,5 @@
 """`fleettrio review --again`, `--drop` and `--accept`."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Literal
 

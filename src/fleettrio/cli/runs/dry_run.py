@@ -1,7 +1,5 @@
 """`fleettrio run --dry-run`. It needs no repository and no daemon, and uses what it finds of them."""
 
-from __future__ import annotations
-
 import contextlib
 
 from fleettrio._util.git import find_worktree_root

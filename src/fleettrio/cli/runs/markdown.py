@@ -4,8 +4,6 @@ Each text from a task, an agent or the host is shown as code. It therefore canno
 images or HTML, mention anyone, or close an issue.
 """
 
-from __future__ import annotations
-
 import html
 import re
 import textwrap

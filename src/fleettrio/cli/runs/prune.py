@@ -1,7 +1,5 @@
 """What `fleettrio prune` does about the runs of the caller's project, and about named runs."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 

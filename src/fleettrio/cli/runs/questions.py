@@ -1,7 +1,5 @@
 """Pass the first-run questions of a run's agents on to the operator."""
 
-from __future__ import annotations
-
 import re
 import sys
 

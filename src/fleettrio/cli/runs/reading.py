@@ -1,7 +1,5 @@
 """Read the file that `fleettrio run` is given, and say how it was read."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import sys

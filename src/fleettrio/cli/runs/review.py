@@ -1,7 +1,5 @@
 """`fleettrio review`: fetch a run's branches, and show or change its tasks."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import io

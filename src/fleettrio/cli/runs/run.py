@@ -1,7 +1,5 @@
 """`fleettrio run`: give a plan or a list of tasks to agents on one host."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Print what a run needs decided, its table and the next commands. Text from tasks passes the sanitiser."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fleettrio._util.answers import shorten

@@ -1,7 +1,5 @@
 """The connection for the commands of runs, which outlasts a sleep or a restart of the daemon."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os
@@ -88,7 +86,7 @@ class Session:
                 if deadline:
                     self.reconnect()
                 return self._client.call(method, params)
-            except (ConnectionLost, DaemonMissing):
+            except ConnectionLost, DaemonMissing:
                 deadline = deadline or time.monotonic() + RECONNECT_S
                 if time.monotonic() > deadline:
                     raise

@@ -1,7 +1,5 @@
 """Follow the start of a run, and report its outcome."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections import Counter
@@ -91,7 +89,7 @@ def start(
             for name in blocked:
                 questions.pass_on(name)
             session.show(f"waiting at a question: {', '.join(blocked)}" if blocked else status_of(view))
-    except (KeyboardInterrupt, click.Abort):
+    except KeyboardInterrupt, click.Abort:
         if started and started.is_new:
             session.reconnect()
             _remove(session, repo, host, started)

@@ -1,7 +1,5 @@
 """`fleettrio stop run:NAME`: cancel a run's unfinished tasks."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 

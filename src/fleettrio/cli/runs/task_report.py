@@ -1,7 +1,5 @@
 """Print one task. Titles, answers and output are untrusted, so all of them pass the sanitiser."""
 
-from __future__ import annotations
-
 import click
 
 from fleettrio._util.sizes import format_size

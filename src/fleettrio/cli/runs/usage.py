@@ -1,7 +1,5 @@
 """Describe what a run's agents have used."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fleettrio.cli.common.output import format_time

@@ -1,7 +1,5 @@
 """Shared output of the commands for runs. A run's text is untrusted, and passes the sanitiser."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterator

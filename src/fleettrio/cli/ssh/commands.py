@@ -1,7 +1,5 @@
 """`fleettrio connect` and `disconnect`: make a machine that ssh can reach a member of the fleet."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """Change a saved link, and have the daemon follow."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.cli.common.connect import try_connect

@@ -1,7 +1,5 @@
 """Run fleettrio's own commands on either of the two machines, as its operator."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex
@@ -62,7 +60,7 @@ class There:
             return Description(node=machine.node)
         try:
             described = msgspec.json.decode(output, type=Description)
-        except (msgspec.DecodeError, UnicodeError):
+        except msgspec.DecodeError, UnicodeError:
             message = f"fleettrio on {where} printed something unexpected: {last_lines(output)}"
             raise ConnectError("step-failed", message, f"check {machine.program} there") from None
         self._token_file = described.token_file

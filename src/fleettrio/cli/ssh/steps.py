@@ -1,7 +1,5 @@
 """The steps of `fleettrio connect DEST`. Each looks at what is there first, so that a repeat resumes or repairs."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

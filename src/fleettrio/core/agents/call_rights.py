@@ -8,8 +8,6 @@ Rules:
    grant for its profile. `stopped` is open to all, and lists only such agents.
 """
 
-from __future__ import annotations
-
 from fleettrio.core.agents.spawn import Spawns
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of

@@ -11,8 +11,6 @@ Rules:
 5. The request's results are not delivered, or they would wake the agent to carry on. A reply remains in the history.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import itertools

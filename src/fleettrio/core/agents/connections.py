@@ -6,8 +6,6 @@ gives up the messages that it has not acknowledged when it disconnects.
 An agent without a role is followed only from its first fetch, and the operator never.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.fleet.presence import HeartbeatSender

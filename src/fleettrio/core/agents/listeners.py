@@ -3,8 +3,6 @@
 Such a client has `wakes` set from its first waiting pull until it has had none for `LAPSE_S`.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.fleet.presence import HeartbeatSender

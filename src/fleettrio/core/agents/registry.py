@@ -8,8 +8,6 @@ and the gid is never reused. A `stopping` agent cannot be attached or detached, 
 to end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -15,8 +15,6 @@ Rules:
    No agent is launched twice, unless the operator relaunches one whose program has ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 
 import msgspec

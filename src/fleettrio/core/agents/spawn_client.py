@@ -5,8 +5,6 @@ with its body are stored with the request, so it can be awaited and survives a r
 `ready` receipt arrives, whether or not the client is still waiting, and fails it if the spawn ends in any other way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -22,8 +22,6 @@ Rules:
     only `peek` follows from a grant (`core.inbound.supervision`).
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Callable, Iterable

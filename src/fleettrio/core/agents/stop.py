@@ -16,8 +16,6 @@ Rules:
    that, and so keeps them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

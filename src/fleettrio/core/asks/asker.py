@@ -17,8 +17,6 @@ Rules:
 4. A waiting call is better evidence than the agent's screen, so status observations never end an ask that has one.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol

@@ -8,8 +8,6 @@ time out in between. The caller therefore reports a timeout as an event (`CallTi
 ended from a `Resolve`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from fleettrio.core.asks.asker import PendingAsks

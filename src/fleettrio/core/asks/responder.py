@@ -17,8 +17,6 @@ Rules:
 4. If there is no listener, the asker gets NO_WAITER immediately. The asker detects the other endings by itself.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable, Sequence
 

@@ -8,8 +8,6 @@ Rules:
 4. A question that is asked again keeps its `turnId`, so an answer to any copy goes to the open one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from fleettrio.core.fleet.roster import Roster

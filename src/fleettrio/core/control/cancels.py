@@ -13,8 +13,6 @@ Rules:
    cancelled one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from fleettrio.core.fleet.link import ForControl

@@ -23,8 +23,6 @@ Rules:
    the arbiter is not in the fleet, the message is not sent, and one that arrives anyway fails as `claim-undecided`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -7,8 +7,6 @@ A control request is tracked like any message. It has an outbox row addressed to
 with a receipt from that host: `ready`, `done` or `failed`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

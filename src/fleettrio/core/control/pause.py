@@ -17,8 +17,6 @@ Rules:
    `all` releases them, so that ending a narrower pause cannot do so by accident. Later messages overtake them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 

@@ -18,11 +18,9 @@ Rules:
 6. A call without an undo function is never cancelled, so after a timeout its effect is unknown.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -46,8 +44,6 @@ from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("Procedure", "ProcedureError", "Response", "Rpc", "RpcResult", "Undo")
 
-K = TypeVar("K")
-V = TypeVar("V")
 DEFAULT_TIMEOUT_S = 30.0
 MAX_CACHED = 1_024
 """Number of responses kept for duplicate and cancelled calls. Far more than can be in flight."""
@@ -318,7 +314,7 @@ class Rpc:
         return self._links.publish(ForControl(), envelope, body.to_bytes())
 
 
-def _cache(cache: OrderedDict[K, V], key: K, value: V) -> None:
+def _cache[K, V](cache: OrderedDict[K, V], key: K, value: V) -> None:
     """Add an entry to a cache, evicting the oldest one beyond `MAX_CACHED`."""
     cache[key] = value
     if len(cache) > MAX_CACHED:

@@ -10,8 +10,6 @@ Rules:
    requests that it left open.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
@@ -96,7 +94,7 @@ class ControlServer:
         self._ledger.open_request(row)
         try:
             actions = self._handlers[envelope.kind].execute(message, row, now)
-        except (Refused, MalformedEnvelope):
+        except Refused, MalformedEnvelope:
             self._ledger.discard_request(key)
             raise
         return [commit, *actions]

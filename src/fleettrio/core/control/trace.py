@@ -12,8 +12,6 @@ Rules:
 4. Nothing is stored, because the request is read-only and its client waits for the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -14,8 +14,6 @@ Invariants:
 6. An automatic reply is delivered without a file that fails. Nobody would resend it, and its body says what is missing.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterator
 

@@ -9,8 +9,6 @@ Invariants:
 5. A request for a chunk that has just been sent is ignored: the two have crossed, or the request waited in a queue.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Iterable
 

@@ -1,7 +1,5 @@
 """Connect the transfers in both directions to the messages that they belong to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from fleettrio.core.files.receiving import FileReceiver

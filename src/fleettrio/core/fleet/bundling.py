@@ -8,8 +8,6 @@ Invariants:
    `MAX_IN_TRANSIT` bundled messages await its receipt.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from fleettrio._accel import MAX_MEMBERS

@@ -8,8 +8,6 @@ Invariants:
 3. A bridged host was last seen when it signed its latest message, not when that message arrived.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -7,8 +7,6 @@ Invariants:
    exempt, since they are files that can outlast an upgrade of both hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fleettrio.core.model.actions import Publish

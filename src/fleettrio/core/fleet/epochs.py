@@ -12,8 +12,6 @@ Invariants:
    the clone detects us too, then stay disconnected from the broker until the operator intervenes.
 """
 
-from __future__ import annotations
-
 from fleettrio.core.fleet.roster import MAX_EPOCH_AHEAD_MS, Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSetting
 from fleettrio.core.model.settings import Settings

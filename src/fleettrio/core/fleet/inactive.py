@@ -1,7 +1,5 @@
 """The agents, here and on other hosts, whose tasks show no activity. Each agent's own host decides that."""
 
-from __future__ import annotations
-
 import contextlib
 
 import msgspec

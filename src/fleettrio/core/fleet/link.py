@@ -10,10 +10,7 @@ Invariants:
 4. Nothing is buffered while the link is down: a publish that was not written to the socket is never sent.
 """
 
-from __future__ import annotations
-
 import enum
-from typing import TypeVar
 
 import msgspec
 
@@ -43,7 +40,6 @@ __all__ = (
     "Purpose",
 )
 
-P = TypeVar("P", Publish, Republish)
 
 CONFIRM_LIMIT_S = 4.0
 SEND_LIMIT_S = 45.0
@@ -264,7 +260,7 @@ class BrokerLink:
         )
         return self.route(publish)
 
-    def route(self, action: P) -> P | AtCoordinator:
+    def route[P: (Publish, Republish)](self, action: P) -> P | AtCoordinator:
         """Direct an action to this link's broker session."""
         return AtCoordinator(action) if self._is_coordinator else action
 

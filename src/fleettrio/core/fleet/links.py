@@ -3,8 +3,6 @@
 No link carries anything but receipts and recalls to a revoked host, or from this host once it is revoked.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable
 from typing import Protocol

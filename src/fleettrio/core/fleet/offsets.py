@@ -7,8 +7,6 @@ such a response has proved it.
 In a large fleet a heartbeat also waits for its batch, so the best of the recent lower bounds is used.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 
 import msgspec

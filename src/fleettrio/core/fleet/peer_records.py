@@ -9,8 +9,6 @@ Invariants:
    written before it may be the replay of a lost one, so it counts as received when it was written.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.fleet.roster import Roster

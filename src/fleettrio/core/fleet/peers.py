@@ -10,8 +10,6 @@ Invariants:
 4. A host can announce only its own gids. An entry for any other gid is acknowledged and ignored.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable
 

@@ -1,7 +1,5 @@
 """Measure the reachability, round-trip time and clock offset of other hosts."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.fleet.link import ForControl

@@ -6,8 +6,6 @@ once a second unless a worker's room grows. A peer that misses an announcement n
 for three missed heartbeats.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -4,8 +4,6 @@ A new revision normally reaches every host at once, so nothing is sent for the f
 hosts that have it take turns in the order of their ids, and the first success ends the repair.
 """
 
-from __future__ import annotations
-
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.ids import HostId, Now
 

@@ -16,11 +16,8 @@ Invariants:
 6. Bare names, roles and groups never select an agent on a revoked host.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterable, Iterator
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -55,7 +52,6 @@ __all__ = (
 
 _BODY_LIMIT = "BODY-"
 
-E = TypeVar("E", bound=Entity | PeerEntity)
 
 HEARTBEAT_INTERVAL_S = 5.0
 OFFLINE_AFTER_MS = int(3 * HEARTBEAT_INTERVAL_S * 1000)
@@ -72,7 +68,7 @@ MAX_EPOCH_AHEAD_MS = 24 * 60 * 60 * 1000
 """An epoch further than this ahead of the wall clock came from a wrong clock."""
 
 
-class NameIndex(dict[Gid, E], Generic[E]):
+class NameIndex[E: Entity | PeerEntity](dict[Gid, E]):
     """A mapping from gid to entity, indexed by name because there may be thousands of entities.
 
     Modify it only with `d[gid] = entity`, `d.pop(gid)` and `d.clear()`. `changes` counts these operations.

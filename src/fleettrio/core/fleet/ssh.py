@@ -11,8 +11,6 @@ Rules:
    until the other host is heard again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -4,8 +4,6 @@ Every message that an agent sends in such a trace carries the budget and the tim
 conversation thus learns it without a grant, and the latest wins. Budgets survive restarts.
 """
 
-from __future__ import annotations
-
 import json
 
 from fleettrio.core.model.actions import Action, RecordSetting

@@ -1,7 +1,5 @@
 """Summarise SPAWN, STOP and PAUSE requests in command-line style, because their binary bodies are never shown."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from fleettrio.core.fleet.roster import Roster

@@ -10,8 +10,6 @@ of each to the signature verifier. The core then checks the ledger in memory, wh
 after that read, including those earlier in the same batch.
 """
 
-from __future__ import annotations
-
 from fleettrio.core.inbound.tombstones import is_replaceable, is_tombstone, leaf_for
 from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.rows import Answer, InboxRow

@@ -11,8 +11,6 @@ Invariants:
 5. With `onStale = drop`, a stale message fails undelivered and its sender receives the reason.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 

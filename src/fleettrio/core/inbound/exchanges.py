@@ -20,8 +20,6 @@ Rules:
    agent that thanks for each reply in new words looks the same, so only a limited number of tasks is exempt.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 import msgspec

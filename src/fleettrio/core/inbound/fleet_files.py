@@ -4,8 +4,6 @@ Relays forward only signed messages, so the file travels as the body of a FLEET_
 publishes it on its own broker, where every host of the region receives it (`runtime.distribution`).
 """
 
-from __future__ import annotations
-
 from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import Action, Republish

@@ -6,8 +6,6 @@ They run in the order of `core.wiring.Components.policies`, and the first `Hold`
 requested only if no policy holds or ends the message. Policies have no side effects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Protocol, TypeGuard
 

@@ -26,8 +26,6 @@ Invariants:
     The agent only seems idle if its hooks are late, so a wake-up leads no turn behind another host's unseen message.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterable
 from itertools import islice

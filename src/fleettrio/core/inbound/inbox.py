@@ -7,8 +7,6 @@ A row in a terminal state tolerates every event and never changes. No message is
 this host's clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import msgspec

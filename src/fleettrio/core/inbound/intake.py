@@ -6,8 +6,6 @@ Invariants:
 3. A message that predates this store is not injected, because it may have been injected already (`ledger-lost`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 

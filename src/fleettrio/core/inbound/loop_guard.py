@@ -26,8 +26,6 @@ Invariants:
 9. Delegation uses none of the budget (`core.inbound.exchanges`), unless the operator has set one for the trace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 import msgspec

@@ -23,8 +23,6 @@ Invariants:
    it returns counts as unseen, so a recall that came meanwhile takes effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import msgspec

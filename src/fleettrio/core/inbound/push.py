@@ -19,8 +19,6 @@ Invariants:
    These *companions* share its outcome.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Callable

@@ -5,8 +5,6 @@ burst allowance, is not after the message's signed timestamp. A backlog written 
 once, while one written within a second is delivered at the bucket's rate.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Hashable
 

@@ -9,8 +9,6 @@ Rules:
 4. A copy that has failed does not count, so that a task can be sent again. Only a limited number in a row is exempt.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 

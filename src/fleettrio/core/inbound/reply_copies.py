@@ -8,8 +8,6 @@ Invariants:
 2. The copy is stored as the original, which is then a duplicate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -8,8 +8,6 @@ Invariants:
    arrived too late for that check blocks later ones like a held message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import msgspec

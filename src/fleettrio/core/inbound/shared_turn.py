@@ -7,8 +7,6 @@ Rules:
 3. A message that needs another turn keeps its sender's later ones waiting, unless it is one of the gateway's notices.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from fleettrio.core.inbound.gate import Gate

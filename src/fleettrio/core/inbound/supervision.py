@@ -7,8 +7,6 @@ Rules:
 3. The recipient's host decides, so the rules hold for every route and for senders of any release.
 """
 
-from __future__ import annotations
-
 from fleettrio.core.inbound.gate import End
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.delegates import NOT_AUTHORISED, Delegations

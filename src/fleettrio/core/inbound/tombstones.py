@@ -23,8 +23,6 @@ A *superseded* message is not delivered, whether it arrives before or after its 
 2. A message that is being injected or was already delivered is left unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Apply changes to the fleet file immediately, including to messages that are already queued."""
 
-from __future__ import annotations
-
 from fleettrio.core.fleet.links import HOST_REVOKED, Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold

@@ -5,8 +5,6 @@ which are committed together with fsync, and continues with side effects, which 
 first failure and reports `StoreFailed`, so nothing is acknowledged unless it has been stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import final
 

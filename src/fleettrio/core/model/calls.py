@@ -8,11 +8,9 @@ Many calls may be pending at once, so `CallRegistry` indexes them by id, by enti
 one message never scans the calls that wait for other messages.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 
@@ -223,10 +221,7 @@ class _HasOwner(Protocol):
     def gid(self) -> Gid: ...
 
 
-C = TypeVar("C", bound=_HasOwner)
-
-
-class _CallIndex(Generic[C]):
+class _CallIndex[C: _HasOwner]:
     """Pending calls of one type, indexed by call id and by entity, oldest first."""
 
     def __init__(self) -> None:

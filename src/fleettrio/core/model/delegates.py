@@ -10,8 +10,6 @@ Rules:
    stop also ends all that they have started. `core.inbound.supervision` says who may reach them.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Mapping
 

@@ -14,8 +14,6 @@ Rules:
 6. Every turn of a task has the depth and trace of its first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Sequence
 
 import msgspec

@@ -13,8 +13,6 @@ Rules:
    can tell.
 """
 
-from __future__ import annotations
-
 import enum
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """The reason codes and texts of a delivered task that has ended without an answer (`core.tasks.states`)."""
 
-from __future__ import annotations
-
 from fleettrio.core.model import outage
 from fleettrio.core.model.rows import NOT_FRESH
 

@@ -4,8 +4,6 @@ Only entity messages get a `msg_id` here, because users and the outbox refer to 
 ids of all other envelopes.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Events are immutable and have no behaviour. The I/O layer generates all ids, sal
 event that a peer can cause is legal in every state. Requests from local clients are in `core.model.requests`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

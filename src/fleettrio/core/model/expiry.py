@@ -5,8 +5,6 @@ lifetime, until they are read. A shorter lifetime is the sender's choice, and st
 of `[files]` bound what is kept.
 """
 
-from __future__ import annotations
-
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.ids import Gid
 from fleettrio.wire.kinds import Kind, longest_lifetime_ms

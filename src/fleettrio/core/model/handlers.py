@@ -4,10 +4,8 @@ Each component maps event types and timer names to handlers, and the gateway mer
 detected when the gateway is constructed, and a missing one when its event or timer first occurs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from fleettrio.core.model.actions import Action, ChunkId
 from fleettrio.core.model.events import AgentSeen, Event
@@ -25,9 +23,6 @@ class Refused(Exception):
         self.reason = reason
         self.detail = detail
 
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 Handler = Callable[[Any, Now], list[Action]]
 """Returns the actions for an event of one type."""
@@ -89,7 +84,7 @@ class CoreCallbacks(Protocol):
         """Report that the store could not write the outbox rows of these messages."""
 
 
-def merge_tables(*tables: Mapping[K, V]) -> dict[K, V]:
+def merge_tables[K, V](*tables: Mapping[K, V]) -> dict[K, V]:
     """Merge handler tables. Raises `ValueError` if a key occurs in more than one."""
     merged: dict[K, V] = {}
     for table in tables:

@@ -4,8 +4,6 @@ Every `Kind` has one row, and no column has a default, so a new kind cannot get 
 the rest: categories, lifetimes, required fields and grants.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Mapping
 

@@ -4,8 +4,6 @@ An *outcome notice* tells a sender that a request gets no answer (`core.notify.o
 turn of a waiting task (`core.tasks.waiting`). A *probe* tries an unavailable model (`core.tasks.availability`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from fleettrio.core.model.actions import Action, StoreMessage

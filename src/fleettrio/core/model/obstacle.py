@@ -1,7 +1,5 @@
 """Decide what keeps an agent from working, according to its own host. Whether that host is online is another matter."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model.outage import LOGIN

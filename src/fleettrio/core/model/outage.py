@@ -1,7 +1,5 @@
 """Why an agent's model cannot be used. Such an agent is *unavailable* (`core.tasks.availability`)."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.ids import WallMs

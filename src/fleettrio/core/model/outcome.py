@@ -3,8 +3,6 @@
 `daemon.store.outcome` has the same rule in SQL, and a test compares the two.
 """
 
-from __future__ import annotations
-
 import enum
 
 from fleettrio.core.model.rows import Answer, SentRow, SentState

@@ -1,7 +1,5 @@
 """Events that represent requests from local clients. Other events are in `core.model.events`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, ClassVar
 

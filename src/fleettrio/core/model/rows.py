@@ -4,8 +4,6 @@ These are plain data. The core changes them, the store persists them and the API
 stored rows are SQL column names.
 """
 
-from __future__ import annotations
-
 import enum
 from operator import attrgetter
 from typing import TYPE_CHECKING

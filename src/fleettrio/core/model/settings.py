@@ -1,7 +1,5 @@
 """The gateway's start-up inputs: its settings and the state restored from the store."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

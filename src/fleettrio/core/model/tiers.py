@@ -4,8 +4,6 @@ Each lane has its own broker connections, so a backlog of data cannot delay hear
 Messages keep their order only within a tier. Everything addressed to an agent is therefore `BULK`, whatever its size.
 """
 
-from __future__ import annotations
-
 import enum
 
 __all__ = ("Lane", "Tier")

@@ -5,8 +5,6 @@ reach the top, and the heap is rebuilt once they are in the majority. Otherwise 
 could leave an entry behind for 14 days.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterator
 

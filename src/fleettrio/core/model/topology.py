@@ -9,8 +9,6 @@ it owns its lead's mailbox. Only a reporter may read dead letters. No host may w
 would bypass these restrictions.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterable, Mapping

@@ -1,7 +1,5 @@
 """The note for a message whose drift check failed, so that a missing note always means that no drift was found."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.drift import Drift
 
 __all__ = ("unchecked",)

@@ -9,8 +9,6 @@ Rules:
 4. Its host announces that. The operator is told once, there and on each host that waits for the agent. No task ends.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable
 

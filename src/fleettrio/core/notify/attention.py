@@ -7,8 +7,6 @@ Rules:
 4. Notifications of one subject that are due together are sent as one, which counts the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 import msgspec

@@ -12,8 +12,6 @@ Rules:
    them. An interrupt is not among them: the sender has caused it, or gets a message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, RecordSetting, StoreAction, StoreMessage

@@ -14,8 +14,6 @@ Rules:
    that fell due while the daemon was down is typed at start-up.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 

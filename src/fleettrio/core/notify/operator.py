@@ -1,7 +1,5 @@
 """Notify the operator of events that need attention, and track when the operator was last active."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from fleettrio.core.asks.task_questions import task_of

@@ -8,8 +8,6 @@ Rules:
 4. Neither has the client's text, which `list` shows: a notification leaves the host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fleettrio._util.durations import format_duration

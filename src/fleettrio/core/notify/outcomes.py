@@ -14,8 +14,6 @@ Rules:
 5. While more than `BATCH` of a model's requests are open, its notices wake it at doubling intervals.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Sequence
 

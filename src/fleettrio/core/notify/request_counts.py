@@ -1,7 +1,5 @@
 """Count each model's requests that have no outcome yet. The outbox forgets a message once it is delivered."""
 
-from __future__ import annotations
-
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.rows import SentRow

@@ -4,8 +4,6 @@ The known rights are stored with the notice, so a change is reported once, even 
 The first fleet file of a host causes no notice, because `join` lists its rights.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec

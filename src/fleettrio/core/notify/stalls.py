@@ -8,8 +8,6 @@ An agent can also look idle and accept nothing, for example because its program 
 a stall once the same task has been held for `STALL_S`. A pool's task counts for its pool, since it moves among members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 import msgspec

@@ -11,8 +11,6 @@ Rules:
 4. A task that gets no further attempt ends as its last attempt did, and never as undelivered.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model.endings import FAILURES

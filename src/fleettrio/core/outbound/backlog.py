@@ -14,8 +14,6 @@ Invariants:
 5. A reply to a full inbox is followed by a copy for the gateway of that host (`core.inbound.reply_copies`).
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Iterable, Mapping

@@ -18,8 +18,6 @@ Invariants:
 6. Each bridged host gets one parcel, which it delivers to its own members. That result applies only to their rows.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio._accel import leaf_of

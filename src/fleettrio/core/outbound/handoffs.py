@@ -3,8 +3,6 @@
 They are part of the task's row, so they are committed and rolled back with each move.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable
 

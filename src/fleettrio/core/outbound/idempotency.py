@@ -7,8 +7,6 @@ A rerun moves a key from failed messages to new ones, which may have other recip
 transaction as they are, and only the first of two concurrent reruns finds the messages that it means to replace.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Collection, Iterable, Sequence
 

@@ -7,8 +7,6 @@ Rules:
 3. Otherwise it is the answer: the task's row moves back to its author, and the reply is delivered as usual.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -22,8 +22,6 @@ Invariants:
 6. A queued task fails once a revocation has cut off every member that its pool has, or had when the task was sent.
 """
 
-from __future__ import annotations
-
 import bisect
 import hashlib
 import heapq

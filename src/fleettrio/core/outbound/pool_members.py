@@ -14,8 +14,6 @@ A member that a task could not be sent to is tried again after 1 s, and twice as
 `core.outbound.resting` deals with one that fails its tasks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 import msgspec

@@ -11,8 +11,6 @@ Rules:
    retry. If the cause can pass, it is resent too, after as long again as it has waited.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

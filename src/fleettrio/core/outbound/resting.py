@@ -9,8 +9,6 @@ Rules:
 4. Nor does a failure once a later task has been answered. The replies of a worker's batch overtake its failures.
 """
 
-from __future__ import annotations
-
 import itertools
 
 import msgspec

@@ -8,8 +8,6 @@ Invariants:
 3. An idempotency key is recorded in the same transaction as its messages.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.fleet.links import Links

@@ -18,8 +18,6 @@ Invariants:
    until the operator releases it (`core.control.pause`), and expires as if it had been sent when it was due.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any

@@ -6,8 +6,6 @@
 A request may carry an idempotency key (`core.outbound.idempotency`), which is recorded together with its rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Store a send request in a job, and restore it when the message is to be built."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -8,8 +8,6 @@ Rules:
    to a member whose host does not understand that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

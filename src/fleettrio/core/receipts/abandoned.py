@@ -7,8 +7,6 @@ Invariants:
 3. A local recipient is notified without a broker.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.fleet.link import ForAbandon

@@ -4,8 +4,6 @@ The result of a message updates its outbox row, and the result of a receipt upda
 Results that nothing waits for, such as those of heartbeats, are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import zip_longest
 

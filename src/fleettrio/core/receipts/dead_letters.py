@@ -17,8 +17,6 @@ Invariants:
    host queries its open messages when it reconnects.
 """
 
-from __future__ import annotations
-
 from fleettrio.core.fleet.link import BrokerLink, ForCall
 from fleettrio.core.model import envelopes
 from fleettrio.core.model.actions import Action, AppendJournal, Republish, Resolve

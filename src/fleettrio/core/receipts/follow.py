@@ -12,8 +12,6 @@ Rules:
 4. A request to a local agent needs no query: it ends if that agent was removed or the store was restored.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -7,8 +7,6 @@ Rules:
 3. The reasons are not stored. A sender that restarts asks for them again with QUERY.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -16,8 +16,6 @@ Invariants:
    be shown the fix. A missing grant (`not-authorised`) concerns a single message and is not stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec

@@ -23,8 +23,6 @@ The clock that dated a restore may have been up to `SKEW_MS` behind. A message f
 it arrives, but the lack of a record does not prove that it was not delivered before.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 

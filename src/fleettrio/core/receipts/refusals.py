@@ -15,8 +15,6 @@ Invariants:
    replaced. Whatever the refusal, it is reported as `unconfirmed(ledger-lost)`, as in the answer to a QUERY.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 

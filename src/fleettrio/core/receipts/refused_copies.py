@@ -14,8 +14,6 @@ Invariants:
 5. A sender can have a copy of its own blocked in advance, if the broker has lost it (`core.receipts.reconcile`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 from collections.abc import Mapping

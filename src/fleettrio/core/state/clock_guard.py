@@ -11,8 +11,6 @@ The creation time is only as good as the clock that gave it. A store that replac
 `ts` that the other had received (`store.rollback`), and the confirmation moves that back too.
 """
 
-from __future__ import annotations
-
 from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.core.model.timers import at_wall
 from fleettrio.ids import Now, Seconds, WallMs

@@ -4,8 +4,6 @@ The store holds every row. The ledger holds only the open ones (`waiting`, `inje
 briefly in a cache of recent rows, and after that is loaded from the store when an event needs it.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections import OrderedDict

@@ -4,8 +4,6 @@ Other events may be handled between `Load` and `Loaded`. That is safe because th
 when the load completes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import msgspec

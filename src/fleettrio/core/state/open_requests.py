@@ -5,8 +5,6 @@ recipient that owes the most loses its oldest first. The index may list a reques
 users load the rows.
 """
 
-from __future__ import annotations
-
 import itertools
 
 from fleettrio.core.model.kinds import ENDS_ELSEWHERE

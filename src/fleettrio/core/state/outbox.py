@@ -17,8 +17,6 @@ Most messages get a receipt almost immediately, so a new row has no timer of its
 timer (`look`) scans all rows after a minute and gives each remaining row a deadline timer (`bound`).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any

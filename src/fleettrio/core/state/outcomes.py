@@ -20,8 +20,6 @@ Rules:
    can replay it. Such a message is unknown (`is_given_up`) until that host reports it absent and `BLOCKED`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -14,8 +14,6 @@ Rules:
    then does not compete with it for the two hosts' disks, and the receipts of a rapid exchange are sent together.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Mapping
 

@@ -4,21 +4,17 @@ A store read that runs in another task may return a row that is older than the c
 therefore checks this cache first.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
-from typing import Generic, TypeVar
 
 __all__ = ("Recent",)
 
 Key = tuple[str, str]
-Row = TypeVar("Row")
 
 DEFAULT_CAPACITY = 2_048
 """Far more rows than can finish during one store read."""
 
 
-class Recent(Generic[Row]):
+class Recent[Row]:
     """A bounded mapping that evicts the least recently written row."""
 
     def __init__(self, capacity: int = DEFAULT_CAPACITY) -> None:

@@ -7,8 +7,6 @@ Rules:
 3. If a host or the broker still rejects a reply for its size or its file, the beginning is sent, which always fits.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 

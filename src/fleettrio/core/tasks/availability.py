@@ -10,8 +10,6 @@ Rules:
    Both are ordinary messages, so a pause holds them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

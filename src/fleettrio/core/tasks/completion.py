@@ -1,7 +1,5 @@
 """Decide what the end of a turn means for each of its tasks. Nothing else makes an automatic answer."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model.endings import ERROR

@@ -13,8 +13,6 @@ Rules:
 4. A command that runs once for each message has no conversation.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.fleet.presence import HeartbeatSender

@@ -8,8 +8,6 @@ Invariants:
 4. A turn does not end twice, so a result that cannot be stored is kept until the store recovers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from typing import Any
 

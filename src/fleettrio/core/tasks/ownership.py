@@ -8,8 +8,6 @@ Rules:
    late or lost report can withhold an answer, but never grant one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fleettrio.core.model.rows import InboxRow

@@ -1,7 +1,5 @@
 """A task's pending work, in the form in which `InboxRow.pending` stores it."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 

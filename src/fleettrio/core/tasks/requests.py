@@ -13,8 +13,6 @@ Rules:
 This module reads the actions of each batch, because a request can be made and end in many places.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from fleettrio.core.control.pause import PAUSED

@@ -8,8 +8,6 @@
 A trigger that `TRANSITIONS` does not list for a state does not concern a task in that state.
 """
 
-from __future__ import annotations
-
 import enum
 
 __all__ = ("TRANSITIONS", "TaskState", "Trigger")

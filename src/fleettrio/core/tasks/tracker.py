@@ -13,8 +13,6 @@ Rules:
 5. Work and requests of a turn whose start no hook has explained keep open each task that the turn may have continued.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from fleettrio.core.fleet.roster import Roster

@@ -11,8 +11,6 @@ Rules:
 6. A turn's owner is stored, so that a restart does not give its final message to a task that joins it.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Iterator
 

@@ -12,8 +12,6 @@ Rules:
    that does not start its turn, it is repeated at doubling intervals.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import msgspec

@@ -5,8 +5,6 @@ A model would otherwise take them up in its next turn, although their senders ma
 A withdrawal therefore never starts a turn. If there is doubt whether it arrived, it is repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 import msgspec

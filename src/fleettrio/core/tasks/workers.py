@@ -12,8 +12,6 @@ Invariants:
    Nothing is withdrawn, since the model knows that the task is over. Repeating the report changes nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

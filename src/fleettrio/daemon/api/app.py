@@ -1,7 +1,5 @@
 """Assemble all method handlers and serve them on the local socket and the token socket."""
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Awaitable, Callable, Mapping

@@ -27,8 +27,6 @@ Each rule works around a behaviour of aio-pika 10.2, aiormq 7.2 or pamqp 6.0:
     tasks. None may leave the adapter except as `SessionLost`, because it would end the daemon.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
@@ -38,7 +36,7 @@ import itertools
 import logging
 import math
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import aio_pika.connection
 import aiormq
@@ -82,7 +80,6 @@ from fleettrio.ids import Seconds
 
 __all__ = ("FAST_PATH_DISABLED", "open_adapter", "open_lanes", "open_session", "open_topology_channel")
 
-T = TypeVar("T")
 
 FAST_PATH_DISABLED = "the configuration sets fast_lane = false"
 
@@ -245,7 +242,7 @@ class _Link:
         setattr(self._connection, UNBLOCKED, aio_unblocked)
         self._connection.closing.add_done_callback(lambda closing: on_lost(_closed_error(self._role, closing)))
 
-    async def call(self, what: str, coroutine: Coroutine[Any, Any, T]) -> T:
+    async def call[T](self, what: str, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` on the asyncio loop, with the errors and shielding described in `AmqpChannel.call`."""
         try:
             return await self._wait_for_reply(self.spawn(coroutine, self._calling))
@@ -267,7 +264,7 @@ class _Link:
         """Bound the duration of calls on a connection whose steady traffic would otherwise hide a hung one."""
         self._max_call_s = _MAX_CALL_LIMITS * self._call_limit_s
 
-    async def _wait_for_reply(self, call: asyncio.Task[T]) -> T:
+    async def _wait_for_reply[T](self, call: asyncio.Task[T]) -> T:
         """Return the result of `call`. Raises `trio.TooSlowError` after `call_limit_s` without progress."""
         done, reader = trio.Event(), self.streams.reader
         assert reader is not None
@@ -305,7 +302,7 @@ class _Link:
             opened.on_consumer_cancel_callbacks.add(lambda _frame: on_cancelled())
         return channel
 
-    def spawn(self, coroutine: Coroutine[Any, Any, T], tasks: set[asyncio.Task[T]]) -> asyncio.Task[T]:
+    def spawn[T](self, coroutine: Coroutine[Any, Any, T], tasks: set[asyncio.Task[T]]) -> asyncio.Task[T]:
         """Start `coroutine` in the background and keep its task in `tasks` until it finishes."""
         task = self.loop.create_task(coroutine)
         tasks.add(task)
@@ -354,7 +351,7 @@ def _abandon(task: asyncio.Future[Any]) -> None:
     task.cancel()
 
 
-async def _run_on_loop(
+async def _run_on_loop[T](
     loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T], *, limit_s: float, shield: bool
 ) -> T:
     """Run `coroutine` on the asyncio loop and return its result. Raises `trio.TooSlowError` after `limit_s`.

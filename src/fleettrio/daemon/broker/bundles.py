@@ -7,8 +7,6 @@ Invariants:
    unsettled than the prefetch allows, or one bundle if that is larger.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 import msgspec

@@ -3,10 +3,8 @@
 `fleettrio.daemon.broker.amqp` implements them for RabbitMQ, and `fleettrio.testing.broker_model` in memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from fleettrio.daemon.broker.port import PublishResult, RawDelivery, RawPublish, SessionEvent, Traffic
 from fleettrio.errors import SessionLost
@@ -17,8 +15,8 @@ __all__ = ("MAX_WRITTEN_FRAME", "AmqpChannel", "DeliveryCallback", "Link", "Refu
 MAX_WRITTEN_FRAME = 16 * 1024
 """LavinMQ sends no heartbeat while it reads a frame. One of this size takes 2 s at 64 kbit/s."""
 
-ResultCallback: TypeAlias = Callable[[list[PublishResult]], None]
-DeliveryCallback: TypeAlias = Callable[[list[RawDelivery]], None]
+type ResultCallback = Callable[[list[PublishResult]], None]
+type DeliveryCallback = Callable[[list[RawDelivery]], None]
 
 
 class Refused(Exception):

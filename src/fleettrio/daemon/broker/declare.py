@@ -9,8 +9,6 @@ RabbitMQ 4.2.6 and later refuse a passive declare, before looking for the resour
 consumer or publish that needs it raises `TopologyMissing`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 from collections.abc import Iterator, Sequence

@@ -13,11 +13,9 @@ Invariants:
    close the connection, and the channel number may be reused.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from fleettrio._accel import (
     Broken,
@@ -41,7 +39,7 @@ _CHUNK = 256 * 1024
 
 _METHOD, _CLOSE, _CLOSE_OK = 1, b"\0\x14\0\x28", b"\0\x14\0\x29"
 
-_ChannelItem: TypeAlias = Delivered | Returned | Confirm
+type _ChannelItem = Delivered | Returned | Confirm
 
 
 class Consumer:

@@ -4,8 +4,6 @@ An unsupported major version raises `ConfigError`. The fast path needs exactly t
 other supported versions use the standard path.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

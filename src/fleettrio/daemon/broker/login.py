@@ -8,15 +8,12 @@
 - Every local problem is a `ConfigError` whose hint is the remedy. The daemon retries after it.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import dataclasses
 import ssl
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 from fleettrio._util.usertext import UnreadableText, character_name, decode_text, first_invisible
 from fleettrio.config.addresses import is_loopback
@@ -56,8 +53,6 @@ _TLS_FIXES = (
         ),
     ),
 )
-
-T = TypeVar("T")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -196,7 +191,7 @@ def has_errno(error: BaseException, number: int) -> bool:
     return isinstance(error, OSError) and (error.errno == number or f"[Errno {number}]" in str(error))
 
 
-async def _log_in(address: Address, connect: Callable[[Address], Awaitable[T]]) -> T:
+async def _log_in[T](address: Address, connect: Callable[[Address], Awaitable[T]]) -> T:
     try:
         return await connect(address)
     except LoginRefused:
@@ -218,7 +213,7 @@ class Failover:
             if (uri.host, uri.port) == (address.host, address.port):
                 self._last_good[settings.uris] = (index + 1) % len(settings.uris)
 
-    async def connect_any(self, settings: BrokerSettings, connect: Callable[[Address], Awaitable[T]]) -> T:
+    async def connect_any[T](self, settings: BrokerSettings, connect: Callable[[Address], Awaitable[T]]) -> T:
         """Call `connect` for each broker in `settings.uris` until it succeeds, and return its result.
 
         Raises `ConfigError` for invalid settings. If every broker fails, raises the exception type that the failures

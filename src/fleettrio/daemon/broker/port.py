@@ -7,8 +7,6 @@
 of items that were received together. A consumer gets each member of a bundle as a delivery of its own (`bundles`).
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager

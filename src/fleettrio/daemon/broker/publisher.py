@@ -21,8 +21,6 @@ A nack or a return does not say why the broker refused a message. In a cluster i
 Resends and copies can be duplicates, which the recipient's host drops.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Awaitable, Callable, Sequence

@@ -10,8 +10,6 @@ follows:
 The functions also work on classic queues, which a fleet may have alongside.
 """
 
-from __future__ import annotations
-
 import trio
 
 from fleettrio.daemon.broker.connection import Link

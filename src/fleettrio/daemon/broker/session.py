@@ -8,8 +8,6 @@ During a resource alarm the broker stops reading from publishing connections, so
   losing the publishing channel, unless one message caused that (`publisher`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools
@@ -285,7 +283,7 @@ class AmqpSession:
             return
         try:
             consumer.deliveries.send_nowait(batch)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             return  # the receiver is gone; the broker requeues these deliveries when the channel closes
         except trio.WouldBlock:
             self._fail(ProtocolMisuse(f"queue {batch[0].queue}: unacknowledged deliveries exceed the prefetch limit"))

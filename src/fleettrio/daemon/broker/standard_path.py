@@ -4,12 +4,10 @@ It is the fallback for the fast path, and also handles the calls that the fast p
 asyncio loop are prefixed with `aio_`. Rule numbers refer to `fleettrio.daemon.broker.amqp`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import Coroutine, Sequence
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 import aiormq
 from aiormq.abc import DeliveredMessage
@@ -24,7 +22,6 @@ from fleettrio.wire.headers import MAX_TABLE, RawHeaders, table_size
 
 __all__ = ("StandardChannel", "discard_result")
 
-T = TypeVar("T")
 
 _SHORT_STRING = 255
 """Maximum length of a routing key, in bytes."""
@@ -37,7 +34,7 @@ class StandardLink(Protocol):
     settling: set[asyncio.Task[None]]
     publishing: set[asyncio.Task[None]]
 
-    async def call(self, what: str, coroutine: Coroutine[Any, Any, T]) -> T: ...
+    async def call[T](self, what: str, coroutine: Coroutine[Any, Any, T]) -> T: ...
 
     def spawn(self, coroutine: Coroutine[Any, Any, None], tasks: set[asyncio.Task[None]]) -> asyncio.Task[None]: ...
 

@@ -9,8 +9,6 @@ arrives after that poll either makes the selector readable (sockets and other th
 and `call_at`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """The TCP or TLS streams of one connection, with the fast path inserted between the socket and aiormq."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

@@ -5,8 +5,6 @@ reads only the repository's own configuration. The user's decides only whether a
 caller sets the timeout; on cancellation, git is killed immediately.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -3,8 +3,6 @@
 No symlink is followed, so nothing outside the worktree can be reached. Only regular files of at most 4 MiB are read.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -4,8 +4,6 @@ Only the usual layout is understood: a complete history, and a HEAD that is deta
 The result is a claim, not an answer. `git.repository` relies on it only after git has confirmed an equal one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import stat
@@ -48,7 +46,7 @@ def read_head(tree: str) -> Head | None:
         parts = {path: os.stat(path) for path in (tree, link, own, common, f"{common}/objects")}
         places = tuple((path, info.st_ino, info.st_uid, info.st_mode) for path, info in parts.items())
         return Head(own, commit, ref, hashlib.sha256(read_regular_file(f"{common}/config")).digest(), places)
-    except (OSError, ValueError, FingerprintError):
+    except OSError, ValueError, FingerprintError:
         return None
 
 

@@ -1,7 +1,5 @@
 """Name the project and the branch that a folder belongs to, from the repository's files alone."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 
@@ -26,7 +24,7 @@ def project_and_branch(folder: str, projects: Path) -> tuple[str, str]:
     name = main.name[: -PROJECT_CHARS - 1] if main.parent == Path(os.path.realpath(projects)) else main.name
     try:
         head = read_regular_file(str(own / "HEAD")).decode(errors="replace").strip()
-    except (OSError, FingerprintError):
+    except OSError, FingerprintError:
         head = ""
     is_named = head.startswith("ref: refs/heads/") and not head.endswith("/.invalid")  # as with reftable
     return name, head.removeprefix("ref: refs/heads/") if is_named else ""

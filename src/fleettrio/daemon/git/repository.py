@@ -10,15 +10,12 @@ Invariants:
 5. HEAD is read anew for every operation. git is skipped only if the files say exactly what it has already confirmed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os
 import re
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -45,7 +42,6 @@ __all__ = (
     "worktree_roots",
 )
 
-T = TypeVar("T")
 
 LIMIT_S = 1.0
 TOO_SLOW = "reading the repository took too long"
@@ -337,6 +333,6 @@ async def _fingerprint(tree: str, path: str, *, required: bool) -> bytes | None:
     return read.sha256 if read else None
 
 
-async def _in_thread(read: Callable[[], T]) -> T:
+async def _in_thread[T](read: Callable[[], T]) -> T:
     """Run disk I/O in a thread, which is abandoned on cancellation because the I/O may hang."""
     return await trio.to_thread.run_sync(read, abandon_on_cancel=True, limiter=_READERS)

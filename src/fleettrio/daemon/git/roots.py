@@ -5,8 +5,6 @@ never goes out of date: after a new clone, a rewrite or an orphan branch, HEAD i
 the root of its nearest cached ancestor. Only first parents are followed, which gives exactly one root.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable

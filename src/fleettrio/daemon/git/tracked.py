@@ -1,7 +1,5 @@
 """Which files git tracks. An answer is reused for as long as the worktree's index and HEAD stay the same."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

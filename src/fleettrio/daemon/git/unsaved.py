@@ -8,8 +8,6 @@ A file is unchanged if its size and timestamps are those that git recorded, or i
 file that git converts on checkout (Git LFS, line endings) can pass only the first test.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re
@@ -69,7 +67,7 @@ def read_link(file: Path, prefix: str = "") -> Path | None:
     try:
         target = os.fsdecode(read_regular_file(str(file))).removeprefix(prefix).removesuffix("\n")
         return Path(os.path.realpath(file.parent / target))
-    except (OSError, ValueError, FingerprintError):
+    except OSError, ValueError, FingerprintError:
         return None
 
 

@@ -3,8 +3,6 @@
 These are the changes that the last `fetch` took, well-known caches and, on request, all ignored files.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The exception raised when an agent cannot be started."""
 
-from __future__ import annotations
-
 from fleettrio.errors import FleetTrioError
 
 __all__ = ("LaunchError",)

@@ -8,8 +8,6 @@ The workspace belongs to the user, who may rename it, add panes or open worktree
 closes only its own pane, and succeeds only once that pane's shell has exited.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Mapping

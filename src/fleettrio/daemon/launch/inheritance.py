@@ -4,8 +4,6 @@ These are spawned agents, and commands that were attached without variables. `re
 others are started by their transport, and are *held* while a variable is missing or has changed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import shlex

@@ -10,8 +10,6 @@ Invariants:
    its worktree. If it cannot start there, it does not start. A project that was sent needs no root.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os
@@ -80,7 +78,7 @@ def _real_directory(path: Path) -> Path | None:
     try:
         real = path.resolve(strict=True)
         return real if real.is_dir() and os.access(real, os.X_OK) else None
-    except (OSError, RuntimeError):
+    except OSError, RuntimeError:
         return None
 
 

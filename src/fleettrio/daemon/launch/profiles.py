@@ -1,7 +1,5 @@
 """This host's current profiles: those in its configuration file, and a built-in one for each installed client."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 

@@ -3,8 +3,6 @@
 One has no files checked out, and no remote. It is not bare, because clients trust a worktree by its main one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -10,8 +10,6 @@
 A program that has exited is never ready, whatever its screen shows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 
@@ -92,7 +90,7 @@ async def is_listening(port: int) -> bool:
         try:
             with trio.fail_after(1):
                 await (await trio.open_tcp_stream(host, port)).aclose()
-        except (OSError, trio.TooSlowError):
+        except OSError, trio.TooSlowError:
             continue
         return True
     return False

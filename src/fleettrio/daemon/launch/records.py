@@ -11,8 +11,6 @@ A daemon deletes `GID.exited` once it has outlived the agent for long enough. If
 the file to `GID.running`. Nothing depends on a clean shutdown or on the clock, and further reboots change nothing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Choose the folder that a sandboxed agent may write to, and the parts of its repository that it sees."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Run a profile's `setup` in a new worktree: in the profile's sandbox, and without the agent's token."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

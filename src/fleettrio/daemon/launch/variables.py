@@ -11,8 +11,6 @@ name or value suggests an endpoint or a restriction.
 | not set | | it is removed |
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

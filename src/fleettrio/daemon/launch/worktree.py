@@ -12,8 +12,6 @@ Invariants:
    its git directory must agree, and no ref is created.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

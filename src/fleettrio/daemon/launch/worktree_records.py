@@ -10,8 +10,6 @@
 Every function blocks briefly, and those that write raise `OSError`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable

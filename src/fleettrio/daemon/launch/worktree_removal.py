@@ -9,8 +9,6 @@ Invariants:
 3. It is renamed before it is deleted, so it is either whole or marked as removed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator, Sequence
@@ -121,7 +119,7 @@ def repair_worktree(path: Path) -> None:
         with opened(path, confined=True) as repo:
             missing = repo.git("ls-files", "-z", "--deleted")
             repo.git("checkout-index", "-z", "--stdin", data=missing)
-    except (FileError, OSError):
+    except FileError, OSError:
         with contextlib.suppress(OSError):
             link.unlink()
 

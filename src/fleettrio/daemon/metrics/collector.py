@@ -11,8 +11,6 @@ Invariants:
 4. Every counter is present from the start, because `increase()` misses the event that creates a series.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import itertools

@@ -5,8 +5,6 @@ connection, the number of connections and their rate. A new connection evicts th
 lock out a scraper.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Format metrics in the Prometheus text format. Only this module imports prometheus-client, which loads slowly."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest

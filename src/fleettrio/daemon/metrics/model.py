@@ -1,7 +1,5 @@
 """The values of one scrape, detached from the daemon's state so that another thread may format them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

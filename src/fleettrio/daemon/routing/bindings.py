@@ -11,8 +11,6 @@ Invariants:
    outlast the roster's entry.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

@@ -1,7 +1,5 @@
 """The state that all parts of a relay share: its identity, its settings, the time and the pending actions."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 

@@ -11,8 +11,6 @@ Invariants:
    that a relay that cannot be updated does not cut off its region.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 

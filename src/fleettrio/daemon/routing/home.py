@@ -1,7 +1,5 @@
 """Publish to the hosts of this region."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 import msgspec

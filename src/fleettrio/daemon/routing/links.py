@@ -10,8 +10,6 @@ Invariants:
 4. A link is down while the fleet file does not allow its neighbour to relay.
 """
 
-from __future__ import annotations
-
 import math
 
 import msgspec

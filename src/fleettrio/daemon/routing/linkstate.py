@@ -10,8 +10,6 @@ Invariants:
 5. An advertisement is removed as soon as the fleet file no longer allows its signer to relay.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.daemon.routing.context import Context

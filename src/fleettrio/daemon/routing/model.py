@@ -1,7 +1,5 @@
 """The events that a relay receives and the actions that it returns."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 import msgspec

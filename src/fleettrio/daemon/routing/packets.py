@@ -1,7 +1,5 @@
 """Sign and decode packets, and pack gateways' messages into them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import msgspec

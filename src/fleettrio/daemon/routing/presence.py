@@ -6,8 +6,6 @@ A gateway would take a late heartbeat for a wrong clock, an overtaken one for a 
 for a copied key. Relays therefore drop expired and overtaken presence, and never return it to its region.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fleettrio.core.model.actions import Ack

@@ -7,8 +7,6 @@ Invariants:
    may then be published again, but their first copies keep their order, and recipients ignore duplicates.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.fleet.links import HOST_REVOKED

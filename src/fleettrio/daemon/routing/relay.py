@@ -11,8 +11,6 @@ A `Relay` lasts for one session with the home broker. It needs no recovery, beca
 finished is still in a durable queue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from fleettrio.core.model.actions import Ack

@@ -10,8 +10,6 @@ Invariants:
 5. A message leaves its queue only after the broker has settled everything that replaces it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import msgspec

@@ -13,8 +13,6 @@ With costs, the cheapest route wins. To prevent flapping, it replaces a working 
 5 ms cheaper for three probe rounds in a row.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Mapping

@@ -12,8 +12,6 @@ Invariants:
 5. Nothing from a revoked key or to a revoked host is sent, even again. A stream that holds such a message is replaced.
 """
 
-from __future__ import annotations
-
 import collections
 import itertools
 from collections.abc import Sequence

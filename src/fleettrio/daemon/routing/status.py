@@ -1,7 +1,5 @@
 """Describe a relay's links, routes and problems for `fleettrio regions`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from fleettrio.core.model.tiers import Lane

@@ -4,8 +4,6 @@ A message stays in the durable queue `relay.<region>.<lane>` until the destinati
 queues of a link hold only copies and disappear with their connection.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model.tiers import Lane

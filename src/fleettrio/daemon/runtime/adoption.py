@@ -7,8 +7,6 @@ A machine that replaces another keeps the host id, but does not know what the ot
 it therefore reports every earlier message as `unconfirmed(ledger-lost)`, and it removes the other machine's inboxes.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 from pathlib import Path

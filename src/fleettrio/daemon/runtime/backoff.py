@@ -4,8 +4,6 @@ The delay grows from 0.2 s to 5 s. It is capped at 1 s while the port refuses co
 found quickly.
 """
 
-from __future__ import annotations
-
 import random
 
 import trio

@@ -4,12 +4,10 @@ Each call has a number. The request event carries it to the core, which returns 
 resolved once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 import trio
@@ -21,7 +19,6 @@ from fleettrio.errors import FleetTrioError
 
 __all__ = ("NEW_CALL", "CallFailed", "CallGroup", "PendingCalls", "Requester")
 
-R = TypeVar("R")
 _ANY: Any = object
 
 NEW_CALL = -1
@@ -128,7 +125,7 @@ class Requester(Protocol):
 
     async def handle(self, *events: Event) -> None: ...
 
-    async def request(
+    async def request[R](
         self, event: Request, result_type: type[R] = _ANY, *, session: str = "", limit_s: float | None = None
     ) -> R:
         """Pass `event`, whose call is `NEW_CALL`, to the core and return its result.

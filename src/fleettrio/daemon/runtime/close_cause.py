@@ -1,7 +1,5 @@
 """Classify the error that ended a broker session, so that `status` and `doctor` can give the right advice."""
 
-from __future__ import annotations
-
 from fleettrio.core.fleet.link import QUEUES_IN_USE
 from fleettrio.core.model.events import CloseCause, SessionClosed
 from fleettrio.daemon.broker.port import ConsumerLocked, QueueMismatch, is_login_refused

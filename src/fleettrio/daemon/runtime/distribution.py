@@ -13,8 +13,6 @@ Invariants:
    peer (`core.fleet.repair`), as do the hosts of other regions (`core.inbound.fleet_files`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections import Counter

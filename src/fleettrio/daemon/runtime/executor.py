@@ -17,8 +17,6 @@ Invariants:
    daemon keeps running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 

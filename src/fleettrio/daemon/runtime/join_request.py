@@ -1,7 +1,5 @@
 """Send a join request to the fleet's owner through the broker, and wait for the response."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

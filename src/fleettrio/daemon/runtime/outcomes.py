@@ -9,8 +9,6 @@ Invariants:
 `OutcomeStats.record` runs for every message and should stay a few dictionary operations.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping

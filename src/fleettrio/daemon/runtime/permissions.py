@@ -11,8 +11,6 @@ Invariants:
 4. A question that its hook reports again after a restart is not opened if its result has been reported meanwhile.
 """
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import secrets

@@ -5,8 +5,6 @@ share. Sessions, their supervisor and their tasks use the same code for both. Ev
 reach the core wrapped in `FromCoordinator`, and the core wraps actions for that session in `AtCoordinator`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Track which agents should be running, and run `fleettrio relaunch` at start-up if that is configured."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Mapping

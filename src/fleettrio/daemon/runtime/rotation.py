@@ -1,7 +1,5 @@
 """Carry out this host's key rotation (`identity.rotation`) and, on the owner's host, grant the requests of others."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ The publisher usually does both. But the core itself stores some rows, such as a
 reply with its acknowledgement. Those messages are sealed before that commit, so that they need no second one.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio._accel import leaf_of

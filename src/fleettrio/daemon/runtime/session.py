@@ -9,8 +9,6 @@ A session has two lanes (`core.model.tiers`). The roster and control queues are 
 and dead letters on the data lane. Nothing may rely on the order between two queues.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,9 +1,7 @@
 """The ports of an open broker session, and the dispatch of the core's broker actions to them. Nothing here blocks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 import trio
@@ -35,16 +33,15 @@ __all__ = (
     "to_broker",
 )
 
-T_contra = TypeVar("T_contra", contravariant=True)
 
 InboxRequest = do.OpenInbox | do.PauseInbox | do.CloseInbox
 BrokerAction = do.Publish | do.Republish | do.Ack | do.Reject | InboxRequest
 
 
-class Sink(Protocol[T_contra]):
+class Sink[T](Protocol):
     """A non-blocking work queue. Like a memory channel, it raises `trio.WouldBlock` when it is full."""
 
-    def send_nowait(self, value: T_contra) -> None: ...
+    def send_nowait(self, value: T) -> None: ...
 
 
 class LanePorts(msgspec.Struct, frozen=True):

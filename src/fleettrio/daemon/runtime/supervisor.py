@@ -4,8 +4,6 @@ No session is opened while the store rejects writes, because consumed messages c
 machine uses this host's key.
 """
 
-from __future__ import annotations
-
 import trio
 
 from fleettrio._util.observe import get_logger

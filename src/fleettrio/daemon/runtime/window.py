@@ -8,8 +8,6 @@ Invariants:
 3. Progress is a publish result, or the transmission of bytes that the next result depends on.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterable

@@ -10,8 +10,6 @@
 - `lock` keeps out a second daemon, `crash_guard` detects poison messages, and `errors` translates SQLite errors.
 """
 
-from __future__ import annotations
-
 from fleettrio.daemon.store.handoff import Ticket
 from fleettrio.daemon.store.retention import Pruned
 from fleettrio.daemon.store.snapshot import StoreContents

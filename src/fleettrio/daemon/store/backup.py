@@ -11,8 +11,6 @@ Invariants:
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import itertools

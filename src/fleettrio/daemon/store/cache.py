@@ -9,8 +9,6 @@ Invariants:
 4. Each idempotency key in the file sets one bit, which is never cleared. Only a key whose bit is set requires a query.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence

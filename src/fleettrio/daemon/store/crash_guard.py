@@ -13,8 +13,6 @@ Invariants:
    clears it. A clean shutdown does not count as a crash.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os
@@ -179,7 +177,7 @@ def _read(path: Path) -> _CrashHistory:
     """Load the crash history. A missing or corrupt file counts as empty, so that it never prevents start-up."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=_CrashHistory)
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return _CrashHistory()
 
 

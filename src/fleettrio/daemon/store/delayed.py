@@ -7,28 +7,24 @@ safe, because the update concerns only its own rows and may be lost anyway (`cor
 Invariant: transactions that write the same outbox row keep their order.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from fleettrio.core.model.actions import RecordSent, StoreAction
 from fleettrio.ids import MsgId
 
 __all__ = ("DelayedUpdates",)
 
-T = TypeVar("T")
 
-
-class _Update(NamedTuple, Generic[T]):
+class _Update[T](NamedTuple):
     ticket: T
     msg_ids: set[MsgId]
     due: float
 
 
-class DelayedUpdates(Generic[T]):
+class DelayedUpdates[T]:
     """The tickets of delayed transactions, oldest first."""
 
     def __init__(self) -> None:

@@ -9,8 +9,6 @@ runs, and gets the pending ones when the store is closed.
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from collections.abc import Iterable, Sequence

@@ -10,8 +10,6 @@ Invariants:
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import math
 import shutil
 import sqlite3

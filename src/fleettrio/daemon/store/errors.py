@@ -1,7 +1,5 @@
 """Translate SQLite errors into `StoreError`, with a reason code and a hint."""
 
-from __future__ import annotations
-
 import errno
 import sqlite3
 

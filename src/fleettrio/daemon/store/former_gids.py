@@ -3,8 +3,6 @@
 Some things cannot be renamed: a token in a running process, a pane's mark, a worktree, a queue and a signed header.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 

@@ -10,8 +10,6 @@ Invariants:
 3. It does not block at all while the latest commit took `QUICK_S` or longer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import sqlite3

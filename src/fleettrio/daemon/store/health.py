@@ -4,8 +4,6 @@ An *incident* is kept in a file next to the store, because the store itself may 
 reported until the operator runs `fleettrio doctor --fix store`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Literal
@@ -31,7 +29,7 @@ class StoreHealth:
         """Return the description of each open incident."""
         try:
             return msgspec.json.decode(self._file.read_bytes(), type=dict[IncidentKind, str])
-        except (OSError, msgspec.MsgspecError):
+        except OSError, msgspec.MsgspecError:
             return {}
 
     def record(self, kind: IncidentKind, detail: str) -> None:

@@ -4,8 +4,6 @@ Binding costs more than the insert itself, and most columns have the same value 
 bound once for a chunk of rows.
 """
 
-from __future__ import annotations
-
 import functools
 import sqlite3
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Check a store file for damage, whether or not a daemon is using it."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from pathlib import Path

@@ -16,8 +16,6 @@ row is pruned, its lines move to that table as one entry named `steps`.
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import functools
 import json
 import sqlite3

@@ -1,7 +1,5 @@
 """Allow one daemon per store, using a file lock that the kernel releases however the process exits."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

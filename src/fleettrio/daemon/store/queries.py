@@ -5,8 +5,6 @@ Each function takes a connection, and most return rows from `core.model.rows`. `
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections import Counter

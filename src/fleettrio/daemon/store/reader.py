@@ -4,11 +4,8 @@ Queries are short and bounded, and run one at a time in a worker thread. A query
 completed before the query began.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
 
@@ -16,8 +13,6 @@ from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.errors import StoreError
 
 __all__ = ("Reader",)
-
-T = TypeVar("T")
 
 
 class Reader:
@@ -28,11 +23,11 @@ class Reader:
         self._limiter = trio.CapacityLimiter(1)
         self._closed = False
 
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Run `query` in a worker thread. Raise `StoreError` on failure. A running query is not cancellable."""
         return await trio.to_thread.run_sync(self._run, query, limiter=self._limiter)
 
-    def _run(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    def _run[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         if self._closed:
             raise StoreError("the store is closed", reason="closed")
         try:

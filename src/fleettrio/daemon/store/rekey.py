@@ -13,8 +13,6 @@ Invariants:
 
 # ruff: noqa: S608  (SQL is built from this module's constants; values are always bound)
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable

@@ -2,8 +2,6 @@
 
 # ruff: noqa: S608  (table and column names come from the schema that this module has just created)
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from collections.abc import Iterable

@@ -22,8 +22,6 @@ The *retention time* is `[store] retention_days`.
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import json
 import operator
 import sqlite3
@@ -60,7 +58,7 @@ class Pruned(msgspec.Struct, frozen=True):
     """Bodies deleted before their ledger rows, and the texts of sent messages."""
 
     def __add__(self, other: Pruned) -> Pruned:
-        return Pruned(*map(operator.add, msgspec.structs.astuple(self), msgspec.structs.astuple(other)))
+        return Pruned(*map(operator.add, msgspec.structs.astuple(self), msgspec.structs.astuple(other), strict=True))
 
     @property
     def is_empty(self) -> bool:

@@ -10,8 +10,6 @@ clock may be behind, so the same write keeps the latest `ts` of a received messa
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sqlite3

@@ -5,8 +5,6 @@ Migrations only go forward and are never edited once released. Entry *n* of `MIG
 fleettrio is refused.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sqlite3

@@ -6,8 +6,6 @@ read-only, so it works whether or not a daemon is running.
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

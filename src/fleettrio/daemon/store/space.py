@@ -1,7 +1,5 @@
 """Return the space of deleted rows to the file system, through SQLite's incremental vacuum."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import sqlite3

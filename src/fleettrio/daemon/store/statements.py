@@ -8,15 +8,13 @@ Invariants:
    grouped by table and consecutive identical statements run in one `executemany`.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import compress, groupby
 from operator import itemgetter, ne
-from typing import Generic, NamedTuple, TypeVar, assert_never
+from typing import NamedTuple, assert_never
 
 from fleettrio.core.agents.cascade import CASCADE
 from fleettrio.core.agents.spawn_client import PROMPT
@@ -78,7 +76,6 @@ _RowAction = (
 )
 _Values = tuple[object, ...]
 _Key = tuple[MsgId, Gid]
-M = TypeVar("M", bound=InboxRow | SentRow)
 
 _MIN_SET = 6
 """Number of rows from which one UPDATE with a list of ids is cheaper than one for each."""
@@ -249,7 +246,7 @@ class Statements:
         self._others.setdefault(table, []).append((sql, values))
 
 
-class _MessageRows(Generic[M]):
+class _MessageRows[M: InboxRow | SentRow]:
     """The pending writes to the ledger or outbox within one commit."""
 
     def __init__(self, table: MessageTable[M]) -> None:
@@ -297,7 +294,7 @@ class _MessageRows(Generic[M]):
             alike[mutable(row), mutable(before), steps, gid].append(msg_id)
         statements: dict[tuple[tuple[bool, ...], bool], list[_Values]] = defaultdict(list)
         for (values, old_values, steps, gid), msg_ids in alike.items():
-            mask, is_set = tuple(map(ne, values, old_values)), len(msg_ids) >= _MIN_SET
+            mask, is_set = tuple(map(ne, values, old_values, strict=True)), len(msg_ids) >= _MIN_SET
             changes = (*compress(values, mask), steps, gid)
             statements[mask, is_set] += [(*changes, each) for each in ([json.dumps(msg_ids)] if is_set else msg_ids)]
         written = sum(

@@ -5,8 +5,6 @@ durable. Reads see all completed transactions, and also deferred ones (`may_wait
 process can have the store open.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import operator
@@ -15,7 +13,6 @@ import sqlite3
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -65,8 +62,6 @@ _WRITER_PRAGMAS = (
 )
 _READER_PRAGMAS = ("PRAGMA busy_timeout = 2000", "PRAGMA query_only = ON", "PRAGMA mmap_size = 0")
 _PROBE_BYTES = 16_384
-
-T = TypeVar("T")
 
 
 class Store:
@@ -120,7 +115,7 @@ class Store:
         )
         ticket = self._writer.submit(Transaction(written, at, self.keep_sent), may_wait=may_wait)
         self._cache.add(actions)
-        if written is not actions and any(map(operator.is_not, written, actions)):
+        if written is not actions and any(map(operator.is_not, written, actions, strict=True)):
             self._cache.forget_messages()
         self.history.note_changes(len(actions))
         return ticket
@@ -192,7 +187,7 @@ class Store:
         with contextlib.suppress(StoreError):  # a failed write leaves nothing to read
             await self.submit((), WallMs(0)).done()
 
-    async def _read(self, query: Callable[[sqlite3.Connection], T], *, allow_stale: bool = False) -> T:
+    async def _read[T](self, query: Callable[[sqlite3.Connection], T], *, allow_stale: bool = False) -> T:
         if not allow_stale:
             await self._flush()
         try:

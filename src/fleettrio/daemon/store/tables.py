@@ -6,15 +6,13 @@ binds several times faster than values that go through its adapter protocol.
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import enum
 import json
 import typing
 from collections.abc import Callable, Sequence
 from itertools import compress
 from operator import attrgetter
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -58,9 +56,6 @@ class StoredMessage(msgspec.Struct, frozen=True, gc=False):
     body: bytes
 
 
-R = TypeVar("R", bound=msgspec.Struct)
-
-
 def _decoder(kind: object) -> Callable[[Any], object] | None:
     if kind is bool:
         return bool
@@ -84,7 +79,7 @@ def _bindable_path(field: str, kind: object) -> str:
     return f"{field}._value_" if is_enum else field
 
 
-class Table(Generic[R]):
+class Table[R: msgspec.Struct]:
     """Column list and codec of one table."""
 
     def __init__(self, name: str, row: type[R]) -> None:
@@ -121,7 +116,7 @@ class Table(Generic[R]):
         return self._row(**dict(zip(self.fields, decoded, strict=True)))
 
 
-class MessageTable(Table[R]):
+class MessageTable[R: msgspec.Struct](Table[R]):
     """A table keyed by message id and gid, with an extra `steps` column for history (`store.journal`).
 
     `mutable` lists the fields that can change while the leaf hash stays the same. The fields in `kept_if_empty` keep

@@ -11,8 +11,6 @@ Invariants:
 - Waiters are woken after the commit, never before.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

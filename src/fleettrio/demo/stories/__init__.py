@@ -4,8 +4,6 @@ A story is a function whose docstring is printed as its title. It passes by retu
 `FleetTrioError`. The order matters, because several stories use the agent that `spawned` starts.
 """
 
-from __future__ import annotations
-
 from fleettrio.demo.stories.agents import drift, spawned, stopped
 from fleettrio.demo.stories.asking import asked
 from fleettrio.demo.stories.attachments import handed_over

@@ -1,7 +1,5 @@
 """Stories about spawning an agent, detecting changes to its code, and stopping it."""
 
-from __future__ import annotations
-
 from fleettrio.demo.lead import Lead, StoryFailed
 from fleettrio.demo.repository import Repository
 from fleettrio.demo.stage import CODER, LEAD, PROJECT_FILE

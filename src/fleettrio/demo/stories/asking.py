@@ -1,7 +1,5 @@
 """The story about questions, which reach a listening recipient immediately or fail."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 

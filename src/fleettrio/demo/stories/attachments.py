@@ -1,7 +1,5 @@
 """The story of a review: a log and git work go to another host, and a file comes back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from fleettrio.demo.lead import Lead

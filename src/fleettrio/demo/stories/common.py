@@ -1,7 +1,5 @@
 """Checks and timeouts shared by the stories."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

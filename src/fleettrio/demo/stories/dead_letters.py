@@ -1,7 +1,5 @@
 """The story about dead letters: messages that the broker could not deliver."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fleettrio.demo.lead import Lead, StoryFailed

@@ -1,7 +1,5 @@
 """Stories about tasks and replies: bodies arrive unchanged and without duplicates, even across crashes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 

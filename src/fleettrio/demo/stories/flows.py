@@ -1,7 +1,5 @@
 """Stories about coordination across hosts: broadcasts, claims and traces."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fleettrio.demo.lead import Lead, StoryFailed

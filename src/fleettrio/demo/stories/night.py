@@ -1,7 +1,5 @@
 """The story of a batch that finishes although its workers break."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The story of a worker pool that works through a batch."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections import Counter

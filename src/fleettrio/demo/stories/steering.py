@@ -1,7 +1,5 @@
 """The story of an operator who watches an agent on another host and interrupts it."""
 
-from __future__ import annotations
-
 import shlex
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The story of a team that works on the operator's repository, on another host."""
 
-from __future__ import annotations
-
 from fleettrio.demo.lead import Lead
 from fleettrio.demo.stage import PROJECT_FILE
 from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, agent, expect_equal

@@ -1,7 +1,5 @@
 """The default demo: a plan that becomes a merged branch, and then the message bus underneath."""
 
-from __future__ import annotations
-
 import hashlib
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Stories about identity and trust: the fleet file, encryption, the roster, and forged messages."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

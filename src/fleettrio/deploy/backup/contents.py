@@ -11,8 +11,6 @@ restore would reopen those that were used after the backup.
 | `external` | The keys folder, for a copy of a password or CA file that is outside the home |
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping, MutableMapping, MutableSequence

@@ -8,15 +8,13 @@ Invariants:
 4. An interrupted restore can be repeated: the files that decide what is restored are written last.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import secrets
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import tomlkit
@@ -48,7 +46,6 @@ from fleettrio.identity.private_files import private_problem, write_private
 
 __all__ = ("Restorer",)
 
-T = TypeVar("T")
 
 _PIN, _BRIDGE_KEY, _BROKER_SETTINGS = "state/keys/owner.pin", "bridge/identity", "state/broker/settings.json"
 _LAST = (_BROKER_SETTINGS, _BRIDGE_KEY, ROTATION, HOST_KEY, _PIN)
@@ -91,13 +88,13 @@ class Restorer:
         if (self.key.gen, self.key.seed) != (saved.gen, saved.seed):
             self._files.pop(ROTATION, None)
 
-    def _decode(self, name: str, kind: type[T]) -> T:
+    def _decode[T](self, name: str, kind: type[T]) -> T:
         try:
             return msgspec.json.decode(decode_text(self._files[name]), type=kind)
         except ValueError:
             raise FleetTrioError(f"{name} in {self._source} is damaged", hint="use an earlier backup") from None
 
-    def _read(self, file: Path, reader: Callable[[], T]) -> T | None:
+    def _read[T](self, file: Path, reader: Callable[[], T]) -> T | None:
         """Return what `reader` finds in the home, or None if its `file` is damaged."""
         try:
             return reader()
@@ -171,7 +168,7 @@ class Restorer:
         try:
             before = decode_text(self._files.get(name, b""))
             document = tomlkit.parse(before)
-        except (UnreadableText, TOMLKitError):
+        except UnreadableText, TOMLKitError:
             return
         for key, table, index in strings_in(document):
             target, path = references.get(key, ""), resolve(folder, table[index])

@@ -7,8 +7,6 @@ Invariants:
 3. A run that the home still has is at least as new as the backup's, and is kept.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

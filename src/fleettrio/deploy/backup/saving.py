@@ -1,7 +1,5 @@
 """Collect a host's keys and settings for a backup. The daemon and the managed broker may be running."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from pathlib import Path

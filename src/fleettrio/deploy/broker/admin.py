@@ -5,8 +5,6 @@ The broker stores them in its own database, and each change of a login is copied
 and raise `FleetTrioError` if the broker is not running.
 """
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from typing import Any

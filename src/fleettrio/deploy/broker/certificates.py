@@ -4,8 +4,6 @@ Every host pins the CA, so it is never replaced and outlives any fleet. It is al
 it. Both certificates have the extensions that strict verification requires.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 import ipaddress
 import secrets

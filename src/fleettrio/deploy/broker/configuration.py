@@ -6,8 +6,6 @@ login an unknown password, because the port opens before the supervisor can dele
 database, they also contain the saved logins.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import secrets

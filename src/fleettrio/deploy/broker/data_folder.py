@@ -3,8 +3,6 @@
 fleettrio's own files in that folder describe the database, so they are moved or deleted together with it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re

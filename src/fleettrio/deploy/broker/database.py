@@ -1,7 +1,5 @@
 """Work on the managed broker's database, whether or not its node runs."""
 
-from __future__ import annotations
-
 import os
 
 from fleettrio.deploy.broker.admin import ManagedBroker

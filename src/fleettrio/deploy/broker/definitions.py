@@ -1,7 +1,5 @@
 """Build RabbitMQ definitions, in its import format, from `fleettrio.core.model.topology`."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import secrets

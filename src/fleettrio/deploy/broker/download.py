@@ -1,7 +1,5 @@
 """Download RabbitMQ from conda-forge, without root, for a machine that has none."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Find the installed RabbitMQ, or say how to install it."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -13,8 +13,6 @@ The supervisor, the daemon and commands all call `reconcile`. Each reads the fil
 older decision than the one before it. All calls block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -6,8 +6,6 @@ the authority, and the file follows it. A second file has the hosts' own queues,
 for hosts that have not reconnected yet.
 """
 
-from __future__ import annotations
-
 import base64
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """The node's limit on open files. It needs about 40, plus one for each connection and for each inbox in use."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
 

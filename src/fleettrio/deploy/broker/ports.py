@@ -1,7 +1,5 @@
 """Reserve loopback ports before a server listens on them."""
 
-from __future__ import annotations
-
 import socket
 
 __all__ = ("held_port",)

@@ -3,8 +3,6 @@
 The record outlives a supervisor that is killed, so that the next one can stop the node that it left behind.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The managed broker's folder and its remembered settings."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from pathlib import Path

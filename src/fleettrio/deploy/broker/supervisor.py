@@ -5,8 +5,6 @@ at each start and when an invitation expires, because the daemon may be stopped.
 with an error and leaves the restart to a service manager, or restarts the node itself with backoff.
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime as dt
 import math

@@ -1,7 +1,5 @@
 """Run a downloading program, and report its progress and its failure."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
 

@@ -4,8 +4,6 @@ py-rattler is as large as all of fleettrio's dependencies together, so it is dow
 It can crash at exit, so it runs in a child process, `rattler_script.py`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

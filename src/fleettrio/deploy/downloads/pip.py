@@ -1,7 +1,5 @@
 """Install wheels into a folder with pip, which follows the user's settings for indexes, proxies and certificates."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import re

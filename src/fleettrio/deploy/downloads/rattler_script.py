@@ -3,8 +3,6 @@
 Its argument is a JSON request, and it prints one JSON event per line. It imports nothing from fleettrio.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

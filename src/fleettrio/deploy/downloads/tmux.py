@@ -1,7 +1,5 @@
 """Download tmux from conda-forge, without root, for a machine that has none."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

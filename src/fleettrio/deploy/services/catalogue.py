@@ -1,7 +1,5 @@
 """Choose the service manager, and describe the services that a home needs."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

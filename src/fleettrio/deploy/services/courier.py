@@ -1,7 +1,5 @@
 """Inspect the bridge courier through its files, which are all that it shares with the rest of fleettrio."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 

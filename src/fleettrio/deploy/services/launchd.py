@@ -4,8 +4,6 @@ A stopped service is unloaded, because launchd would restart a loaded one that h
 `~/Library/LaunchAgents`, so it is loaded again at the next login.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

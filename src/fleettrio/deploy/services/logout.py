@@ -1,7 +1,5 @@
 """Find out whether logind stops the daemon when its user logs out."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """The services of a home, and the interface that systemd and launchd implement."""
 
-from __future__ import annotations
-
 import abc
 import copy
 import hashlib
@@ -9,7 +7,7 @@ import os
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import ClassVar, Literal, Self, TypeAlias, get_args
+from typing import ClassVar, Literal, Self, get_args
 
 import msgspec
 
@@ -19,8 +17,8 @@ from fleettrio.identity.private_files import write_private
 
 __all__ = ("ROLES", "STOP_TIMEOUT_S", "Manager", "ManagerError", "Role", "Service", "State")
 
-Role: TypeAlias = Literal["broker", "daemon", "courier"]
-ROLES: tuple[Role, ...] = get_args(Role)
+type Role = Literal["broker", "daemon", "courier"]
+ROLES: tuple[Role, ...] = get_args(Role.__value__)
 """The roles in start order."""
 STOP_TIMEOUT_S = 60
 """The time that a manager allows between SIGTERM and SIGKILL."""

@@ -1,7 +1,5 @@
 """Services as systemd user units. They need systemd 240 or later, or 242 if Python's path contains `$`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Workarounds for known ACP programs. An unknown program works too, but its answers are marked."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

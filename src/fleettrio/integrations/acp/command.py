@@ -1,7 +1,5 @@
 """The command and settings of an ACP agent, which are stored as a list of words in the agent's `target`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Recognise outages in the errors of ACP programs, which share few codes."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -80,5 +78,5 @@ def outage_in_retry(notice: Any) -> Outage | None:
 def _iso_ms(value: object) -> int:
     try:
         return int(datetime.fromisoformat(str(value)).timestamp() * 1_000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0

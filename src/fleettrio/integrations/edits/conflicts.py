@@ -4,8 +4,6 @@ Only the files that setup writes are checked; project or administrator settings 
 parsed yields no conflicts, because setup reports that error itself.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@ An edit can check whether it is installed (`is_complete`), add itself to a file'
 All three methods raise `ConfigError` if the file cannot be parsed.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import os

@@ -9,8 +9,6 @@ the exact inverse of `add_entries`, even if other entries were added in between.
 entries is removed with the last of them; one that already existed stays, even if empty.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re

@@ -1,7 +1,5 @@
 """The edits that setup makes for a harness."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -7,8 +7,6 @@ After each change the text is parsed again, and must differ from the original on
 is refused.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

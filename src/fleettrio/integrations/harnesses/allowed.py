@@ -1,7 +1,5 @@
 """Decide which shell commands `--allow` covers, and tell a model that a request is denied."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Start the client of a run's built-in profile inside the run's boundary, with the few more paths that it needs."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

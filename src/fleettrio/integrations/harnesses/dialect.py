@@ -4,8 +4,6 @@ Input is parsed leniently: unknown fields are ignored, and a field of the wrong 
 from types that contain only the keys that the harness accepts for that event.
 """
 
-from __future__ import annotations
-
 import abc
 import enum
 import hashlib

@@ -4,8 +4,6 @@ A request reaches other hosts as text alone, so `states.ANNOUNCEMENT` and the st
 release 0.3.0 writes too. They cannot change.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

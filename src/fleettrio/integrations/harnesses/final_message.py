@@ -4,8 +4,6 @@ After a response reaches the token limit, Claude Code asks the model to go on, a
 others are in its transcript and its `stream-json` output, whose records have the same form.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from datetime import datetime
@@ -83,7 +81,7 @@ def records_before(transcript: bytes, until: float) -> Iterator[Mapping[str, Any
         try:
             record = json.loads(line)
             is_earlier = datetime.fromisoformat(record["timestamp"]).timestamp() <= until
-        except (ValueError, RecursionError, LookupError, TypeError):
+        except ValueError, RecursionError, LookupError, TypeError:
             continue
         if is_earlier:
             yield record

@@ -1,7 +1,5 @@
 """The clients that a run drives through their own non-interactive protocols (`fleettrio.acp.headless`)."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Mapping
@@ -33,7 +31,7 @@ def _installed_version(client: str) -> str:
         done = subprocess.run(
             [client, "--version"], stdin=subprocess.DEVNULL, capture_output=True, timeout=_VERSION_S, check=False
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     found = re.search(rb"\d+\.\d+\.\d+", done.stdout)
     return found[0].decode() if found else ""

@@ -4,8 +4,6 @@ It is a file so that nothing is lost or counted twice when the daemon, the runne
 only appends lines, and the runner stores how far it has read.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

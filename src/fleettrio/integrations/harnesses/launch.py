@@ -3,8 +3,6 @@
 The user's arguments are passed last and unchanged.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -7,8 +7,6 @@ Hooks, tool results and the clients' other channels expand nothing. `tests/real/
 The patterns are not in the harness files, because a user's copy of such a file would lack later corrections.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 They are not in its record, because a run knows only an agent's profile, which can start any client.
 """
 
-from __future__ import annotations
-
 __all__ = ("is_optional",)
 
 

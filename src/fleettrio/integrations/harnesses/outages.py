@@ -3,8 +3,6 @@
 Many clients pass on only a text, so the status, the error type and the reset time are also looked for there.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 

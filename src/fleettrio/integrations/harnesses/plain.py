@@ -1,7 +1,5 @@
 """Decide whether the value of a variable or option is plainly no secret, and so may be saved."""
 
-from __future__ import annotations
-
 import os
 import re
 

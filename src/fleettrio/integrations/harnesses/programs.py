@@ -9,8 +9,6 @@ Invariants:
    upgrade may move, so the shell checks them at every event, and otherwise runs the installed program.
 """
 
-from __future__ import annotations
-
 import enum
 import os
 import shlex
@@ -150,7 +148,7 @@ def can_run(argv: Sequence[str], env: Mapping[str, str]) -> bool:
     """Return whether the hook or the MCP server starts. An executable script may have lost its Python."""
     try:
         subprocess.run([*argv, "--help"], input=b"", capture_output=True, env=env, timeout=_START_LIMIT_S, check=True)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return False
     return True
 

@@ -1,7 +1,5 @@
 """A client's own question or plan approval, in a form that its hook can answer."""
 
-from __future__ import annotations
-
 import abc
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The record of everything that differs between harnesses, apart from their screens (`transports.harness`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 

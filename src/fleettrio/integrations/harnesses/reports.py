@@ -1,7 +1,5 @@
 """What a harness reports about its session, and how that is read from its files."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterable
 from datetime import datetime
@@ -72,7 +70,7 @@ class SessionFile(msgspec.Struct, frozen=True):
         """Return None if the file is missing or has no usable state."""
         try:
             return self.parse(path, session)
-        except (OSError, ValueError, RecursionError, msgspec.DecodeError):
+        except OSError, ValueError, RecursionError, msgspec.DecodeError:
             return None
 
 

@@ -3,8 +3,6 @@
 Nothing is run, because asking a client for its version can take seconds. Whatever cannot be read counts as in order.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

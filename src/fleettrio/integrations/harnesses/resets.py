@@ -1,7 +1,5 @@
 """Read the time at which a limit is reset from the text of an error."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from datetime import UTC, datetime, timedelta, timezone

@@ -4,8 +4,6 @@ Only listed options are kept. Anything else might be an initial prompt, which mu
 must not be saved. `daemon.launch.variables` has the rules for variables.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Recognise outages in Claude Code's `stream-json` output, as observed in 2.1.358."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

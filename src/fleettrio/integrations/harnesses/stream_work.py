@@ -4,8 +4,6 @@ A `task_notification` record marks the end of the work, not the moment when the 
 next tool result, or else in a turn that Claude Code starts by itself, with an `init` record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from time import monotonic
 from typing import Any

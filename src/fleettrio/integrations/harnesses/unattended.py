@@ -1,7 +1,5 @@
 """A client that nobody watches."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

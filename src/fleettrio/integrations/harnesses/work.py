@@ -1,7 +1,5 @@
 """A harness's reports of its subagents and background commands."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -10,8 +10,6 @@ Invariants:
    If the user edited a file that fleettrio owns, a copy is kept.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Mapping
 from pathlib import Path

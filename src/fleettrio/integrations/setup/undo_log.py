@@ -5,8 +5,6 @@ restored from its backup, one that already has its original contents is left alo
 entries removed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from pathlib import Path
@@ -54,7 +52,7 @@ class UndoLog:
         """Return the harness's record, if it has one. Raise `ConfigError` if the record is unreadable."""
         try:
             return msgspec.json.decode(self._file(harness).read_bytes(), type=Record)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
         except (OSError, msgspec.DecodeError) as problem:
             raise ConfigError(

@@ -1,7 +1,5 @@
 """Make a commit on which any check that tests the project's own sources must fail."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """Find the commands that a Makefile or justfile runs for some goals, without running it."""
 
-from __future__ import annotations
-
 import fnmatch
 import re
 from collections.abc import Callable

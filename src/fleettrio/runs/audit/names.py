@@ -1,7 +1,5 @@
 """Tell from a file's path what it holds."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 

@@ -1,7 +1,5 @@
 """Separate the tests that a commit adds from its other changes."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Collection
 

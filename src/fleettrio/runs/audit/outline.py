@@ -1,7 +1,5 @@
 """Compare two versions of a file of tests in any language, by each line and the lines that it is indented under."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Show those changes of a commit that weaken its check."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Mapping

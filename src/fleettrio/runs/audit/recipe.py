@@ -1,7 +1,5 @@
 """Follow command lines through Makefiles, package scripts and shell scripts, to what they run."""
 
-from __future__ import annotations
-
 import fnmatch
 import itertools
 import json
@@ -192,5 +190,5 @@ def _option(words: list[str], *names: str) -> str:
 def _package_scripts(text: str) -> dict[str, str]:
     try:
         return {name: str(script) for name, script in sorted(json.loads(text)["scripts"].items())}
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except ValueError, LookupError, TypeError, AttributeError, RecursionError:
         return {}

@@ -1,7 +1,5 @@
 """Find out whether a later commit still has any of a task's changes."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable

@@ -1,7 +1,5 @@
 """Find a test in what a model has written, and in the output of a test runner."""
 
-from __future__ import annotations
-
 import re
 
 from fleettrio.runs.audit.names import is_source, stem

@@ -1,7 +1,5 @@
 """Find the conflicts of a merge whose resolution has discarded one side."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator

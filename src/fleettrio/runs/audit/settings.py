@@ -1,7 +1,5 @@
 """Pick the settings of tests out of files that also hold other things."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator
@@ -27,7 +25,7 @@ def manifest_settings(path: str, text: str, tools: set[str]) -> list[str]:
     """Return the settings of tests and of `tools` in a JSON, TOML or INI file. One that is invalid has none."""
     try:
         entries = list(_flatten((), _parse(path, text)))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return []
     found = []
     for keys, value in entries:

@@ -1,7 +1,5 @@
 """Read the files of commits, and derive commits, without a checkout and in bounded memory."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import posixpath

@@ -1,7 +1,5 @@
 """Find out whether a task has changed existing tests, or what the check runs."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import posixpath

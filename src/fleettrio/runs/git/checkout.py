@@ -4,8 +4,6 @@ Its `.git` borrows the run's objects and is built anew at each reset, so no bran
 next attempt. The runner has its own index for the folder, in `indexes/NAME`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import fcntl
@@ -124,7 +122,7 @@ class Checkout:
             start = Start(commit, " ".join(one for one in merge.split() if not self._objects.git.contains(commit, one)))
             try:
                 self._fill(git, start, self._forget(), warm=warm, renews=renews)
-            except (GitError, DamagedCheckout, PermissionError):
+            except GitError, DamagedCheckout, PermissionError:
                 self._discard()
                 self._fill(git, start, Start(""), warm=False, renews=False)
             self._record.write_bytes(_encoded(start))

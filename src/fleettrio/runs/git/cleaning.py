@@ -1,7 +1,5 @@
 """Make a folder hold exactly the files of a commit, and rewrite only those that may differ."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Run git on a run's own repository, with none of the user's or an agent's settings, hooks or filters."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import errno

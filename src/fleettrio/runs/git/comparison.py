@@ -1,7 +1,5 @@
 """Describe what a commit changes."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio._util.usertext import escaped

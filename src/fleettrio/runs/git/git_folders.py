@@ -1,7 +1,5 @@
 """Read a git directory that an agent may have damaged or configured in any way. git itself never runs in it."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

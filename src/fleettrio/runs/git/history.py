@@ -4,8 +4,6 @@ Its git directory may be damaged or configured in any way, so refs are read as f
 its index.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import stat

@@ -15,8 +15,6 @@ host, as `refs/kept/build-output-TASK`.
 Likely secrets get a commit of their own, which stays on the host, so that a report can be fetched without them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fnmatch
@@ -105,7 +103,7 @@ class _Written:
                     stat.S_IFMT(status.st_mode) in (stat.S_IFREG, stat.S_IFDIR) and status.st_ctime_ns > self._since_ns
                 ):
                     self.files[name] = status
-            except (FileNotFoundError, PermissionError):
+            except FileNotFoundError, PermissionError:
                 pass
             except OSError as error:
                 if error.errno != errno.ENAMETOOLONG:
@@ -229,7 +227,7 @@ class IgnoredFiles:
         with locked(self._record.parent):
             try:
                 writers = json.loads(self._record.read_bytes())
-            except (FileNotFoundError, ValueError):
+            except FileNotFoundError, ValueError:
                 writers = {}
             before = dict(writers)
             yield writers

@@ -1,7 +1,5 @@
 """Find what no result may have in new commits: secrets, included files, and contents that a filter should replace."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -1,7 +1,5 @@
 """List the paths of a checkout that differ from a commit, as `git status` would in a clone."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

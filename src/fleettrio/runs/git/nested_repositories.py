@@ -1,7 +1,5 @@
 """Distinguish local work from upstream commits in a clone or a submodule within a checkout."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -3,8 +3,6 @@
 Objects are only ever added. Refs are written as plain files, so a kill leaves no lock behind.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

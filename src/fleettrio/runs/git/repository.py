@@ -1,7 +1,5 @@
 """A run's own repository, with its base and all results. Methods block, and raise `FleetTrioError` or `OSError`."""
 
-from __future__ import annotations
-
 import contextlib
 import fnmatch
 import io

@@ -5,8 +5,6 @@ Invariants:
 2. A checkout can fetch from the caller's remotes, but not push to them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable

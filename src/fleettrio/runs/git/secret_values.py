@@ -3,8 +3,6 @@
 One grammar of lines covers dotenv, shell, JSON, YAML, TOML, INI, XML, netrc, pgpass, PEM and a bare token.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

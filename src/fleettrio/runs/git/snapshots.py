@@ -4,8 +4,6 @@ The commit always descends from the attempt's start. Its history has no included
 no nested repository, even if the work is unclean: those go to side work.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import stat

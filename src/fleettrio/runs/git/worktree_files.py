@@ -1,7 +1,5 @@
 """Read, stage and delete the files of a checkout, in whatever state an agent has left them."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import hashlib

@@ -1,7 +1,5 @@
 """Check at the start of a run that its boundary can be what the operator expects."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Take the operator's branch into a run, as a task that is combined last. Functions block."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from fleettrio._util.answers import shorten

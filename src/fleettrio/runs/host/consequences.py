@@ -1,7 +1,5 @@
 """Derive what a change to some tasks means for the others. Every end of an attempt and every edit passes here."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 

@@ -1,7 +1,5 @@
 """Apply what the earlier runs of a task file have done to its items. Functions raise `RunError`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 import msgspec

@@ -3,8 +3,6 @@
 Functions block, and raise `FleetTrioError` or `OSError`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Give a run the tasks and the order of a version of its file. Functions block, and raise `RunError`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from fleettrio.runs.host.consequences import changing_tasks

@@ -1,7 +1,5 @@
 """Say what a drop has cost, by comparing a run's tasks before and after it. Functions block, and raise `RunError`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Decide whether a list of tasks is a new version of a run's list, which may then replace it."""
 
-from __future__ import annotations
-
 from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Pack a run's results for `review`."""
 
-from __future__ import annotations
-
 import bisect
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 A task's key depends on how its file was read, and so can the run's name.
 """
 
-from __future__ import annotations
-
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.updates import NEW_RUN
 from fleettrio.runs.model.records import UNFINISHED, Run, RunError

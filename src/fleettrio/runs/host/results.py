@@ -1,7 +1,5 @@
 """Describe a run for the record that its clone keeps."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Decide whether a request creates a run or updates one. Functions block, and raise `FleetTrioError` or `OSError`."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import secrets

@@ -3,8 +3,6 @@
 It has a rollback journal, so that it can be read on a full disk, and erased text leaves no copy.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """Apply a version of the task file to a run. Functions block, and raise `FleetTrioError` or `OSError`."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.errors import USAGE

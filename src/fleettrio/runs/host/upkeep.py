@@ -1,7 +1,5 @@
 """What `prune`, `restore` and the like do to runs, without a runner. Functions block, and raise `FleetTrioError`."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Keep each task's verdict in step with its verification, and describe that. Functions block, and raise `RunError`."""
 
-from __future__ import annotations
-
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model.decisions import is_followed_up, open_matters, shown_verdict

@@ -1,7 +1,5 @@
 """Turn a run's records into the results of the socket API, and name its refs."""
 
-from __future__ import annotations
-
 import functools
 import re
 import shlex

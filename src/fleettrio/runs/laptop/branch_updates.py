@@ -1,7 +1,5 @@
 """Compare the caller's branch with a run's combined work, and send it to be merged with that."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Decide what `run` does about the earlier runs of its task file: update one, go on from them, or refuse."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Get a task's diff: from the fetched commits, which are what the caller would merge, or else from the host."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 

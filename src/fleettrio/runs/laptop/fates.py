@@ -1,7 +1,5 @@
 """Find out what has become of each line of a change in a later commit. Methods raise `GitError` or `OSError`."""
 
-from __future__ import annotations
-
 import functools
 import re
 from collections import Counter, defaultdict

@@ -6,8 +6,6 @@ Invariants:
 3. Fetches of one run take turns, from the first question to the host on, so an older state never replaces a newer one.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import secrets

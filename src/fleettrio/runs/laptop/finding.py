@@ -3,8 +3,6 @@
 A repository records the runs that were started from it, so that an offline host cannot make an older one seem newest.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Callable, Iterable
@@ -45,7 +43,7 @@ def known_runs(repo: ScratchRepository) -> list[KnownRun]:
     """Return the recorded runs, beginning with the one that was last started or updated."""
     try:
         return msgspec.json.decode((repo.common_dir / _FILE).read_bytes(), type=list[KnownRun])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
 
 

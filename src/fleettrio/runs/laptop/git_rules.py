@@ -1,7 +1,5 @@
 """Read what the caller's git knows of the project beyond its commits: rules, settings and remotes."""
 
-from __future__ import annotations
-
 import codecs
 import os
 import re

@@ -1,7 +1,5 @@
 """Select the ignored files that `.worktreeinclude` names. Nothing outside the worktree is selected."""
 
-from __future__ import annotations
-
 import fnmatch
 import os
 import re

@@ -4,8 +4,6 @@ A change is merged if HEAD has its lines in their places, or has what later comm
 may have been removed again. A squash may lack a tenth, as after a correction. In doubt, it is not merged.
 """
 
-from __future__ import annotations
-
 import bisect
 import contextlib
 import functools

@@ -3,8 +3,6 @@
 Accepting that makes a copy of them. The acceptance lasts until one of the files changes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Find the lines of an edit in another version of its file, and only in their place. No I/O."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from typing import NamedTuple

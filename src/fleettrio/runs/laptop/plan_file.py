@@ -1,7 +1,5 @@
 """Find out what a task file's place means for its run: the path that a model can open, and the run's name."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

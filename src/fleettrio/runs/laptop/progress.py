@@ -1,7 +1,5 @@
 """Work out how far each item of a task file has got in the caller's HEAD, over all runs of that file."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import defaultdict
 from collections.abc import Collection, Iterable
@@ -51,7 +49,7 @@ class Progress:
                 self.items[key] = Item("merged" if _has_base(repo, run) else "open")
             recorded.update(part.key for part in run.parts)
             if any(part.key in keys for part in run.parts):
-                self.parts[run.summary.id] = [*map(Judged, run.parts, standings(repo, run))]
+                self.parts[run.summary.id] = [*map(Judged, run.parts, standings(repo, run), strict=True)]
             by_key = defaultdict[str, list[Judged]](list)
             for each in self.parts[run.summary.id]:
                 by_key[each.part.key].append(each)

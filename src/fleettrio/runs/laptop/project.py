@@ -1,7 +1,5 @@
 """What a run needs of the caller's clone apart from its commits, and what stays behind."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath

@@ -5,8 +5,6 @@ Invariants:
 2. No commit becomes unreachable. After a squash, the refs that track the last fetch still lead to them.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The clone's record of its runs' options and results. It outlasts `prune`, and the run on its host."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import secrets

@@ -1,7 +1,5 @@
 """What the operator asks of `run`, and the options that a new run takes from an earlier one."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from pathlib import Path

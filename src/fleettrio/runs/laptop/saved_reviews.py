@@ -1,7 +1,5 @@
 """Keep a finished run's tasks and answers in the clone, so that it can be reviewed while its host is away."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import secrets
@@ -39,7 +37,7 @@ class SavedReview(msgspec.Struct):
 def load_review(repo: ScratchRepository, run_id: str) -> SavedReview | None:
     try:
         return msgspec.json.decode(_path(repo, run_id).read_bytes(), type=SavedReview)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

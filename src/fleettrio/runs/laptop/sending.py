@@ -1,7 +1,5 @@
 """Send the caller's HEAD and a list of tasks to the host that will run them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

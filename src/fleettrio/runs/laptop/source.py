@@ -1,7 +1,5 @@
 """Identify the caller's clone and task file, in a way that survives moving the clone."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

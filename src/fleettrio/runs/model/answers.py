@@ -1,7 +1,5 @@
 """Put a task's answers in order, for its review and for its commit on the combined branch."""
 
-from __future__ import annotations
-
 from fleettrio.runs.model.records import Task
 
 __all__ = ("answers_of", "commit_body", "last_answer")

@@ -3,8 +3,6 @@
 Each *matter* has a key that stands for what the person sees. An acceptance lasts as long as that key.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 

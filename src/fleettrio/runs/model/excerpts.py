@@ -1,7 +1,5 @@
 """Pick what a reviewer should see first from an answer or from a check's output."""
 
-from __future__ import annotations
-
 import re
 
 __all__ = ("NEEDS_PERSON", "NOT_DONE", "caveat_in", "failure_in", "marked")

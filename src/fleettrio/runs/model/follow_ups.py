@@ -4,8 +4,6 @@ A *settlement* merges a task that was left out with the combined work. The task'
 `Task.earlier`, and returns if the settlement fails, or has merged a task that is then dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fleettrio.runs.model import states

@@ -1,7 +1,5 @@
 """The order of a run's tasks, and what follows from it, without I/O."""
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator

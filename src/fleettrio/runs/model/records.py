@@ -1,7 +1,5 @@
 """What a run stores. The field names are keys in its database, so add fields with defaults and rename none."""
 
-from __future__ import annotations
-
 import time
 from typing import Literal
 

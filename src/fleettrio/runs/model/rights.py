@@ -1,7 +1,5 @@
 """The permissions and quota reserves of a run's built-in profiles."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from fleettrio.errors import USAGE

@@ -8,8 +8,6 @@ alone frees the agent and gives the task its next state. Work that appears after
 `snapshot`, once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

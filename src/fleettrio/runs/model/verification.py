@@ -4,8 +4,6 @@ A *verification* is a task that no list shows. Its first attempts are the verifi
 fail, it is queued once more as the *repair*, which is combined like any task. It is nobody's successor.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 

@@ -1,7 +1,5 @@
 """What a run tells a verifier, and those who close the gaps that it has found."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from fleettrio.runs.model.records import Claim

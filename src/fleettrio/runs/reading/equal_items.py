@@ -1,7 +1,5 @@
 """Tell items with the same words apart. Their keys count them, and so shift when one is added or removed."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 from collections import defaultdict

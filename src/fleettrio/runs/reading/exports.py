@@ -1,7 +1,5 @@
 """Read tasks from JSON, JSON Lines or CSV: a tracker's plan, or else a task for each open record."""
 
-from __future__ import annotations
-
 import csv
 import itertools
 import re

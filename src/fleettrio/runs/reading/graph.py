@@ -1,7 +1,5 @@
 """Turn the entries that a reader has found into tasks, with keys and with predecessors first."""
 
-from __future__ import annotations
-
 import graphlib
 import hashlib
 import heapq

@@ -1,7 +1,5 @@
 """Cut Markdown into the top-level items of its lists, and give each the text around it. Functions raise `Unclear`."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import re

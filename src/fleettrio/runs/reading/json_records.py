@@ -1,7 +1,5 @@
 """Parse JSON or JSON Lines so that each object knows its line, and check the types of its fields."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

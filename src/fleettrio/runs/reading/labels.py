@@ -1,7 +1,5 @@
 """Find the steps of a plan by their labels: numbered checkboxes (`steps`) or headings (`sections`)."""
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import re

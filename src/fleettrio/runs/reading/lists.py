@@ -1,7 +1,5 @@
 """Decide which items of a list are tasks, and read the order that its `After:` lines declare."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re

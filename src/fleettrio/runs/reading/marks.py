@@ -1,7 +1,5 @@
 """Recognise the words with which people say that something is finished, excluded, or only a remark."""
 
-from __future__ import annotations
-
 import re
 
 __all__ = ("ASIDE", "EXCLUDED", "NO_WORK", "is_status", "without_mark")

@@ -1,7 +1,5 @@
 """Find the structure of Markdown: its headings and checkboxes, and the lines that are only quoted."""
 
-from __future__ import annotations
-
 import bisect
 import re
 import textwrap

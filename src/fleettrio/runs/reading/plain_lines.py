@@ -1,7 +1,5 @@
 """Read a text that has one task on each line."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Read a file of tasks. It is split only on evidence of where its tasks are, and is otherwise one task."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Make tasks of the steps of a plan in Markdown: their texts, their keys, and whether they are finished."""
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import re

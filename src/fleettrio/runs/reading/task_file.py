@@ -1,7 +1,5 @@
 """What every reader of a task file shares: its text, its items with their titles and keys, and its errors."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Read the JSON files of Task Master, beads and Ralph."""
 
-from __future__ import annotations
-
 import contextlib
 import graphlib
 import itertools

@@ -1,7 +1,5 @@
 """One of a run's agents, as the runner drives it through the daemon's socket. Every method is safe to repeat."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import functools

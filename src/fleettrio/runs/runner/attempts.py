@@ -1,7 +1,5 @@
 """Carry out the steps of `runs.model.states` with one agent. Each is safe to repeat, and ends by storing the next."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading
@@ -128,7 +126,7 @@ class Slot:
         try:
             checkout.reset(self._run.base)
             checkout.remove()
-        except (OSError, FleetTrioError):
+        except OSError, FleetTrioError:
             return False
         return True
 

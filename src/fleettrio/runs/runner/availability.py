@@ -1,7 +1,5 @@
 """Which of a run's agents can take a task. A new runner learns this again. Threads share it."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """Try a run's commands before its first task: on broken source files, where they should fail, and then on the base."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fleettrio._util.answers import shorten

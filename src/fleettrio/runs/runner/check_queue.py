@@ -4,8 +4,6 @@ Each place in the queue is an empty file, which its owner keeps locked. So a pla
 free space. The names sort in the order of the queue.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import time

@@ -1,7 +1,5 @@
 """Check commits of the combined work, and remember the verdicts between combinings."""
 
-from __future__ import annotations
-
 from fleettrio.runs.git.command import GitError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore

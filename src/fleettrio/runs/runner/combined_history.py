@@ -1,7 +1,5 @@
 """Write the commits of the combined branch, whose first-parent history has one commit for each of its tasks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 

@@ -1,7 +1,5 @@
 """Merge the tasks that succeeded, in order, and leave out those that conflict or break the check."""
 
-from __future__ import annotations
-
 import bisect
 
 from fleettrio.runs.git.repository import Repository

@@ -1,7 +1,5 @@
 """Examine the final combined work for what no single task shows: undone tasks, weakened tests and open gaps."""
 
-from __future__ import annotations
-
 import contextlib
 
 from fleettrio.runs.audit.trees import with_files

@@ -1,7 +1,5 @@
 """Run a verifier's tests: to see them fail, and to see whether a repair or a follow-up has made them pass."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Callable, Collection
 

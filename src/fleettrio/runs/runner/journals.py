@@ -1,7 +1,5 @@
 """Store what the adapter of an agent without a terminal has recorded (`integrations.harnesses.journal`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

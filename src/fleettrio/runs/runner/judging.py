@@ -1,7 +1,5 @@
 """Decide whether a task's commit passes, and what its reviewer must know about that verdict."""
 
-from __future__ import annotations
-
 import time
 
 from fleettrio._util.usertext import escaped

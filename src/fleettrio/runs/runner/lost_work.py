@@ -1,7 +1,5 @@
 """Find the work that a merge by an agent, or any later task, has removed."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from fleettrio._util.answers import shorten

@@ -4,8 +4,6 @@ It may be killed at any point. A step that fails because of the machine is repea
 other step has a few tries, and then fails its task.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

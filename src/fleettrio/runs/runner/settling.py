@@ -1,7 +1,5 @@
 """Choose the next task that an agent should merge with the combined work, and describe the conflicts that remain."""
 
-from __future__ import annotations
-
 from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.consequences import changing_tasks, shed

@@ -1,7 +1,5 @@
 """Decide with which commits an attempt starts, and what its model must know about the other tasks."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from typing import NamedTuple

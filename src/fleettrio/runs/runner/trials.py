@@ -1,7 +1,5 @@
 """Start each of a run's agents once, while the operator is there to learn which of them cannot work."""
 
-from __future__ import annotations
-
 import time
 
 from fleettrio._util.answers import shorten

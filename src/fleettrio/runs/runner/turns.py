@@ -1,7 +1,5 @@
 """Wait for the end of an agent's turn, apply the run's timeouts, and store what the agent reports meanwhile."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass

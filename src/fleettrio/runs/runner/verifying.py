@@ -1,7 +1,5 @@
 """Queue the verifiers of the combined work, and then their repairs, one at a time so that those cannot conflict."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable

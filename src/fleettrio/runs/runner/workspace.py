@@ -1,7 +1,5 @@
 """One of a run's checkouts, with the set-up, the check and the tear-down that run in it."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math
@@ -134,7 +132,7 @@ class Workspace:
         """Remove the checkout, or else move it out of the way."""
         try:
             self.remove()
-        except (OSError, FleetTrioError):
+        except OSError, FleetTrioError:
             self.checkout.set_aside()
 
     def _in_turn(self, watch: Watch, check: str, limit_s: float, *, needs_setup: bool = True) -> Verdict:

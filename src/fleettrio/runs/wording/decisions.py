@@ -1,7 +1,5 @@
 """Find what a reviewer must decide, and should read, about a run's tasks, most urgent first."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from fleettrio.runs.model.excerpts import NEEDS_PERSON

@@ -1,7 +1,5 @@
 """The phrases for what a reviewer should know about a task, besides its state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fleettrio._util.sizes import format_size

@@ -1,7 +1,5 @@
 """The sentence that says what a run's agents and commands may do."""
 
-from __future__ import annotations
-
 from fleettrio.integrations.harnesses.confinement import CONFINED, SHARING_LOGIN
 from fleettrio.schema.runs import PreparedRun, RunView
 

@@ -1,7 +1,5 @@
 """The phrases for a run as a whole, and for the numbers of its tasks."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """The phrases for what a run's agents have used."""
 
-from __future__ import annotations
-
 from fleettrio.schema.runs import RunView, Usage, Window
 from fleettrio.transports.text.sanitise import one_line
 

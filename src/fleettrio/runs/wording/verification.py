@@ -1,7 +1,5 @@
 """The phrases for what was verified, and by whom."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Its errors are those of `claude-agent-acp` 0.117.1. It keeps its process id and 
 directory, and resumes a conversation after a restart.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

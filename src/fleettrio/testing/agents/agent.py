@@ -3,8 +3,6 @@
 `fleettrio.testing.agents.harness` connects it to a terminal.
 """
 
-from __future__ import annotations
-
 import argparse
 import collections
 import contextlib

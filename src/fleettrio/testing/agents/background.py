@@ -1,7 +1,5 @@
 """A fake Claude Code's subagents and background commands, as its hooks report them in 2.1.358."""
 
-from __future__ import annotations
-
 import collections
 import secrets
 import subprocess

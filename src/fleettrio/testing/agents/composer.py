@@ -11,8 +11,6 @@ paste), `allowed`, `interrupted`, `draft` (with `text`, on every change), `begun
 `text.encode("utf-8", "surrogateescape")` recovers the bytes. FILE.raw records every byte read from the terminal.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

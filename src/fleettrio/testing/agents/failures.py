@@ -1,7 +1,5 @@
 """A provider's errors, as Claude Code 2.1.358 and Codex 0.177.3 pass them on."""
 
-from __future__ import annotations
-
 import time
 from typing import NamedTuple
 

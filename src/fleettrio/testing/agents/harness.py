@@ -24,8 +24,6 @@ The log has the events of `fleettrio.testing.agents.composer`, plus:
 - `taken-back`: a queued prompt was moved back into the input box.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

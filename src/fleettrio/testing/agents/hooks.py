@@ -4,8 +4,6 @@ Hook output is interpreted by the rules of each harness. Claude Code accepts pla
 tolerates unknown keys. Codex silently discards the whole output if it has an unknown key.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

@@ -4,8 +4,6 @@ It leaves the terminal in canonical mode, so the kernel buffers each line and th
 the format of `fleettrio.testing.agents.composer`: `begun`, then one `turn` per line. FILE.raw records every byte.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

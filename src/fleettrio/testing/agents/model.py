@@ -6,8 +6,6 @@ therefore show whether a failed task would be done again. Its owner decides when
 Fake clients reach it through `Model.serving` and `ask`. `python -m fleettrio.testing.agents.model PORT TEXT` asks once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re

@@ -1,7 +1,5 @@
 """A fake agent's session file and transcript, in the formats of Claude Code and Codex."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 The server has its own socket in a temporary directory and reads no configuration file.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os
@@ -17,7 +15,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import trio
 
@@ -29,10 +27,8 @@ BOUND_S = 90.0
 """A generous timeout that detects hangs without failing on a busy machine."""
 SOURCE = str(Path(fleettrio.__file__).resolve().parent.parent)
 
-T = TypeVar("T")
 
-
-async def until(what: str, find: Callable[[], T]) -> T:
+async def until[T](what: str, find: Callable[[], T]) -> T:
     """Poll `find` and return its first truthy result.
 
     Raises `AssertionError`, naming the condition `what`, after `BOUND_S` seconds.

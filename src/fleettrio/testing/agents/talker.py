@@ -7,8 +7,6 @@ It uses the `lines` protocol of `fleettrio.transports.stream` or, with `--stream
 The log has one JSON object per line, whose `event` is `begun` (with `pid`), `turn` (with `text`) or `over`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -20,12 +20,9 @@ To inject faults:
 With `is_lavinmq`, the model differs where LavinMQ 2.8.2 is known to. No contract test covers those differences.
 """
 
-from __future__ import annotations
-
 import bisect
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -45,7 +42,6 @@ from fleettrio.testing.broker_model.message import Message, is_cycle, with_death
 
 __all__ = ("Consumer", "ModelBroker", "ModelChannel", "ModelConnection", "ModelQueue", "QueueEntry", "Unanswered")
 
-_T = TypeVar("_T")
 
 _TYPES = ("topic", "direct", "fanout")
 _CONSUMER_TIMEOUT_MS, _TICK_MS = 30 * 60_000, 60_000
@@ -417,7 +413,7 @@ class ModelChannel:
         self.end_consumers()
         self._end()
 
-    def _call(self, call: Callable[[], _T]) -> _T:
+    def _call[T](self, call: Callable[[], T]) -> T:
         self.connection.check_responsive()
         if self.is_closed:
             raise Refused(504, "its AMQP channel is closed")

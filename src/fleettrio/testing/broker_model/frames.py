@@ -1,7 +1,5 @@
 """The frames that the model broker sends to a client."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.testing.broker_model.message import Message

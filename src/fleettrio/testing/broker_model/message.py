@@ -1,11 +1,8 @@
 """The model broker's messages, their dead-letter headers and the AMQP encoding of header tables."""
 
-from __future__ import annotations
-
 import functools
 import struct
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
 import msgspec
 
@@ -13,7 +10,7 @@ from fleettrio.wire.headers import RawHeaders, read_header_table
 
 __all__ = ("Message", "Seconds64", "Value", "encode_table", "is_cycle", "with_death")
 
-Value: TypeAlias = "bytes | str | int | Seconds64 | Sequence[Value] | Mapping[str, Value]"
+type Value = bytes | str | int | Seconds64 | Sequence[Value] | Mapping[str, Value]
 """A header value. An `int` is encoded in 64 bits, a sequence as an array and a mapping as a table."""
 
 

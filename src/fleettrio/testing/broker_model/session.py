@@ -4,8 +4,6 @@
 arrive immediately unless `MemoryLink.is_held` is set, and each call advances the model to Trio's current time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import AsyncIterator, Callable, Sequence

@@ -1,7 +1,5 @@
 """Mask what looks like a credential in a client's error text, which may quote part of an API key."""
 
-from __future__ import annotations
-
 import re
 
 __all__ = ("MASK", "mask_credentials")

@@ -4,8 +4,6 @@ Every line starts with the nonce tag of `transports.text.frame`, which identifie
 Summaries never contain message bodies. Names of other agents are included, and are sanitised.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -11,8 +11,6 @@ Invariants:
 6. Only replies that are shown together share lines. Each of them keeps its nonce, its id and its sender.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import re

@@ -3,8 +3,6 @@
 The history's index stores the results of `fold`, so a change to that needs a store migration that empties the index.
 """
 
-from __future__ import annotations
-
 import bisect
 import re
 import unicodedata

@@ -1,7 +1,5 @@
 """The frame around a task's progress. It keeps the invariants of `transports.text.frame` for its tag and its lines."""
 
-from __future__ import annotations
-
 from fleettrio.transports.text.frame import MARK, NAME_LIMIT
 from fleettrio.transports.text.sanitise import clean, one_line
 

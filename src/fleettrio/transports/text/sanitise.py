@@ -15,8 +15,6 @@ The steps run in this order, and each relies on the previous ones:
 Only the displayed text changes, never the stored and signed body. `changes` reports the difference.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from typing import Any

@@ -14,8 +14,6 @@ A failed result may give its cause as `"problem": TEXT`, and as `"outage": {"rea
 fail any task (`core.model.outage`).
 """
 
-from __future__ import annotations
-
 import json
 import re
 import secrets
@@ -163,7 +161,7 @@ def parse_object(line: bytes) -> dict[str, Any]:
     """Parse a line as a JSON object, tolerating lone surrogates and terminal codes. Return {} for anything else."""
     try:
         event = json.loads(strip_terminal_codes(line))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return event if isinstance(event, dict) else {}
 
@@ -185,7 +183,7 @@ def outage_in(event: Mapping[str, Any]) -> Outage | None:
     """Return the outage that a line names, if it is valid."""
     try:
         outage = msgspec.convert(event["outage"], Outage)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
     return Outage(outage.reason, _problem(outage.text), outage.until) if outage.reason in REASONS else None
 

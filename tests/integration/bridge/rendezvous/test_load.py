@@ -161,7 +161,7 @@ def test_idle_connections_make_room_for_couriers(server, start, stage):
         connection.setblocking(False)
         try:
             return not connection.recv(1)
-        except (BlockingIOError, ssl.SSLWantReadError):
+        except BlockingIOError, ssl.SSLWantReadError:
             return False
         except OSError:
             return True

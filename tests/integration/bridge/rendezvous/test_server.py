@@ -45,7 +45,7 @@ def is_cut_off(connection, chunk, pause_s=0):
         for _ in range(1000):
             connection.sendall(chunk)
             time.sleep(pause_s)
-    except (ConnectionError, ssl.SSLError):
+    except ConnectionError, ssl.SSLError:
         return True
     return False
 

@@ -1,7 +1,5 @@
 """Fixtures that open a session with a real broker and declare an inbox."""
 
-from __future__ import annotations
-
 import gc
 import logging
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """The inbox queue and the helpers shared by the AMQP adapter tests."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Mapping
 

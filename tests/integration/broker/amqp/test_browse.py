@@ -1,7 +1,5 @@
 """Browsing a queue without a consumer, using `get` and `release`."""
 
-from __future__ import annotations
-
 from fleettrio.daemon.broker.port import BrokerSession
 from fleettrio.wire.deaths import read_deaths
 from tests.integration.broker.amqp.inbox import INBOX, consume, message, next_delivery, send, wait_for_count

@@ -1,7 +1,5 @@
 """How, and how quickly, a session reports a broker that is killed, frozen or out of memory."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Consumers are exclusive, limited by their prefetch, and isolated from each other on separate channels."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

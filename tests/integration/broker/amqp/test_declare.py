@@ -1,7 +1,5 @@
 """A gateway with a restricted broker user declares its own queues and only checks the shared resources."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.config.broker import BrokerSettings

@@ -1,7 +1,5 @@
 """The fast path without a socket. pamqp encodes the frames that a broker would send."""
 
-from __future__ import annotations
-
 import itertools
 import sys
 from collections.abc import Sequence

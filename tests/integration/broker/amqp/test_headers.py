@@ -1,7 +1,5 @@
 """The header table parser extracts fleettrio's headers and never raises on a publisher's data."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """Connecting to a broker: TLS, logins, failover, and the error for each kind of failure."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A session uses the fast path only with the exact library versions that it was tested against."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import re
 import tomllib

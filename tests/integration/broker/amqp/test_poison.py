@@ -1,7 +1,5 @@
 """A message that pamqp cannot decode neither closes the connection nor delays the next message."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

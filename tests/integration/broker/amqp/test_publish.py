@@ -1,7 +1,5 @@
 """Every publish gets exactly one result, which matches the broker's response."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """The backends that must agree: RabbitMQ through the fast path, RabbitMQ through the standard path, and the model."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Run each contract scenario on every backend."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.broker.contract.backends import ModelRunner, RabbitRunner, Runner

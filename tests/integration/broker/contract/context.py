@@ -5,12 +5,10 @@ stored from RabbitMQ, so a scenario must record nothing that varies between runs
 on different connections.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import msgspec
 import trio
@@ -38,8 +36,8 @@ _POLL_S, QUIET_S = 0.01, 0.05
 _PREFETCH = 50
 _REASONS = r"[A-Z]{2,}_[A-Z]+|unknown delivery tag|timed out"
 
-Line: TypeAlias = "list[str | int | bool | list[str]]"
-Scenario: TypeAlias = "Callable[[Context], Awaitable[None]]"
+type Line = list[str | int | bool | list[str]]
+type Scenario = Callable[[Context], Awaitable[None]]
 
 
 class RawPublisher(Protocol):

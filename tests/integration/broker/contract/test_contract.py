@@ -10,8 +10,6 @@ To record the transcripts again, run the `fast` and quorum cases on each version
 `FLEETTRIO_RECORD=1`, and review the diff.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import os

@@ -1,7 +1,5 @@
 """Each of the model's fault-injection controls has its documented effect and no other."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 import trio

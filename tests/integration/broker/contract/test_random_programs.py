@@ -1,7 +1,5 @@
 """Seeded random sequences of operations produce the same transcript on RabbitMQ and on the model."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

@@ -1,7 +1,5 @@
 """`fleettrio broker`: planning and checking the topology, and running a gateway with only the printed permissions."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A table of induced faults, each with the cause that `doctor` must name and the remedy that `status` must give."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import Iterator

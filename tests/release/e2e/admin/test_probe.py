@@ -1,7 +1,5 @@
 """`doctor --probe` sends one marked message through the real transport and reports one of three outcomes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

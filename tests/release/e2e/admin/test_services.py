@@ -1,7 +1,5 @@
 """`up --with-broker`, `restart` and `service`, with real daemons and a real managed broker under a real systemd."""
 
-from __future__ import annotations
-
 import os
 import pty
 import signal
@@ -97,7 +95,7 @@ def up_with_broker(host):
 def is_connected(host):
     try:
         return host.status().broker == "connected"
-    except (DaemonMissing, ConnectionLost):
+    except DaemonMissing, ConnectionLost:
         return False
 
 

@@ -1,7 +1,5 @@
 """A new harness needs only its package, its screen description and its line in the registry."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """Hundreds of Python workers on one daemon, which has the usual soft limit of 1,024 open files."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """The connections and the memory that the Python client keeps."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import itertools

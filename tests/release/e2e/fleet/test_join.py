@@ -1,7 +1,5 @@
 """`invite` and `join`, with the managed broker on loopback and with an external broker."""
 
-from __future__ import annotations
-
 import ssl
 import textwrap
 from pathlib import Path

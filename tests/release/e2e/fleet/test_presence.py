@@ -1,7 +1,5 @@
 """Host presence: clean shutdown, unresponsive hosts, cloned homes and frozen daemons."""
 
-from __future__ import annotations
-
 import functools
 import re
 import shutil

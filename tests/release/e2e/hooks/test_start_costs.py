@@ -4,8 +4,6 @@ These tests compare CPU time, which does not depend on other load. `fleettrio be
 `benchmarks/mcp_shim.py` measure wall-clock time.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 beta has the lead and a scout. alpha has two workers, and the profile from which the lead spawns a third.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import re

@@ -1,7 +1,5 @@
 """Messages between the leads of two fleets. Each fleet and the coordinator have a virtual host on a real broker."""
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import Iterator

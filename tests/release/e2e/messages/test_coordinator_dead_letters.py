@@ -1,7 +1,5 @@
 """Dead letters at the coordinator's broker: the sending lead is notified, and the operator can retry or drop them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Scheduled messages: cancellation, crashes and reminders."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

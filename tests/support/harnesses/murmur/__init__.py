@@ -1,7 +1,5 @@
 """The integration with `murmur`, an imaginary harness that runs the command after `--hook` for each prompt."""
 
-from __future__ import annotations
-
 from fleettrio.ids import WallMs
 from fleettrio.integrations.edits.conflicts import Conflict
 from fleettrio.integrations.edits.entries import FileEdit

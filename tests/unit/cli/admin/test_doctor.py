@@ -1,7 +1,5 @@
 """`doctor` detects faults and suggests fixes; `up` and `down` start and stop the daemon."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

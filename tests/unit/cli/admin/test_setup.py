@@ -1,7 +1,5 @@
 """`setup` is idempotent on realistic settings files, and `--undo` restores them byte for byte."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

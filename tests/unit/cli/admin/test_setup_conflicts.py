@@ -1,7 +1,5 @@
 """`setup` and `doctor` warn about harness settings that disable fleettrio's hooks or tools."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

@@ -1,7 +1,5 @@
 """`doctor` checks each harness's setup, and `--fix setup` restores it."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Undoing a setup that never happened leaves the settings files unchanged."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

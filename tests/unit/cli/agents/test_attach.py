@@ -1,7 +1,5 @@
 """`attach`, `detach` and `token`, and behaviour shared by all commands."""
 
-from __future__ import annotations
-
 import os
 import pty
 import shlex

@@ -1,7 +1,5 @@
 """Output and exit codes of `claim` and `release`."""
 
-from __future__ import annotations
-
 from fleettrio.schema import claims as schema
 from fleettrio.schema.base import Done
 from tests.support.cli.fake_daemon import Cli, FakeDaemon

@@ -1,7 +1,5 @@
 """`spawn` and `stop` report their outcome once and suggest only applicable follow-up commands."""
 
-from __future__ import annotations
-
 import signal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Bodies that start with a dash or are not UTF-8, and `~` in paths."""
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -1,7 +1,5 @@
 """Every option takes effect, is refused, or causes a warning that names it."""
 
-from __future__ import annotations
-
 import itertools
 
 import click

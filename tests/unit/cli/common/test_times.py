@@ -1,7 +1,5 @@
 """Durations and times as people type them."""
 
-from __future__ import annotations
-
 import datetime as dt
 import time
 

@@ -1,7 +1,5 @@
 """`ask`, `answer`, and questions that arrive during another wait."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 

@@ -1,7 +1,5 @@
 """The attachment options of `send` and `reply`, the `files` command, and how other commands show attachments."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

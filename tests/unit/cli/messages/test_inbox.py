@@ -1,7 +1,5 @@
 """Commands that display messages and status: layout, sanitising, exact bytes and acknowledgement."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """`send` and `reply`: exact bodies, exit codes, and waiting without losing a reply."""
 
-from __future__ import annotations
-
 import errno
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """`send --lines`: one message per JSON input line, and one JSON result for each."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Waiting continues when a message's first state is `outcome-unknown`."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio import schema

@@ -195,7 +195,7 @@ def test_an_interrupt_in_a_turn_goes_down_a_chain(has_hooks, reports_first):
         chain.first.end(None, "interrupt")
     chain.proceed()
     chain.proceed()
-    assert all(map(is_interrupted, chain.world.hosts, (chain.task, request, last)))
+    assert all(map(is_interrupted, chain.world.hosts, (chain.task, request, last), strict=True))
     assert (chain.first.queued(), chain.second.queued(), chain.warnings) == ([], [], [])
 
 

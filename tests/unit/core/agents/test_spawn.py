@@ -1,7 +1,5 @@
 """SPAWN handling, including refusals, duplicates, out-of-order events and crashes."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import actions as do

@@ -1,7 +1,5 @@
 """Who may see and steer an agent, and which turn an interrupt reaches."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.agents.steering import MAX_JOBS

@@ -1,7 +1,5 @@
 """STOP handling: authorisation, in-flight writes, queued messages and recovery."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.agents.stop import KEEPS_RUNNING, TRANSPORT_DETAILS

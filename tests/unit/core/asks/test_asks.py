@@ -1,7 +1,5 @@
 """ASK and ANSWER between two hosts. Every question must reach a definite outcome on both."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import actions as do

@@ -1,7 +1,5 @@
 """ASK and ANSWER traffic that is out of order, duplicated or sent by a third party."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import actions as do

@@ -1,7 +1,5 @@
 """Claims, their fencing tokens, the RPC calls that carry them, and delivery of messages that require one."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec

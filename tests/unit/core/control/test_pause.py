@@ -1,7 +1,5 @@
 """Paused messages are accepted and stored, but not delivered until an operator resumes them."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

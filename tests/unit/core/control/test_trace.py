@@ -1,7 +1,5 @@
 """Collecting a trace from all hosts, and listing those that do not respond."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.control.trace import MAX_ROWS

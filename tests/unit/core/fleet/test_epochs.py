@@ -1,7 +1,5 @@
 """Heartbeat numbering, clone detection, process stalls, shutdown and forgetting hosts."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.fleet.epochs import parse_number

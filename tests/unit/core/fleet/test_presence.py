@@ -1,7 +1,5 @@
 """Presence announcements, roster synchronisation and address resolution."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

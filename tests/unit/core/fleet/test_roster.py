@@ -1,7 +1,5 @@
 """`RemoteIndex` keeps its name and host indexes consistent as entities change."""
 
-from __future__ import annotations
-
 from fleettrio.core.fleet.roster import RemoteIndex
 from fleettrio.core.model.rows import PeerEntity
 from fleettrio.ids import Gid, HostId

@@ -1,7 +1,5 @@
 """Acknowledgement by id covers exactly the named messages, whatever has become of their lease."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.inbound.pull import LEASE_S

@@ -1,7 +1,5 @@
 """Both hosts store the same command-line style summary of a control request."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.inbound.control_summary import summarise_request

@@ -1,7 +1,5 @@
 """Messages carry a worktree snapshot, which is checked for drift at each delivery attempt."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

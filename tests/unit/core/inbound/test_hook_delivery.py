@@ -1,7 +1,5 @@
 """Hook and poll calls receive each message at most once, and the sender learns the outcome."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import actions as do

@@ -1,7 +1,5 @@
 """A loop is held at the recipient with one alarm, without blocking other traffic, until the operator steps in."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Pull clients receive each message at least once, and possible redeliveries are marked."""
 
-from __future__ import annotations
-
 from fleettrio.core.inbound.pull import FETCHING_S
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev

@@ -1,7 +1,5 @@
 """Push delivery injects each message at most once and reports its outcome to the sender."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import actions as do

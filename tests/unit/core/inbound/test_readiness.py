@@ -1,7 +1,5 @@
 """If an agent is already known to be ready, one commit both stores its message and marks it `injecting`."""
 
-from __future__ import annotations
-
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.wire.signing import Parsed

@@ -1,7 +1,5 @@
 """A message that is superseded before it arrives is never delivered."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model import actions as do

@@ -1,7 +1,5 @@
 """Drift notes that are hard to produce with a real repository. See also `tests/integration/git/test_drift.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fleettrio.core.model.drift import MAX_NOTE_LENGTH, Change, FileState, Relation, TreeState, drift

@@ -1,7 +1,5 @@
 """Nudge scheduling: batching, backoff, busy agents and restarts."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 

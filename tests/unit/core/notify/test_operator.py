@@ -1,7 +1,5 @@
 """Operator notifications, unreported send failures and operator activity."""
 
-from __future__ import annotations
-
 from fleettrio.config.settings import NotifySection
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import AttachRequested, DetachRequested

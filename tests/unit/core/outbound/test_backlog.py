@@ -1,7 +1,5 @@
 """Replies and `send --queue` messages outlast a lost link and a restart."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.fleet.link import CONFIRM_LIMIT_S

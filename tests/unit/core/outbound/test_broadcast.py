@@ -1,7 +1,5 @@
 """A broadcast is one message to a group, with a separate outcome for each member."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

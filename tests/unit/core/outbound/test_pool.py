@@ -1,7 +1,5 @@
 """A task sent with `any` reaches exactly one free member of its pool."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Scheduled sends and reminders run once, when they are due, and survive restarts."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import events as ev

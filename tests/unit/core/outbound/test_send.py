@@ -1,7 +1,5 @@
 """Publish results, connection loss, recall, retry and idempotency keys for outgoing messages."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import actions as do

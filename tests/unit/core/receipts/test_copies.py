@@ -1,7 +1,5 @@
 """A message fails only when no copy of it can arrive. Until then its outcome is unknown."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """A dead letter is reported once, to the host that signed it."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

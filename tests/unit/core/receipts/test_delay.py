@@ -1,7 +1,5 @@
 """Receipts that a reply may overtake are delayed briefly, and are never lost by that."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import events as ev

@@ -1,7 +1,5 @@
 """Authorisation of delivery receipts, and the outbox transitions that they cause."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import actions as do

@@ -1,7 +1,5 @@
 """How a recipient's gateway answers RECALL and QUERY, by row state and requesting host."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.inbound.deduplication import known_leaf

@@ -1,7 +1,5 @@
 """A refusal is reported to the signing host, and never triggers a refusal in return."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

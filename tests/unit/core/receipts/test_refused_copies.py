@@ -1,7 +1,5 @@
 """A refusal stands against duplicates, and its sender learns of it even if the first report was lost."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import msgspec

@@ -1,7 +1,5 @@
 """Senders' outcomes when the recipient's store was restored while their messages were at the broker."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model.events import AgentReserved, HeartbeatDue, HookDeliveryObserved

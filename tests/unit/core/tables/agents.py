@@ -1,7 +1,5 @@
 """State tables for agents, spawns and control requests."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """State tables for a question from worker@beta to lead@alpha, on both hosts."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 

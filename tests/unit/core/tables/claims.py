@@ -1,7 +1,5 @@
 """State table for a claim at its arbiter, alpha. Claimant A is the lead and B is the operator."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Generate the table of message kinds, with their exchanges, lifetimes and required grants."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model.envelopes import exchange_for

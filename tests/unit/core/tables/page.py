@@ -3,8 +3,6 @@
 `docs/reference/states.md` contains the state tables and `docs/reference/wire.md` the table of message kinds.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

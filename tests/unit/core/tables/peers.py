@@ -1,7 +1,5 @@
 """State table for a peer: beta as seen from alpha."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 

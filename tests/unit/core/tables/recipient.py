@@ -1,7 +1,5 @@
 """State tables for a message on its recipient's host, under push, hook and pull delivery."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Callable

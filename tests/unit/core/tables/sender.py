@@ -1,7 +1,5 @@
 """State table for a message to another host, as recorded in the sender's outbox."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import re

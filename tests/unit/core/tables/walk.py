@@ -4,8 +4,6 @@ A `Table` defines only how to reach each state and trigger each event; the resul
 them for `docs/reference/states.md`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

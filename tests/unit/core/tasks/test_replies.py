@@ -1,7 +1,5 @@
 """How a task is settled when the agent's turn ends, and what its sender is told."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import actions as do

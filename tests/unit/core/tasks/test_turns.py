@@ -1,7 +1,5 @@
 """Turn events from a harness: operator prompts, turn ends and reply reminders."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model import events as ev

@@ -1,7 +1,5 @@
 """Real sessions in both realms: two fleets on separate in-memory brokers, and a third broker for their leads."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path

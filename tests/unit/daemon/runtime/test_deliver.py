@@ -1,7 +1,5 @@
 """The delivery task and the executor: after any failure, the stored state shows whether text may have been typed."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path

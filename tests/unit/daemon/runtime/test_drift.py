@@ -1,7 +1,5 @@
 """Drift notes between two hosts with real repositories: in the frame, for pull clients and at the sender."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import AsyncIterator
 from pathlib import Path

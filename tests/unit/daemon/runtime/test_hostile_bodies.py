@@ -1,7 +1,5 @@
 """Hostile bodies sent through real hosts are signed and stored verbatim, and sanitised on delivery."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Removing an inbox loses nothing: senders are notified, and messages left on the broker are dead-lettered."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The description of a launch failure is safe to display, whatever the program printed."""
 
-from __future__ import annotations
-
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.runtime.tasks.launch import describe_failure
 

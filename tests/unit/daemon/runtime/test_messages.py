@@ -1,7 +1,5 @@
 """Messages between two hosts, through real sessions, tasks, stores and signatures."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Operator notifications by command, bell and webhook, and the handling of their failures."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """A receipt leaves only after the outcome that it reports is on disk."""
 
-from __future__ import annotations
-
 import threading
 
 import trio

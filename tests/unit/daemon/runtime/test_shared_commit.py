@@ -1,7 +1,5 @@
 """The writes that share a commit, such as a pull agent's reply and the acknowledgement that it implies."""
 
-from __future__ import annotations
-
 import sqlite3
 
 import pytest

@@ -1,7 +1,5 @@
 """After a process stall or suspend, in-flight deliveries are not committed and the session is reopened."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

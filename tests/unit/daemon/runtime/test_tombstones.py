@@ -1,7 +1,5 @@
 """A stored tombstone suppresses a message that arrives after a restart."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from fleettrio.core.model import requests as ask

@@ -1,7 +1,5 @@
 """Row factories with fixed defaults for the store tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

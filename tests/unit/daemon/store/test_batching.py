@@ -1,7 +1,5 @@
 """Batched statements and delayed outbox updates store the same rows as writing each action alone."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import sqlite3

@@ -1,7 +1,5 @@
 """Answers from the write cache match the contents of the database."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The next process learns which deliveries were in flight during a crash. A clean shutdown is not a crash."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 
@@ -27,7 +25,7 @@ def run_and_fail(
         with open_crash_guard(store, WallMs(at), limit) as guard:
             guard.slots[0].begin(digests)
             raise error or Crash
-    except (Crash, trio.Cancelled, StoreError):
+    except Crash, trio.Cancelled, StoreError:
         return guard
 
 

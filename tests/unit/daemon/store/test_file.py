@@ -1,7 +1,5 @@
 """The store file: locking, migrations, corruption, a full disk and a killed daemon."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

@@ -1,7 +1,5 @@
 """Small commits block the Trio thread only briefly, only while the disk is quick, and never run on it."""
 
-from __future__ import annotations
-
 import functools
 import sqlite3
 import threading

@@ -1,7 +1,5 @@
 """Pool tasks and queued messages in the store."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writing, querying and pruning rows."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import sqlite3

@@ -1,7 +1,5 @@
 """Group commit, ordering and the isolation of failed transactions."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import shutil

@@ -1,7 +1,5 @@
 """Child process: write up to a file size limit, lift the limit, write again and print the result as JSON."""
 
-from __future__ import annotations
-
 import json
 import resource
 import sys

@@ -1,7 +1,5 @@
 """Child process: commit messages in batches and print the number of each one once it is durable."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Units, as read by the real systemd, and launchd agents."""
 
-from __future__ import annotations
-
 import os
 import plistlib
 import shlex

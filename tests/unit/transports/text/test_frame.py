@@ -1,7 +1,5 @@
 """The exact text of frames, and their resistance to forgery by a message body."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """A frame that exceeds the size limit is truncated and explains how to read the rest."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """The hostile corpus in every kind of output: sanitised text, one-line summaries, frames, digests, nudges, logs."""
 
-from __future__ import annotations
-
 import io
 import json
 

@@ -1,7 +1,5 @@
 """The sanitiser removes terminal controls and hidden characters, and preserves everything else."""
 
-from __future__ import annotations
-
 import time
 import unicodedata
 from typing import TYPE_CHECKING

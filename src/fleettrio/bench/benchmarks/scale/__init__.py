@@ -1,7 +1,5 @@
 """Scaling with agents, hosts and queued messages, and recovery from a broker restart."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fleettrio.bench.benchmarks.many_agents import measure_many_agents

@@ -6,8 +6,6 @@ largest is judged against plain SQLite storing the same bytes. Only ten inboxes 
 measures a hundred that are all active.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import os

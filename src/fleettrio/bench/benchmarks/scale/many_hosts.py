@@ -4,8 +4,6 @@
 starts with an empty roster once all of them are sending heartbeats.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import sys

@@ -1,7 +1,5 @@
 """The daemons' memory during a long exchange of requests and replies, with repeated link cuts."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Recovery time after a broker restart, from the port opening until fifty inboxes are open."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -5,8 +5,6 @@ as `PREFIX-NUMBER`. That prefix joins the parts of a batch after a reconnection,
 restart.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import sqlite3
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """The handlers for `activity` and `requests`."""
 
-from __future__ import annotations
-
 import collections
 import sqlite3
 from collections.abc import Callable, Hashable, Sequence

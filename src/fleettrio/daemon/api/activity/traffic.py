@@ -1,7 +1,5 @@
 """Sample the traffic and the queue age of this host, so that a chart has data before anyone looks at it."""
 
-from __future__ import annotations
-
 import collections
 from collections.abc import Iterator
 

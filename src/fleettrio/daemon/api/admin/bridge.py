@@ -1,7 +1,5 @@
 """Describe the bridge for `list`, `status` and `doctor`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 

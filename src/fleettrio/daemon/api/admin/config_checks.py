@@ -1,7 +1,5 @@
 """Validate settings against the files that they depend on: certificates, passwords and the fleet file."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

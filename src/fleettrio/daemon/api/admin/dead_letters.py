@@ -10,8 +10,6 @@ RabbitMQ closes the connection if a fetch finds that a quorum queue's leader has
 nothing yet then starts again on the next session.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any

@@ -4,8 +4,6 @@
 hooks are running and which agents could read this host's key.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Mapping
 

@@ -1,9 +1,6 @@
 """Answer join requests on the owner's host, and close the invitations that are finished."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import trio
 
@@ -28,7 +25,6 @@ from fleettrio.wire.invitation import JoinRefused
 
 __all__ = ("Enrolment",)
 
-T = TypeVar("T")
 
 _SWEEP_INTERVAL_S = 2.0
 _RESPONSE_LIFE_MS = 60_000
@@ -124,6 +120,6 @@ class Enrolment:
         return {host: peer.epoch for host, peer in self._executor.gateway.roster.peers.items()}
 
 
-async def _in_thread(function: Callable[[], T]) -> T:
+async def _in_thread[T](function: Callable[[], T]) -> T:
     """Run a repeatable broker administration command, without delaying the end of the session."""
     return await trio.to_thread.run_sync(function, abandon_on_cancel=True)

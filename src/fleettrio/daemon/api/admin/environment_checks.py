@@ -1,7 +1,5 @@
 """Report where the daemon's environment falls short of the user's terminal."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Diagnose what a restore from an older backup can cause: conflicting or outdated fleet files, and a replaced key."""
 
-from __future__ import annotations
-
 from fleettrio.config.paths import Paths
 from fleettrio.core.gateway import Gateway
 from fleettrio.errors import ConfigError

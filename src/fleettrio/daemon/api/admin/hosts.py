@@ -1,7 +1,5 @@
 """Operator actions that clear a host's fault states, forget peers and reload the fleet file."""
 
-from __future__ import annotations
-
 from fleettrio import schema
 from fleettrio.config.settings import Config
 from fleettrio.core.model import events as ev

@@ -1,7 +1,5 @@
 """Diagnose a broker connection from its state and the typed cause of its last failure."""
 
-from __future__ import annotations
-
 from fleettrio.config.broker import BrokerSection
 from fleettrio.core.fleet.link import BrokerLink, LinkState
 from fleettrio.core.model.events import CloseCause

@@ -4,12 +4,9 @@ A login can push a fleet file out of an offline host's queue. So the last public
 deletion of the login. If reconciliation fails, the file is published anyway, and once more when it has succeeded.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
 
@@ -27,7 +24,6 @@ from fleettrio.schema import Check
 
 __all__ = ("LoginReconciler",)
 
-T = TypeVar("T")
 
 _LIMIT_S = 10.0
 """The longest delay of a publication."""
@@ -126,7 +122,7 @@ class LoginReconciler:
         now = self._executor.clock.now().wall
         self._mismatches = await self._in_thread(lambda: reconcile(paths, broker, now))
 
-    async def _in_thread(self, function: Callable[[], T]) -> T:
+    async def _in_thread[T](self, function: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(function, abandon_on_cancel=True, limiter=self._threads)
 
     async def _publish(self) -> bool:

@@ -1,7 +1,5 @@
 """The method that returns the daemon's Prometheus metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from fleettrio.daemon.api.auth.callers import Caller

@@ -1,7 +1,5 @@
 """Track the operator's activity, summarise events since they were last active, and test notifications."""
 
-from __future__ import annotations
-
 from fleettrio import schema
 from fleettrio.core.model.actions import Notify
 from fleettrio.core.notify.operator import OperatorActed

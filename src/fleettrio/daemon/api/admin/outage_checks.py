@@ -1,7 +1,5 @@
 """The checks of agents that get no work. Only a local agent that needs a person fails one; the others are warnings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from fleettrio.core.gateway import Gateway

@@ -1,7 +1,5 @@
 """The `overview` method, which summarises queues, pauses and recent conversations for the operator."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator
 

@@ -5,8 +5,6 @@ Each host applies the request on its own. For a fleet-wide request (everything, 
 with the conversation's next message (`core.inbound.budgets`).
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import trio

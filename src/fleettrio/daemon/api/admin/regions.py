@@ -4,10 +4,6 @@ An ordinary host is not told which host is its relay. It asks every host with th
 itself, and selects the one that reports it as local. Hosts that are not relays, of any release, refuse the procedure.
 """
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 import msgspec
 
 from fleettrio.core.control.rpc import RpcResult
@@ -28,7 +24,6 @@ from fleettrio.wire.kinds import Kind
 
 __all__ = ("RegionMethods",)
 
-T = TypeVar("T")
 _TIMEOUT_S = 10.0
 _OWN_RELAY = ("local", "unknown-host")
 """A relay that has just started or has failed does not know the caller. One in another region must, to respond."""
@@ -78,7 +73,7 @@ class RegionMethods:
             raise CallError(FAILED, "no-such-target", f"unknown host {host!r}", "`fleettrio host list` shows the hosts")
         return HostId(host)
 
-    async def _query(self, given: str, connection: Connection, kind: type[T], procedure: str, **args: str) -> T:
+    async def _query[T](self, given: str, connection: Connection, kind: type[T], procedure: str, **args: str) -> T:
         """Call a procedure on the relay `given`, or else on that of this host's region."""
         relay = self._member(given) if given else self._host if self._relay else await self._find_relay(connection)
         if relay != self._host:
@@ -138,11 +133,11 @@ class RegionMethods:
         )
 
 
-def _decode(result: object, kind: type[T]) -> T | None:
+def _decode[T](result: object, kind: type[T]) -> T | None:
     """Decode a relay's untrusted response. Return None if it is invalid or the call failed."""
     if not isinstance(result, RpcResult) or not isinstance(result.value, bytes):
         return None
     try:
         return msgspec.json.decode(result.value, type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None

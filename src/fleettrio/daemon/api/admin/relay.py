@@ -1,7 +1,5 @@
 """Administer the relay that runs in this daemon: health checks, reloads and the procedures that other hosts call."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

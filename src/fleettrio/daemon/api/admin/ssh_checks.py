@@ -1,7 +1,5 @@
 """The checks of ssh links. Only a link that this host opens can fail one, since only its operator can repair it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from fleettrio.core.gateway import Gateway

@@ -1,7 +1,5 @@
 """The operator's method for the links of `fleettrio connect`."""
 
-from __future__ import annotations
-
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.permissions import operator_only

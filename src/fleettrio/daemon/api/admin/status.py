@@ -1,7 +1,5 @@
 """The methods that report on and control the daemon: hello, status, list, ping, doctor, reload and down."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Mapping

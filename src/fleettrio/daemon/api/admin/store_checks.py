@@ -1,7 +1,5 @@
 """Diagnose the store and its disk. The daemon and the offline `doctor` share these checks."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -4,8 +4,6 @@ An agent is identified by its name on its host: reattaching under a name restore
 `api.agents.names` decides who may use a name, and `api.server.permissions` decides who may attach.
 """
 
-from __future__ import annotations
-
 import secrets
 import shlex
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 The caller is always the claimant. Each claim is decided by its arbiter, which may be another host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

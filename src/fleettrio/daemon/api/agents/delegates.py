@@ -1,7 +1,5 @@
 """Enrol and retire delegates. `core.model.delegates` has their rights."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Collection

@@ -7,8 +7,6 @@
    directory and has released. A restarted agent therefore gets its id and inbox back.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -9,8 +9,6 @@
    shell, of which one may be suspended.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ Stopping an agent normally removes these. They remain if the daemon crashed mean
 worktree had unsaved work. By default, `prune` only lists them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

@@ -1,7 +1,5 @@
 """The methods behind `fleettrio relaunch`. That command starts the agents that were not spawned by itself."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio import schema

@@ -5,8 +5,6 @@ counts for the other jobs on that terminal. An interactive shell gives each job 
 script has read never counts for a command that the operator types.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The `spawn` and `stop` methods. The core of the target host, local or remote, authorises each request."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable
 from pathlib import PurePath

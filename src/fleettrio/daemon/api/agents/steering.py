@@ -1,10 +1,7 @@
 """The `peek`, `interrupt`, `approve` and `deny` methods. The agent's own host authorises and carries out each one."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -28,7 +25,6 @@ from fleettrio.wire.bodies import APPROVE, DENY, INTERRUPT, PEEK, STEER_GRANTS, 
 
 __all__ = ("SteeringMethods",)
 
-R = TypeVar("R")
 
 START_S, START_POLL_S = 5.0, 0.2
 """How long an interrupt waits for a delivered message to start its turn."""
@@ -142,7 +138,7 @@ class SteeringMethods:
             await self._executor.wait_until(lambda: not any(_is_open_task(outbox.latest(row)) for row in interrupted))
         return sorted(self._roster.address(row.gid, row.to_host) for row in interrupted)
 
-    async def _ask_once_started(self, host: HostId, body: SteerBody, result_type: type[R]) -> R:
+    async def _ask_once_started[R](self, host: HostId, body: SteerBody, result_type: type[R]) -> R:
         """Send a request about a turn, waiting briefly if a message has yet to start or join it."""
         deadline = trio.current_time() + START_S
         while True:
@@ -200,7 +196,7 @@ class SteeringMethods:
             )
         return found.gid, found.host
 
-    async def _ask(self, host: HostId, body: SteerBody, result_type: type[R], **known: object) -> R:
+    async def _ask[R](self, host: HostId, body: SteerBody, result_type: type[R], **known: object) -> R:
         """Send a request and return its result. Raises `CallError` or `CallFailed`."""
         executor, address = self._executor, self._roster.address(body.agent, host)
         msg_id, trace_id = executor.new_msg_id(), executor.new_trace_id()

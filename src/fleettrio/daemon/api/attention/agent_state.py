@@ -1,7 +1,5 @@
 """Decide the state of an agent for a script that waits for it."""
 
-from __future__ import annotations
-
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import Entity

@@ -4,8 +4,6 @@ Items are derived from the current state, so one disappears as soon as its cause
 dismissal names an item and its `since`, so the same agent or task is listed again if it needs the operator again.
 """
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 from collections import Counter

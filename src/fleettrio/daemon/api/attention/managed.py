@@ -4,12 +4,10 @@ Parameters and results are the socket's JSON, so a release refuses a parameter t
 one host call is kept briefly, and the caller fetches the rest in parts.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import trio
@@ -28,7 +26,6 @@ from fleettrio.transports.text.sanitise import clean_strings, one_line
 
 __all__ = ("LIMIT_S", "ManagedHosts")
 
-R = TypeVar("R", bound=msgspec.Struct)
 
 LIMIT_S = 10.0
 """How long each part of a result may take."""
@@ -104,7 +101,7 @@ class ManagedHosts:
         result = await self._call(host, params.method, params.params, METHODS[params.method][1], connection.session)
         return OnHostResult(_with_host(msgspec.to_builtins(result), host))
 
-    async def ask(
+    async def ask[R: msgspec.Struct](
         self, requests: Mapping[HostId, msgspec.Struct], method: str, result: type[R], limit_s: float
     ) -> tuple[dict[HostId, R], list[AttentionItem]]:
         """Call several hosts at once. Return their results, and an item for each that gave none within `limit_s`."""
@@ -124,7 +121,9 @@ class ManagedHosts:
                     nursery.start_soon(ask_one, host)
         return results, [unreached(host, error.reason, str(error), self._me.host) for host, error in errors.items()]
 
-    async def _call(self, host: HostId, method: str, params: object, result: type[R], session: str = "") -> R:
+    async def _call[R: msgspec.Struct](
+        self, host: HostId, method: str, params: object, result: type[R], session: str = ""
+    ) -> R:
         if error := self.obstacle(host):
             raise error
         request = _Call(method, msgspec.json.encode(params), session)

@@ -1,7 +1,5 @@
 """The `attention` and `dismiss` methods, and the task that passes the list to the core for notifications."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Container
 

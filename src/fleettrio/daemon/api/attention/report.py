@@ -5,8 +5,6 @@ The duration is the recipient's if possible, because the sender's host may have 
 Every host pages in the order of the tasks' ids, so one position continues all of them.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from msgspec.structs import replace

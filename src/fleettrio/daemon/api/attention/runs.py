@@ -1,7 +1,5 @@
 """The items and notifications of runs. The core, which sends the other notifications, does not know of runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import trio

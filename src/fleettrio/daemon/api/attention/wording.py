@@ -4,8 +4,6 @@ The host that shows an item words it, from its fields. Another host therefore ca
 to paste. A sentence quotes no message and no client, because a notification takes it off the host.
 """
 
-from __future__ import annotations
-
 from shlex import quote
 
 from msgspec.structs import replace

@@ -26,8 +26,6 @@ On the token socket, only an agent's token counts.
 This module does not read process information itself; `api.auth.processes` does.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import itertools

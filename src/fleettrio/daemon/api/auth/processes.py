@@ -1,7 +1,5 @@
 """Collect the details of a process that identify a caller."""
 
-from __future__ import annotations
-
 import os
 
 from fleettrio._util.environment import COMMAND_PREFIX, HARNESS_MARKS

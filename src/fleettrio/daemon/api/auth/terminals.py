@@ -12,8 +12,6 @@ command. A bundled client may have such sockets too, so it proves that it is no 
 Every function may block.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 

@@ -11,8 +11,6 @@ The core stores each task's work, so nothing here has to survive a restart. Rule
    The subagent then counts once more, which gives that turn's task another one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from fleettrio.core.model.events import COMMAND, SUBAGENT, Event, WorkEnded, WorkStarted

@@ -1,14 +1,11 @@
 """Read a hook call: find its agent, and complete its event from the transcript."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import hashlib
 import math
 import time
 from collections.abc import Callable, Collection
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -40,7 +37,6 @@ LAG_S = 9.0
 
 With `Dialect.drawing_s`, it is less than the `QUIET_MS` after which an idle screen overrides the last hook.
 """
-_T = TypeVar("_T")
 
 log = get_logger("hooks")
 
@@ -59,9 +55,9 @@ class Call:
     is_token_only: bool
     params: schema.Hook
 
-    async def search_transcript(
-        self, find: Callable[[bytes, float], _T | None], size: int, *, waits: bool = True
-    ) -> _T | None:
+    async def search_transcript[T](
+        self, find: Callable[[bytes, float], T | None], size: int, *, waits: bool = True
+    ) -> T | None:
         """Apply `find` to the end of the transcript and the event's Unix time. It returns None if the file lags."""
         if self.is_token_only:  # its clocks may be another machine's
             tail = self.params.transcript

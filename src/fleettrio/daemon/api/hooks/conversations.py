@@ -1,7 +1,5 @@
 """Report what a hook event shows about its agent's conversation (`core.tasks.conversations`)."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.events import ConversationReported
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.runtime.executor import Executor

@@ -4,8 +4,6 @@ The core (`core.inbound.hook_delivery`) selects and marks the messages before an
 them. An agent that polls uses `pull` and `confirm` (`api.messages.wait`) like any other client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import msgspec

@@ -22,8 +22,6 @@
 12. If the transcript lags, the end of a turn and the agent's later events are deferred, and then count as saved.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import math

@@ -9,8 +9,6 @@ Invariants:
 5. A model may answer a plan without being able to approve it, so a task has at most `MAX_PLANS` of them relayed.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import hashlib

@@ -8,8 +8,6 @@ the messages that an agent's harness was given, and that a later event of it may
 Its space is reserved in advance, because the usual cause is a full disk.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math
@@ -151,7 +149,7 @@ class Spool:
         self._handed.add(gid)
         try:
             return msgspec.json.decode((self._folder / f"{gid}.handed").read_bytes(), type=Handed)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
 
 

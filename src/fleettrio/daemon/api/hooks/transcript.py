@@ -4,11 +4,8 @@ If another hook blocks a prompt or the user withdraws it, the context added for 
 transcript records only the text that reached the model.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 import trio
 
@@ -33,7 +30,6 @@ TAIL_BYTES = 1024 * 1024
 """The number of bytes to search at the end of a transcript."""
 RECORD_S, RECORD_POLL_S = 3.0, 0.03
 """Copilot CLI writes its transcript about 0.1 s late. The hook waits 5 s for its answer."""
-_T = TypeVar("_T")
 
 log = get_logger("hooks")
 
@@ -95,7 +91,7 @@ async def run_transcript_watcher(
         await trio.sleep(POLL_S)
 
 
-async def when_recorded(path: str, find: Callable[[], _T | None], *, waits: bool) -> _T | None:
+async def when_recorded[T](path: str, find: Callable[[], T | None], *, waits: bool) -> T | None:
     """Run `find` in a thread until it has a result. It reads the transcript at `path`, which may be written late."""
     deadline = trio.current_time() + (RECORD_S if waits else 0.0)
     while (found := await trio.to_thread.run_sync(find)) is None:

@@ -14,8 +14,6 @@ Events can arrive late, out of order or not at all. Rules:
    together, each has a new id, and the turn keeps the last one.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import deque
 from collections.abc import Collection, Iterable

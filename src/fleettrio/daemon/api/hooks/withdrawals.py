@@ -6,8 +6,6 @@
 3. A conversation that starts empty needs no withdrawal.
 """
 
-from __future__ import annotations
-
 from fleettrio.daemon.api.hooks.turn_tracker import Step
 from fleettrio.ids import MsgId, short_id
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent

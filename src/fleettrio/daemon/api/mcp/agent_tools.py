@@ -1,7 +1,5 @@
 """Tools for listing agents, tracing messages and claiming work."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fleettrio.core.model.obstacle import UNAVAILABLE

@@ -1,7 +1,5 @@
 """Argument types of the MCP tools. Keep field descriptions short: they use up the model's context."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

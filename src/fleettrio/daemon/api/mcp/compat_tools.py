@@ -3,8 +3,6 @@
 Unlike the standard tools, these require an explicit acknowledgement with `inbox_ack`.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

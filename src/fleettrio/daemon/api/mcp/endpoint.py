@@ -1,7 +1,5 @@
 """The socket method that switches a connection to MCP."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import trio

@@ -4,8 +4,6 @@ The daemon opens no path itself. A ticket works once, only while its tool call i
 a job needs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import secrets
 
@@ -76,7 +74,7 @@ class FileJobs:
                 opened.outcome = await _converse(opened, lines)
         except Refusal as refusal:
             opened.outcome = Outcome(error=(refusal.reason, str(refusal), refusal.hint))
-        except (jsonrpc.BadRequest, msgspec.DecodeError):
+        except jsonrpc.BadRequest, msgspec.DecodeError:
             pass  # reported as a failed process
         finally:
             opened.ended.set()

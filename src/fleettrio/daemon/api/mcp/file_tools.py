@@ -1,7 +1,5 @@
 """The `fleet_files` tool, and the attachments of `fleet_send` and `fleet_reply`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fleettrio.daemon.api.mcp import arguments as args

@@ -1,7 +1,5 @@
 """Format compact tool results. All text written by other agents is sanitised and framed."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The parts of `fleet_read` that return earlier messages for reference, in frames that ask for no action."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fleettrio.daemon.api.mcp import arguments as args

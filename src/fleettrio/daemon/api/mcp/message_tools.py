@@ -1,7 +1,5 @@
 """Tools for sending and receiving messages."""
 
-from __future__ import annotations
-
 import math
 import secrets
 from typing import Any

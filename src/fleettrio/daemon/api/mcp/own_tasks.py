@@ -1,7 +1,5 @@
 """The caller's open and failed tasks, from which a lead continues after it has lost its context."""
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 from collections.abc import Sequence

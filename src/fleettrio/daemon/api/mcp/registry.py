@@ -1,7 +1,5 @@
 """The table of MCP tools. Tests check it against a token budget and against the documentation."""
 
-from __future__ import annotations
-
 import dataclasses
 import difflib
 import functools

@@ -1,7 +1,5 @@
 """Run the MCP SDK's server for each connection and dispatch its tool calls."""
 
-from __future__ import annotations
-
 import functools
 import math
 import re

@@ -9,8 +9,6 @@
    output.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Tools for spawning agents, fetching their work and stopping them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Wait for the replies to sent messages, or for their delivery, and format the outcome."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any

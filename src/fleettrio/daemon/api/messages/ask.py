@@ -1,7 +1,5 @@
 """The `ask` and `answer` methods. A question stays open only as long as its asker waits for it."""
 
-from __future__ import annotations
-
 import os
 
 from fleettrio.core.asks.task_questions import with_task

@@ -1,7 +1,5 @@
 """Check the attachments of a send, and wait for them to leave this host."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 
@@ -51,7 +49,9 @@ class Attachments:
         contents = [content for each in attachments if (content := files.handles.content_of(each.handle))]
         if len(contents) < len(attachments):
             raise CallError(USAGE, "no-such-upload", "an attachment's handle is invalid", "use one from `upload`")
-        field = encode_files([*map(AttachedFile, listed_names(each.name for each in attachments), contents)])
+        field = encode_files(
+            [*map(AttachedFile, listed_names(each.name for each in attachments), contents, strict=True)]
+        )
         check_size(total_size(field), files.blobs.limits.message_bytes)
         if snapshot and len(field) + len(snapshot.causal(snapshot.head).to_bytes()) > MAX_CAUSAL:
             text = "the names of the attachments and the paths that the message refers to do not fit in its header"

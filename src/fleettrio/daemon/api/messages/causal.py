@@ -5,8 +5,6 @@ with the daemon's permissions, an agent may only snapshot its own worktree. The 
 and a caller on the token socket none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import trio

@@ -1,7 +1,5 @@
 """The `erase` method."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import trio

@@ -1,7 +1,5 @@
 """The methods that upload and download attachments."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from functools import partial

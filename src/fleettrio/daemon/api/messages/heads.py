@@ -3,8 +3,6 @@
 Only the agent's host has its history, so a host that this one manages is asked, once for each pair of commits.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The `history` method: list and search the text of sent and received messages."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from fleettrio import schema

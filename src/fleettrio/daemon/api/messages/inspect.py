@@ -1,7 +1,5 @@
 """The methods that list, show and cancel messages."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 

@@ -1,7 +1,5 @@
 """The methods with which a client compares a batch with its earlier runs, and finds its abandoned tasks."""
 
-from __future__ import annotations
-
 import functools
 import sqlite3
 import sys

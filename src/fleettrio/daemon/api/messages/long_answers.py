@@ -3,8 +3,6 @@
 `core.tasks.auto_reply` attaches the automatic ones.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from collections.abc import Iterable

@@ -7,8 +7,6 @@ Rules:
 3. A task whose key was used before keeps its limit. So does a pool for as long as its sender has tasks queued for it.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ The messages of one `send_many` call, or of several `send` requests read at once
 is answered as soon as its own publish results are known.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import attrgetter

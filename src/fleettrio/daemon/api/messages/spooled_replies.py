@@ -4,8 +4,6 @@
 2. Its file is deleted once it is stored. If it is refused, the file is kept and the operator is told.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path
@@ -101,7 +99,7 @@ class SpooledReplies:
             try:
                 with trio.fail_after(SEND_S):
                     await self._send_file(path)
-            except (trio.TooSlowError, StoreError):
+            except trio.TooSlowError, StoreError:
                 return False
             except (FleetTrioError, OSError, ValueError, msgspec.DecodeError) as error:
                 if self._executor.gateway.store_error or getattr(error, "reason", "") == "store":

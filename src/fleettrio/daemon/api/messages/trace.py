@@ -13,13 +13,11 @@ Entries are merged into one timeline by these rules:
 5. Otherwise timestamps decide, corrected by each host's estimated clock offset.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import heapq
 import itertools
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -48,7 +46,6 @@ from fleettrio.wire.kinds import Kind
 
 __all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "parse_remote_rows", "to_local_clock")
 
-K = TypeVar("K", bound=Hashable)
 
 _MAX_FIELD = 200
 _RECEIPT_STATES = (SentState.HELD, SentState.INJECTED, SentState.UNCONFIRMED, SentState.DRAINED)
@@ -131,7 +128,7 @@ def _receipt_causes(lines: Sequence[JournalLine], arrivals: Mapping[str, int]) -
             yield arrival, number
 
 
-def _ordered(at: Mapping[K, int], causes: Iterable[tuple[K, K]]) -> list[K]:
+def _ordered[K: Hashable](at: Mapping[K, int], causes: Iterable[tuple[K, K]]) -> list[K]:
     """Sort keys by time, keeping each effect after its causes. A cycle is broken at the earliest remaining key."""
     after: dict[K, list[K]] = {}
     open_causes = dict.fromkeys(at, 0)

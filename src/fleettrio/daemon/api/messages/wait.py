@@ -4,8 +4,6 @@ A call that times out returns an empty result. Its client is expected to call ag
 between.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import msgspec

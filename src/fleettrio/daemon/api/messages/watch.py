@@ -4,8 +4,6 @@ Each message has its own call in the core, which stays open between requests. A 
 formatted once, however many are awaited, and its reply is reserved for this connection whenever it arrives.
 """
 
-from __future__ import annotations
-
 import collections
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The methods of a worker, which reports its results and fetches more messages in one call (`core.tasks.workers`)."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import math

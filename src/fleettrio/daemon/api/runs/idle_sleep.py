@@ -1,7 +1,5 @@
 """Keep the machine from sleeping for want of a user's input."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

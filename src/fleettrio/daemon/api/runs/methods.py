@@ -1,14 +1,12 @@
 """The `run.*` methods. Each is a host call of an operator who manages the host, or of an agent that reads for them."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import os
 import secrets
 from collections.abc import Awaitable, Callable
 from pathlib import Path, PurePosixPath
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import trio
@@ -41,7 +39,6 @@ from fleettrio.schema.projects import UploadProject
 
 __all__ = ("RunMethods",)
 
-T = TypeVar("T")
 _Step = Callable[[Any, Origin], Awaitable[msgspec.Struct]]
 
 _FIELDS = 256
@@ -133,11 +130,11 @@ class RunMethods:
             check_same_release(origin.host, self._executor, self._links)
         return await step(params, origin)
 
-    async def _on_disk(self, function: Callable[..., T], *arguments: object) -> T:
+    async def _on_disk[T](self, function: Callable[..., T], *arguments: object) -> T:
         with disk_errors(self._me):
             return await trio.to_thread.run_sync(function, *arguments)
 
-    async def _edit(self, function: Callable[..., T], *arguments: object) -> T:
+    async def _edit[T](self, function: Callable[..., T], *arguments: object) -> T:
         async with self._runners.lock:
             try:
                 return await self._on_disk(function, *arguments)

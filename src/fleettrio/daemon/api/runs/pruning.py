@@ -1,7 +1,5 @@
 """The runs among the results of `prune`."""
 
-from __future__ import annotations
-
 import trio
 
 from fleettrio.daemon.api.runs.runners import Runners

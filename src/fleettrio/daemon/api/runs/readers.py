@@ -4,8 +4,6 @@ An agent may read the runs of the project in which it makes the call, even if it
 own agents, its set-up and checks, and callers on the token socket.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import trio

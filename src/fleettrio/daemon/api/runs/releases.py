@@ -1,7 +1,5 @@
 """Require the same release at both ends of a run, because an older end would give weaker verdicts."""
 
-from __future__ import annotations
-
 from fleettrio._util.versions import predates
 from fleettrio.core.fleet.roster import HOST_OUTDATED
 from fleettrio.daemon.api.server.listener import CallError

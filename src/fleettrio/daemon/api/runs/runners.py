@@ -1,7 +1,5 @@
 """Keep one runner going for each unfinished run, and remove the runs that have expired."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import dataclasses

@@ -5,8 +5,6 @@ decides: the operator and hook events have small quotas of their own, and everyb
 for a message is not an event, because it stays connected.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import math

@@ -4,8 +4,6 @@ Both directions are bounded. Lines that arrive in one read are processed togethe
 in one write. Other results are written at once. `api.server.listener` lists the invariants.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os
@@ -73,7 +71,7 @@ class LineReader:
                 chunk = os.read(self._stream.socket.fileno(), CHUNK)
             except BlockingIOError:
                 continue
-            except (OSError, trio.ClosedResourceError):
+            except OSError, trio.ClosedResourceError:
                 return None
             if not chunk:
                 return None
@@ -155,7 +153,7 @@ class ConnectionHandler:
                     return True
                 with trio.fail_after(self._service.limits.write_s):
                     await trio.lowlevel.wait_writable(self._stream.socket)
-        except (OSError, trio.ClosedResourceError, trio.TooSlowError):
+        except OSError, trio.ClosedResourceError, trio.TooSlowError:
             return False
 
     async def read(self, start: Start) -> bool:

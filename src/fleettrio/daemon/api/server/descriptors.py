@@ -7,8 +7,6 @@ starts in that instant inherits it. Other systems may check the limit again when
 stays raised. Nothing is raised while three quarters of the soft limit are free.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import resource

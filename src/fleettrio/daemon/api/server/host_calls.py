@@ -4,11 +4,9 @@ A call and its response are one encrypted STEER and STEERED each. Neither is sto
 changes something must be safe to call again. `core.agents.call_rights` decides who may call what.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -26,8 +24,6 @@ from fleettrio.wire.records import MAX_BODY
 
 __all__ = ("HostCalls", "Origin")
 
-P = TypeVar("P", bound=msgspec.Struct)
-R = TypeVar("R", bound=msgspec.Struct)
 
 _OVERHEAD = 512
 """The bytes of a body that are not its parameters or result."""
@@ -67,7 +63,9 @@ class HostCalls:
         self._methods: dict[str, tuple[type, Callable[[Any, Origin], Awaitable[msgspec.Struct]]]] = {}
         executor.set_host_calls(self._perform)
 
-    def serve(self, method: str, params: type[P], handler: Callable[[P, Origin], Awaitable[msgspec.Struct]]) -> None:
+    def serve[P: msgspec.Struct](
+        self, method: str, params: type[P], handler: Callable[[P, Origin], Awaitable[msgspec.Struct]]
+    ) -> None:
         """Serve `method`. A `FleetTrioError` of its handler is raised in the caller."""
         self._methods[method] = params, handler
 
@@ -86,7 +84,7 @@ class HostCalls:
         hint = f"did you mean {near[0]}?" if near else f"known hosts: {', '.join(sorted(known))}"
         raise CallError(FAILED, "no-such-host", f"unknown host {name!r}", hint)
 
-    async def call(
+    async def call[R: msgspec.Struct](
         self,
         host: HostId,
         method: str,
@@ -129,7 +127,7 @@ class HostCalls:
             try:
                 params_type, handler = self._methods[body.method]
                 params: Any = msgspec.msgpack.decode(body.params, type=params_type)
-            except (KeyError, msgspec.MsgspecError):
+            except KeyError, msgspec.MsgspecError:
                 text = f"the release on {me} does not support this request"
                 raise CallError(FAILED, "unknown-kind", text, f"update fleettrio on {me}") from None
             if len(value := msgspec.msgpack.encode(await handler(params, origin))) > origin.room:
@@ -140,7 +138,7 @@ class HostCalls:
         return {"value": value}
 
 
-def _decode(host: HostId, data: object, result: type[R]) -> R:
+def _decode[R: msgspec.Struct](host: HostId, data: object, result: type[R]) -> R:
     try:
         fields = msgspec.msgpack.decode(data) if isinstance(data, bytes) else None
         return msgspec.convert(clean_strings(fields), result, builtin_types=(bytes,))

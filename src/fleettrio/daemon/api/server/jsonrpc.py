@@ -4,8 +4,6 @@ Every error has the shape `{code, message, data: {reason, hint, exit}}`. Applica
 distinguished by `reason`.
 """
 
-from __future__ import annotations
-
 import difflib
 from typing import Any
 

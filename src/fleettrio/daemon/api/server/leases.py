@@ -8,8 +8,6 @@
    messages are requeued and marked as possible redeliveries.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import uuid

@@ -20,8 +20,6 @@ Invariants:
 A client must keep its side open until it has the response, because end-of-file counts as a disconnect.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -11,8 +11,6 @@ The operator may attach any agent; an agent may only attach itself:
 5. An attached process must be running, belong to this user and not be an ancestor of the daemon.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Any

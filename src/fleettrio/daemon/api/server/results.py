@@ -1,7 +1,5 @@
 """Wait for the core's result of a client request."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Collection, Iterable
 

@@ -1,7 +1,5 @@
 """Types shared by the socket server and its method handlers. `api.server.listener` lists the invariants."""
 
-from __future__ import annotations
-
 import dataclasses
 import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -16,8 +16,6 @@ receive the agent's messages. An ACP agent may be built on any harness, so its t
 Its hooks stay dormant, because the adapter delivers its messages and reports its turns.
 """
 
-from __future__ import annotations
-
 import weakref
 
 from fleettrio.core.model.events import SessionSeen

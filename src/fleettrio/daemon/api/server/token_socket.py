@@ -7,8 +7,6 @@
    `Caller.is_token_only`: worktree snapshots (`api.messages.causal`), hooks and `api.server.sessions`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

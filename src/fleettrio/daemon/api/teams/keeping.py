@@ -1,7 +1,5 @@
 """The `keep` and `relaunch.on` methods, which put agents away and bring them back, here or on a managed host."""
 
-from __future__ import annotations
-
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.host_calls import HostCalls, Origin
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler

@@ -1,7 +1,5 @@
 """The `team` method, which resolves the addresses given to `fetch`, `stop` and `relaunch`."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Assemble the package's handlers."""
 
-from __future__ import annotations
-
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.api.messages.heads import Heads
 from fleettrio.daemon.api.server.host_calls import HostCalls

@@ -1,7 +1,5 @@
 """The `places` method. Presence is public within a fleet, so each host is asked for its agents' projects and tasks."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Annotated
 

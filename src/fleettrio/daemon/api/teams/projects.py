@@ -1,7 +1,5 @@
 """The `project.*` methods, which put a caller's commits into a repository on the host of its future agents."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The packs that are being sent to this host or fetched from it. They are temporary, and no restart keeps them."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os
@@ -9,7 +7,6 @@ import secrets
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import trio
 
@@ -19,7 +16,6 @@ from fleettrio.errors import FAILED
 
 __all__ = ("CALL_S", "Transfer", "Transfers", "disk_errors")
 
-T = TypeVar("T")
 
 CALL_S = 20.0
 """How long a caller waits before it asks again for a step that may be slow."""
@@ -32,7 +28,7 @@ MAX_KNOWN = 256
 
 
 @dataclasses.dataclass(slots=True)
-class Transfer(Generic[T]):
+class Transfer[T]:
     """One pack. `state` belongs to the methods that use it."""
 
     file: Path
@@ -55,7 +51,7 @@ class Transfer(Generic[T]):
             return file.read(length)
 
 
-class Transfers(Generic[T]):
+class Transfers[T]:
     """Keeps each transfer for the caller that began it."""
 
     def __init__(self, folder: Path) -> None:

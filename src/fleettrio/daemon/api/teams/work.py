@@ -1,12 +1,9 @@
 """The `work.*` methods, by which `fetch` reads an agent's worktree. The agent takes no part, and may have exited."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -42,7 +39,6 @@ from fleettrio.wire.gids import is_gid
 
 __all__ = ("WorkMethods",)
 
-R = TypeVar("R", bound=msgspec.Struct)
 
 _FIELDS = 32
 """The bytes of a download that are not its data."""
@@ -87,7 +83,7 @@ class WorkMethods:
     async def fetched(self, params: WorkFetched, caller: Caller, _: Connection) -> Done:
         return await self._forward("work.fetched", params, Done, caller)
 
-    async def _forward(
+    async def _forward[R: msgspec.Struct](
         self, method: str, params: PackWork | DownloadWork | WorkFetched, result: type[R], caller: Caller
     ) -> R:
         if not is_gid(params.agent):

@@ -1,7 +1,5 @@
 """Find the worktrees of this host's spawned agents, also those that a restored store does not know."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

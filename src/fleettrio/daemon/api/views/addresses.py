@@ -1,7 +1,5 @@
 """Resolve an address to every agent that has or had it, and a removed agent to its last address."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fleettrio.core.fleet.roster import UnknownRecipient

@@ -1,7 +1,5 @@
 """List the attempts of a pool task."""
 
-from __future__ import annotations
-
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import SentRow
 from fleettrio.core.outbound.handoffs import attempts_of, handoff_of

@@ -3,8 +3,6 @@
 Ordinary waiting has no reason: the message is on its way or queued behind others, or its recipient is working on it.
 """
 
-from __future__ import annotations
-
 from fleettrio.core.control.pause import PAUSED
 from fleettrio.core.fleet.inactive import INACTIVE
 from fleettrio.core.gateway import Gateway

@@ -1,7 +1,5 @@
 """Summarise the outcome of a broadcast in one line, such as `7 of 8 delivered, 1 expired`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 

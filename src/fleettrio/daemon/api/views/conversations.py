@@ -1,7 +1,5 @@
 """Build the operator's list of conversations."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Notes for an agent: a summary at the start of its session, and reports of its failed messages."""
 
-from __future__ import annotations
-
 import secrets
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Describe the encryption of stored messages, including those that releases without it have stored."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fleettrio.core.model.rows import InboxRow, SentRow

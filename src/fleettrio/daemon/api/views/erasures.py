@@ -1,7 +1,5 @@
 """Describe how far each host has erased a message."""
 
-from __future__ import annotations
-
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import ERASED, Erasure, InboxRow, SentRow
 from fleettrio.ids import HostId, WallMs

@@ -1,7 +1,5 @@
 """Describe the attachments of a message."""
 
-from __future__ import annotations
-
 from fleettrio._util.sizes import format_progress, format_size
 from fleettrio.core.files.receiving import WAITING_FOR_FILES
 from fleettrio.core.gateway import Gateway

@@ -1,7 +1,5 @@
 """Tell a waiting caller what holds its message or the reply to it, and who can lift the hold."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.control.pause import PAUSED

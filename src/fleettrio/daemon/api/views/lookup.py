@@ -1,7 +1,5 @@
 """Resolve message references: a full id, a unique prefix or suffix of at least 4 characters, or `@last`."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Explain which members of a pool can take no task, however long it waits for its turn."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.fleet.roster import Target

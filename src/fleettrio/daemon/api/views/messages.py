@@ -3,8 +3,6 @@
 Throughout, `tools` selects status text for MCP clients (see `api.views.status_text`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fleettrio.core.erasure import redacted

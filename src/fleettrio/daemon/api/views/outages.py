@@ -1,7 +1,5 @@
 """Describe agents whose model cannot be used."""
 
-from __future__ import annotations
-
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.obstacle import UNAVAILABLE, obstacle_of
 from fleettrio.core.model.outage import MAX_TEXT

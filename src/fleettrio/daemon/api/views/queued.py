@@ -1,7 +1,5 @@
 """Status text for a message that has not left its sender's machine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from fleettrio.core.gateway import Gateway

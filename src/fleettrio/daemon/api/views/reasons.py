@@ -5,8 +5,6 @@ message id. `{retry}` and `{list}` expand to a command, or to a tool for MCP cli
 code; a code without one is shown verbatim, followed by its detail.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Decide which sent messages `rerun_failed` sends again."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.outcome import Outcome, has_failed, outcome_of
 from fleettrio.core.model.rows import SentRow
 from fleettrio.core.outbound.attempts import is_failed_attempt

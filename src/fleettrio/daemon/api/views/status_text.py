@@ -4,8 +4,6 @@ The text combines a row's state, the explanation of its reason code from `api.vi
 current status. With `tools=True`, advice names MCP tools instead of commands, because an MCP client may have no shell.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from fleettrio.core.asks.task_questions import task_of

@@ -1,7 +1,5 @@
 """Format times and durations for status text."""
 
-from __future__ import annotations
-
 import time
 
 from fleettrio._util.durations import format_duration

@@ -1,7 +1,5 @@
 """Index the parcels that `fleettrio-bridge` has committed to the daemon's Maildir. Every method blocks."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 from collections.abc import Iterable, Iterator

@@ -6,8 +6,6 @@ Invariants:
 3. Parcels from a host that is not configured yet stay there too, so the set-up steps can be done in any order.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 

@@ -14,8 +14,6 @@ Invariants:
 Every method blocks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterable, Sequence
@@ -100,7 +98,7 @@ class Spool:
                     host = HostId(read_destination(folder / name).partition("/")[0])
                     data = read_regular(folder / name, MAX_PARCEL_BYTES)
                     parcel = _Unsent(parse_message(data)[0], host, len(data), keys.get(msg_id, {}).get(host, ()))
-                except (OSError, MalformedEnvelope):
+                except OSError, MalformedEnvelope:
                     continue  # moved meanwhile, or damaged, which `fleettrio-bridge` reports
                 self._add(name, parcel)  # `refresh` removes it again if it is in `sent`
                 stages += [(key, BridgeStage.SPOOLED) for key in parcel.keys]

@@ -4,8 +4,6 @@ One task does all three, so the indexes need no locks although their file operat
 reported to `doctor` and retried; it never stops the daemon.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time

@@ -3,8 +3,6 @@
 A handle is a file's hash and size with a MAC. It survives a restart, and a hash alone attaches nothing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hmac
 import os

@@ -1,13 +1,10 @@
 """Execute the core's file actions on the files folder, and turn the results into events. Every function blocks."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools
 import itertools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -31,7 +28,6 @@ __all__ = ("InUse", "keep", "perform", "with_room")
 InUse = Callable[[], Collection[BlobId]]
 """Returns the files that must not be deleted. It is slow, so it is called only before one may be."""
 
-T = TypeVar("T")
 
 _TRANSIENT = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
@@ -60,7 +56,7 @@ def perform(blobs: Blobs, me: HostId, actions: Sequence[FileAction], in_use: InU
     return events
 
 
-def with_room(
+def with_room[T](
     attempt: Callable[[], T], blobs: Blobs, host: HostId, contents: Collection[Content], in_use: InUse, now: WallMs
 ) -> T:
     """Call `attempt`, and again after deleting old files if it finds no room for `contents`. Raise `StoreError`."""

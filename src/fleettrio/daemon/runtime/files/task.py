@@ -1,11 +1,8 @@
 """The task that owns the files folder. Its work runs in a thread, one batch or client request at a time."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -20,7 +17,6 @@ from fleettrio.wire.files import contents_of
 
 __all__ = ("FileTask",)
 
-T = TypeVar("T")
 _Handle = Callable[..., Awaitable[None]]
 """Passes events to the core."""
 
@@ -45,7 +41,7 @@ class FileTask:
         self._actions.append(action)
         self._not_empty.set()
 
-    async def call(self, work: Callable[[], T]) -> T:
+    async def call[T](self, work: Callable[[], T]) -> T:
         """Run `work` in a thread while nothing else uses `blobs`."""
         return await trio.to_thread.run_sync(work, limiter=self._turn)
 

@@ -1,7 +1,5 @@
 """Inspect queues on the relay's own broker."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping, Sequence
 

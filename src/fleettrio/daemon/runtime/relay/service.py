@@ -4,8 +4,6 @@ The relay has its own broker sessions, so it does not pass through the gateway's
 executes its actions in order. If the home broker is lost, all sessions close and a new `Relay` starts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import secrets

@@ -1,7 +1,5 @@
 """The broker sessions of a relay, which turn deliveries and confirms into events."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import secrets

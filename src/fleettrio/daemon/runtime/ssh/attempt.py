@@ -1,7 +1,5 @@
 """One attempt to open a link: run ssh, read the greeting, run the tunnel, and say why it ended."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Keep one ssh process running for each saved link, and know the state of each."""
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Report the states of this host's ssh links to the core."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.events import SshLink, SshLinksChanged
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.ssh.keeper import SshLinks

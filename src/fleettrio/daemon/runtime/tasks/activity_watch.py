@@ -1,7 +1,5 @@
 """Sample the activity of local agents for `core.notify.activity`. Screens are not read: a spinner changes them too."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Protocol, runtime_checkable

@@ -1,7 +1,5 @@
 """Supervises one agent's delivery: opens its transport, and restarts delivery with back-off when it fails."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import trio

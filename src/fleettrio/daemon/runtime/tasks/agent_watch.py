@@ -7,8 +7,6 @@ to the user again, and is not inspected until the harness is restarted.
 some errors.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

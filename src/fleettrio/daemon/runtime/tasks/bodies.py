@@ -1,7 +1,5 @@
 """Read messages from the store in order to deliver them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from fleettrio.core.model.events import MessagesUnreadable

@@ -13,8 +13,6 @@ Rules:
 6. An offer, such as that of a cheaper model, is declined, since the agent could work without it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Awaitable, Callable, Mapping

@@ -10,8 +10,6 @@ Deliveries are marked as in flight while they are handled. One that was in fligh
 instead of being handled again (see `store.crash_guard`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -94,7 +92,7 @@ class _PoisonFilter:
         self._slot.begin(names)
         try:
             await handle()
-        except (trio.Cancelled, SessionLost, ConsumerLocked):
+        except trio.Cancelled, SessionLost, ConsumerLocked:
             self._slot.done()
             raise
         self._slot.done()
@@ -189,7 +187,7 @@ class Consumer:
         """
         try:
             events = await self._to_events(batch)
-        except (StoreError, SessionLost, ConsumerLocked):
+        except StoreError, SessionLost, ConsumerLocked:
             raise  # A disk or broker failure is not the delivery's fault (`runtime.executor`, invariant 5).
         except Exception as error:
             if len(batch) > 1:

@@ -5,8 +5,6 @@ gateway with the `report` grant; the other gateways retry periodically. `core.re
 reported.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 

@@ -8,8 +8,6 @@ can report the outcome. If the write raises, the row is closed as `unconfirmed`.
 queued requests as not delivered.
 """
 
-from __future__ import annotations
-
 import secrets
 
 import msgspec
@@ -218,7 +216,7 @@ async def _fail_queued(work: trio.MemoryReceiveChannel[DeliveryAction], executor
     while True:
         try:
             request = work.receive_nowait()
-        except (trio.WouldBlock, trio.EndOfChannel):
+        except trio.WouldBlock, trio.EndOfChannel:
             return
         await executor.handle(not_delivered(request, _ENDED))
 

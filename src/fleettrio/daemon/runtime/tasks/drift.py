@@ -4,8 +4,6 @@ Every check has a time limit (`git.repository`). If a check fails for any reason
 a note that says so. The sender sees that note in the receipt.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import math

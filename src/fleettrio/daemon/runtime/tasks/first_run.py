@@ -1,7 +1,5 @@
 """A client's question before its first prompt, such as whether to trust the folder. No hook runs that early."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import math

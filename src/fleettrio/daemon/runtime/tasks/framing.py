@@ -1,7 +1,5 @@
 """Build the text that an agent receives: a stored message body, framed with its current metadata."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Trigger presence heartbeats, with jitter so that hosts do not send them in lockstep."""
 
-from __future__ import annotations
-
 import random
 
 import trio

@@ -12,8 +12,6 @@ An inbox whose cluster node is down is `unavailable`. Retries never end: LavinMQ
 until TCP gives up.
 """
 
-from __future__ import annotations
-
 import math
 import random
 

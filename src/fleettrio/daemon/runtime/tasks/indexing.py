@@ -1,7 +1,5 @@
 """Keep the history's search index up to date in the background."""
 
-from __future__ import annotations
-
 import trio
 
 from fleettrio._util.observe import get_logger

@@ -1,7 +1,5 @@
 """Keeps an unexpected exception in the work for one agent from ending the daemon."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tell a slow data lane from a dead one. The control lane is checked by the echo of this host's own heartbeat."""
 
-from __future__ import annotations
-
 import trio
 
 from fleettrio.core.fleet.link import CONFIRM_LIMIT_S, LinkState

@@ -4,8 +4,6 @@ These operations are slow, so each runs in its own task. Starting and stopping t
 cancels a start in progress and waits for it to finish.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

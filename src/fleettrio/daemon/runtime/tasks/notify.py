@@ -8,8 +8,6 @@ Invariants:
 4. The URL may contain a secret, so it appears in no log or error. Redirects are not followed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -177,7 +175,7 @@ def _kill(child: subprocess.Popen[bytes]) -> None:
     """Kill the child's whole process group."""
     try:
         os.killpg(child.pid, signal.SIGKILL)
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         return
 
 

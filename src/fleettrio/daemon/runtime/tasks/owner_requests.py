@@ -4,8 +4,6 @@ The queue exists only while the owner's session is open. A mandatory request is 
 is offline. Its name and binding need no permission beyond those of an ordinary host.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable
 

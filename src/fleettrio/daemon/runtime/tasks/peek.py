@@ -1,7 +1,5 @@
 """Describe what a local agent is doing. The description is built for each request, and never stored or logged."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Delete records that are past their retention time, at start-up and then every hour."""
 
-from __future__ import annotations
-
 import msgspec
 import trio
 

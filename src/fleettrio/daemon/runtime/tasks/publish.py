@@ -5,8 +5,6 @@ for a batch to fill. Each lane has its own publisher. A message is stored before
 can be shown and cancelled while it is queued.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec
@@ -283,7 +281,7 @@ async def report_confirms(
     while True:
         try:
             batch += results.receive_nowait()
-        except (trio.WouldBlock, trio.EndOfChannel):
+        except trio.WouldBlock, trio.EndOfChannel:
             break
     if batch:
         if window is not None:

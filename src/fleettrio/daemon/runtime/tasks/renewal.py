@@ -7,8 +7,6 @@
 4. Its transcript is searched first, because the hook of the operator's prompt may have been missed.
 """
 
-from __future__ import annotations
-
 import functools
 
 import trio

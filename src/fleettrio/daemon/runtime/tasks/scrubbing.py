@@ -1,7 +1,5 @@
 """Remove erased messages from this host's disk, and find the files that may still quote them (`core.erasure`)."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """Tick the stall detector, so that the daemon notices when it was frozen or the machine was suspended."""
 
-from __future__ import annotations
-
 import trio
 
 from fleettrio._util.observe import get_logger

@@ -1,7 +1,5 @@
 """Carry out the `Steer` actions that the core has authorised. Each one ends with exactly one `Steered` event."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

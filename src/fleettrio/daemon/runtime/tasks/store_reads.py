@@ -1,7 +1,5 @@
 """Serve the core's store reads, and probe whether a failed store accepts writes again."""
 
-from __future__ import annotations
-
 import trio
 
 from fleettrio._util.observe import get_logger

@@ -1,7 +1,5 @@
 """Drive the core's timers: sleep until the earliest deadline, then fire those that are due. Never polls."""
 
-from __future__ import annotations
-
 import trio
 
 from fleettrio.core.model.events import FromCoordinator

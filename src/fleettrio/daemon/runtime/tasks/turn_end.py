@@ -1,7 +1,5 @@
 """Report the end of an agent's turn, or its outage, to the core. A client's error text is sanitised here."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model.events import Event, OutageSeen, TurnEnded

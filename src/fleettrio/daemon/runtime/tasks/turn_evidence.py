@@ -8,8 +8,6 @@
 4. A conversation whose transcript cannot be searched is not cleared.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterable, Iterator

@@ -10,8 +10,6 @@ Rules:
 4. An outage that a hook has reported too changes nothing further: the tasks of its turn have been stalled or ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import trio

@@ -1,7 +1,5 @@
 """Tell the operator of a problem that arose while no command was waiting for the result."""
 
-from __future__ import annotations
-
 from fleettrio._util.observe import get_logger
 from fleettrio.core.model.calls import NO_CALL
 from fleettrio.core.model.requests import SendRequested

@@ -14,8 +14,6 @@ Invariants:
 Every method blocks. Only `read` may run while another does.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import math

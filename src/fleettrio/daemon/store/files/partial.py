@@ -1,7 +1,5 @@
 """Files that are still being written: by a local client in order, or by another host in any order. Methods block."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Sequence

@@ -4,12 +4,9 @@ Both use a read connection and a thread of their own. The writer only inserts fi
 host is busy, and while so few messages lack an index that reading them is quick.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -28,8 +25,6 @@ CHECK_EVERY = 1024
 """The number of store actions after which those blocks are counted again."""
 BUSY_ACTIONS, BUSY_S = 1000, 1.0
 """The host is busy while it submits more store actions than this within this time."""
-
-T = TypeVar("T")
 
 
 class Archive:
@@ -51,7 +46,7 @@ class Archive:
             self._writer.health.on_error(damaged(f"message {short_id(page.damaged[0])} is damaged in the store"))
         return page
 
-    async def read(self, query: Callable[[sqlite3.Connection], T], *, flush: bool = False) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T], *, flush: bool = False) -> T:
         """Run a query that may scan many rows. Without `flush`, deferred writes may be missing."""
         if flush:
             await self._flush()

@@ -8,8 +8,6 @@ conversation with an open or failed task is never folded.
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections import Counter

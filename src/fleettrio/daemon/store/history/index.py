@@ -14,8 +14,6 @@ Invariants:
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence

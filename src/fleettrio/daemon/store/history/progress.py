@@ -5,8 +5,6 @@ No index supports these queries, because every send would have to maintain it. T
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Sequence

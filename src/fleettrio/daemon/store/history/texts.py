@@ -5,8 +5,6 @@ of this host needs only the first. A row's *position* is its rowid. Positions fo
 the messages, so a reply comes after its request whatever the hosts' clocks say.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable

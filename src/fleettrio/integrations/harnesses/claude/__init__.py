@@ -1,7 +1,5 @@
 """The integration with Claude Code."""
 
-from __future__ import annotations
-
 from fleettrio.integrations.harnesses.claude import launch, sessions, setup
 from fleettrio.integrations.harnesses.claude.dialect import Claude
 from fleettrio.integrations.harnesses.programs import MCP_NAME

@@ -1,7 +1,5 @@
 """Hooks, permissions and the MCP server entry for Claude Code (checked against version 2.1.332)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Claude Code's hook input and output formats, as observed in 2.1.332 and 2.1.197."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import msgspec

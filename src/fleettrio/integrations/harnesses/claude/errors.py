@@ -4,8 +4,6 @@ At a usage limit it stops calling the model for notifications, which include the
 hook runs, but nothing reports the end of their turn.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

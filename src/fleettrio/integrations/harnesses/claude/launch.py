@@ -1,7 +1,5 @@
 """The command line that starts Claude Code as an agent."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

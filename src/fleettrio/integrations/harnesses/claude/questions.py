@@ -1,7 +1,5 @@
 """Claude Code's `AskUserQuestion` and `ExitPlanMode`. It ignores an `allow` for either that has no `updatedInput`."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

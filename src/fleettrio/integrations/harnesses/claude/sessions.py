@@ -1,7 +1,5 @@
 """Read the files that Claude Code keeps for each process and each session. No hook reports an interrupt."""
 
-from __future__ import annotations
-
 import glob
 import json
 import os
@@ -48,7 +46,7 @@ def session_of_process(pid: int) -> str:
     try:
         with open(_folder(environment_of(pid)) / "sessions" / f"{pid}.json", "rb") as file:
             record = msgspec.json.decode(file.read(_MAX_FILE_BYTES), type=_SessionFile)
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return ""
     return record.session if record.pid in (0, pid) else ""
 
@@ -103,7 +101,7 @@ def _interrupts(transcript: str) -> set[bytes]:
 def _is_interrupt(data: bytes) -> bool:
     try:
         line = msgspec.json.decode(data, type=_UserLine)
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except ValueError, RecursionError, msgspec.DecodeError:
         return False
     content = bytes(line.message.get("content", b""))
     return line.type == "user" and not line.is_subagent and _MARK in content and len(content) < _MAX_MARK_BYTES

@@ -1,7 +1,5 @@
 """The edits that setup makes to Claude Code's settings, and the settings that conflict with them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path

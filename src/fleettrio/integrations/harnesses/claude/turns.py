@@ -1,7 +1,5 @@
 """Read a turn from Claude Code's transcript, as observed in 2.1.358."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@
 prompt hook runs for a notification when the model receives it, also in the middle of a turn.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

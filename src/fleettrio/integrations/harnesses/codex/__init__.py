@@ -1,7 +1,5 @@
 """The integration with Codex."""
 
-from __future__ import annotations
-
 from fleettrio.integrations.harnesses.codex import launch, sessions, setup
 from fleettrio.integrations.harnesses.codex.dialect import Codex
 from fleettrio.integrations.harnesses.record import Integration

@@ -4,8 +4,6 @@ Codex silently skips untrusted hooks. The hooks passed to a single process are t
 that process only. `--dangerously-bypass-hook-trust` would let every other hook run unreviewed too.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Codex's hook input and output formats, as observed in 0.171.0. Codex discards output that has any unknown key."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Literal

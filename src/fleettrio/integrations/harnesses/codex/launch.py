@@ -1,7 +1,5 @@
 """The command line that starts Codex as an agent."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
@@ -73,7 +71,7 @@ def _supports(program: str, option: str) -> bool:
     """Return whether the program's help mentions `option`. An older version would refuse to start with it."""
     try:
         done = subprocess.run([program, "--help"], capture_output=True, timeout=_HELP_S, check=False)
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
     return option.encode() in done.stdout
 

@@ -1,7 +1,5 @@
 """Restore the plan that Codex removes from the final message of a turn in plan mode."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Read the rollout that Codex keeps for each session. It records an API error, after which no hook runs."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from pathlib import Path
 
@@ -83,7 +81,7 @@ def _reset_ms(data: bytes, now_ms: int) -> int:
     try:
         line = _line_at(data, data.rindex(b'"type":"token_count"'))
         limits = msgspec.json.decode(line, type=_TokenCountLine).payload.rate_limits
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         return 0
     spent = (window for window in (limits.primary, limits.secondary) if window and window.used_percent >= 100)
     reset_ms = 1_000 * max((window.resets_at or 0 for window in spent), default=0)

@@ -1,7 +1,5 @@
 """The edits that setup makes to Codex's settings, and the settings that conflict with them."""
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Read a turn from Codex's rollout, as observed in 0.177.4."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -7,8 +7,6 @@ The model selects one of two sets of tools. Those of version 1 name a subagent b
 which only the rollout relates to the id, and Codex holds back a result until the model has responded once in a turn.
 """
 
-from __future__ import annotations
-
 import contextlib
 import glob
 import json

@@ -1,7 +1,5 @@
 """The integration with GitHub Copilot CLI."""
 
-from __future__ import annotations
-
 from fleettrio.integrations.harnesses.copilot import launch, sessions
 from fleettrio.integrations.harnesses.copilot.dialect import Copilot
 from fleettrio.integrations.harnesses.programs import MCP_NAME

@@ -5,8 +5,6 @@ rules, so waiting there for a decision would also stop every allowed tool. The s
 ends; the transcript does.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from datetime import datetime
@@ -70,5 +68,5 @@ class Copilot(Dialect):
 def _milliseconds(timestamp: str) -> int:
     try:
         return round(datetime.fromisoformat(timestamp).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0

@@ -1,7 +1,5 @@
 """The command line that starts Copilot CLI as an agent."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections.abc import Mapping

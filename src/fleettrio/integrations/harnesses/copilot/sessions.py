@@ -1,7 +1,5 @@
 """Read the events that Copilot CLI keeps for each session. No hook reports an interrupt or the final output."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
@@ -124,5 +122,5 @@ def _events(data: bytes) -> Iterator[_Event]:
     for line in reversed(data.split(b"\n")):
         try:
             yield msgspec.json.decode(line, type=_Event)
-        except (ValueError, RecursionError, msgspec.DecodeError):
+        except ValueError, RecursionError, msgspec.DecodeError:
             continue

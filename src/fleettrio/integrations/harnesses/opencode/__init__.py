@@ -1,7 +1,5 @@
 """The integration with opencode."""
 
-from __future__ import annotations
-
 from fleettrio.integrations.harnesses.opencode import launch, setup
 from fleettrio.integrations.harnesses.opencode.dialect import OpenCode
 from fleettrio.integrations.harnesses.programs import MCP_NAME

@@ -1,7 +1,5 @@
 """The plugin and the MCP server entry for opencode (checked against version 1.18.33)."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

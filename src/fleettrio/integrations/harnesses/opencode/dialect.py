@@ -1,7 +1,5 @@
 """The input and output formats of the opencode plugin (`plugin.js`)."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec

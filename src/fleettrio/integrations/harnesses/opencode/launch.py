@@ -1,7 +1,5 @@
 """The environment that starts opencode as an agent."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

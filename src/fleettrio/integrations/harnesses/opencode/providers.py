@@ -1,7 +1,5 @@
 """Keep opencode from a free model that its user has not chosen. The provider of such a model may keep the project."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

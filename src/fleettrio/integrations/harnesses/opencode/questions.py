@@ -1,7 +1,5 @@
 """opencode's `question` tool, whose answers the plugin passes to opencode's server."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.integrations.harnesses.dialect import Fields

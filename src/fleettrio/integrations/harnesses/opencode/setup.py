@@ -1,7 +1,5 @@
 """The edits that setup makes to opencode's settings."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

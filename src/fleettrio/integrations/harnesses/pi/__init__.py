@@ -1,7 +1,5 @@
 """The integration with pi."""
 
-from __future__ import annotations
-
 from fleettrio.integrations.harnesses.pi import launch
 from fleettrio.integrations.harnesses.pi.dialect import Pi
 from fleettrio.integrations.harnesses.programs import MCP_NAME

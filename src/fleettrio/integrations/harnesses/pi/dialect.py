@@ -1,7 +1,5 @@
 """The input and output formats of the pi extension (`extension.js`)."""
 
-from __future__ import annotations
-
 from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.outages import classify

@@ -1,7 +1,5 @@
 """The command line and environment that start pi as an agent."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The integration with Qwen Code."""
 
-from __future__ import annotations
-
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.qwen import launch
 from fleettrio.integrations.harnesses.qwen.dialect import Qwen

@@ -4,8 +4,6 @@ Qwen Code takes no hooks on its command line. They go into a copy of its system 
 lowest priority. It runs the hooks of all its settings files.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import secrets

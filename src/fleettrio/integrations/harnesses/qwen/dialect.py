@@ -4,8 +4,6 @@ No hook reports an interrupt or a refusal in the terminal, except for the notifi
 result only closes its permission request. The empty prompt that follows it shows that the agent itself is working.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent

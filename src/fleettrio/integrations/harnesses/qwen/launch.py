@@ -1,7 +1,5 @@
 """The command line and environment that start Qwen Code as an agent."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Read the transcript that Qwen Code keeps for each session."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from pathlib import Path
@@ -74,7 +72,7 @@ def _messages_before(transcript: bytes, until: float) -> Iterator[_Record]:
     for line in reversed(transcript.split(b"\n")):
         try:
             record = msgspec.json.decode(line, type=_Record)
-        except (ValueError, RecursionError, msgspec.DecodeError):
+        except ValueError, RecursionError, msgspec.DecodeError:
             continue
         if record.timestamp.timestamp() <= until:
             yield record

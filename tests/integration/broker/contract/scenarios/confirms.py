@@ -1,7 +1,5 @@
 """Publish results (confirms, returns and nacks) and queue overflow."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.topology import Binding, Exchange
 from tests.integration.broker.contract.context import Context
 from tests.integration.broker.contract.scenarios.queues import declare_dlq, dlx_queue, queue, rejecting_queue

@@ -1,7 +1,5 @@
 """Expiry, rejection and the `x-death` header of dead letters."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.topology import Binding, Exchange
 from fleettrio.testing.broker_model.message import Value
 from tests.integration.broker.contract.context import Context, death_table

@@ -1,7 +1,5 @@
 """Delivery order, redelivery, prefetch, delivery tags and browsing with `basic.get`."""
 
-from __future__ import annotations
-
 from tests.integration.broker.contract.context import Context
 from tests.integration.broker.contract.scenarios.queues import declare_dlq, dlx_queue, queue
 

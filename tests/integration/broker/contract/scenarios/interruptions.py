@@ -1,7 +1,5 @@
 """Queue deletion, consumer cancellation, resource alarms and consumer timeouts."""
 
-from __future__ import annotations
-
 from tests.integration.broker.contract.context import Context
 from tests.integration.broker.contract.scenarios.queues import declare_dlq, dlx_queue, queue
 

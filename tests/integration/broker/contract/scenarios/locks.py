@@ -1,7 +1,5 @@
 """Exclusive access and declaration errors: reply codes 403, 404, 405 and 406."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model.topology import Binding, Exchange, Queue

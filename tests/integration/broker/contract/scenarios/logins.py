@@ -1,7 +1,5 @@
 """Least-privilege logins over TLS: a gateway can do its work but cannot use another host's resources."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.topology import (  # fmt: skip
     EXCHANGES,
     MSG,

@@ -1,7 +1,5 @@
 """Queues and exchanges that the scenarios share."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from tests.integration.broker.contract.context import Client
 

@@ -1,7 +1,5 @@
 """Routing: topic patterns, CC and BCC headers, and the fleet's topology."""
 
-from __future__ import annotations
-
 from fleettrio.core.model.topology import (  # fmt: skip
     EXCHANGES,
     MSG,

@@ -1,7 +1,5 @@
 """A `dlq` request that loses its broker session starts again, unless it has changed something or run out of time."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """`status`, `doctor`, `list` and `ping` report the cause of each problem and a fix."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import AsyncIterator

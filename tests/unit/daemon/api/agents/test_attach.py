@@ -1,7 +1,5 @@
 """Permissions for attaching, reclaiming a name and detaching, with a real store and real panes."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

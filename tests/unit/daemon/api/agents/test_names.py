@@ -1,7 +1,5 @@
 """For destructive commands, a name without a host refers only to a local agent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

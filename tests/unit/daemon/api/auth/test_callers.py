@@ -1,7 +1,5 @@
 """Caller identification with fake process tables, and process reading with real processes."""
 
-from __future__ import annotations
-
 import os
 import pty
 import subprocess

@@ -1,7 +1,5 @@
 """Hook delivery with a real store: messages are marked on disk first, then framed and truncated to fit."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Hook input is parsed leniently, and hook output has only the keys that each harness accepts."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The background hook that wakes an agent: only the newest call waits, and no call loses a message."""
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import AsyncIterator

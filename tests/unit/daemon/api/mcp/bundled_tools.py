@@ -1,7 +1,5 @@
 """Generate `integrations/tools.json`, the MCP shim's copy of the daemon's tool table."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A tool names the arguments that have no effect, and keeps waiting for a message whose outcome is unknown."""
 
-from __future__ import annotations
-
 import re
 import types
 

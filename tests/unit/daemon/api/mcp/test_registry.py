@@ -1,7 +1,5 @@
 """The MCP tool table fits its token budget and matches the documentation."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Summarising, listing, retrying and cancelling a broadcast."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The error for an invalid duration gives the value, the valid range and an example."""
 
-from __future__ import annotations
-
 import math
 import re
 

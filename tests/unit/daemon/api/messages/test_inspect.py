@@ -1,7 +1,5 @@
 """Sending and inspecting messages on a host with a real store."""
 
-from __future__ import annotations
-
 import re
 from contextlib import contextmanager
 from functools import partial

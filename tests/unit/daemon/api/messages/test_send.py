@@ -1,7 +1,5 @@
 """Batched sends: `send_many`, and `send` requests that are read together."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Ordering a trace collected from hosts whose clocks disagree."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from typing import Any

@@ -1,12 +1,9 @@
 """Long polls with a real store: a result decided just before the timeout still reaches the client."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import trio
@@ -28,8 +25,6 @@ from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.core.hook_delivery import ALL
 from tests.support.runtime_host import RuntimeHost, running, until
-
-T = TypeVar("T")
 
 CLIENT, HOOK = Connection(pid=1, uid=1, session="client"), Connection(pid=2, uid=1, session="hook")
 TIMEOUT_S = 2.0
@@ -83,7 +78,7 @@ def busy_disk(beta: RuntimeHost, monkeypatch: pytest.MonkeyPatch) -> Iterator[tr
         yield may_end
 
 
-async def race_with_timeout(
+async def race_with_timeout[T](
     beta: RuntimeHost,
     monkeypatch: pytest.MonkeyPatch,
     wait: Callable[[], Awaitable[T]],

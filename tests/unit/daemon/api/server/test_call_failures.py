@@ -1,7 +1,5 @@
 """A call that the core refuses keeps the core's exit code and reason."""
 
-from __future__ import annotations
-
 import pytest
 
 from fleettrio.core.model.actions import Fail

@@ -1,7 +1,5 @@
 """Acknowledgement of MCP results through leases, and cancellation in the MCP streams."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

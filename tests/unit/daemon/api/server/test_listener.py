@@ -1,7 +1,5 @@
 """The socket server with valid and invalid clients, over a real Unix socket with stub handlers."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

@@ -1,7 +1,5 @@
 """Mapping hook and MCP calls to agents, on a host with a real store."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Status text of questions, answers and tasks on the sending and receiving hosts."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The one-line summary of a broadcast's outcomes."""
 
-from __future__ import annotations
-
 import msgspec
 
 from fleettrio.core.model.rows import SentRow, SentState

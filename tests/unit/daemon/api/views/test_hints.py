@@ -1,7 +1,5 @@
 """MCP clients may have no shell, so their hints and status text name tools instead of commands."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every state and reason code has usable status text, for both the sender and the recipient."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec
