@@ -21,7 +21,7 @@ NURSERY_OWNERS = {
     "daemon/api/hooks/questions.py",
     "daemon/api/runs/runners.py",
     "daemon/api/server/listener.py",
-    "daemon/broker/amqp.py",
+    "daemon/broker/stepped_loop.py",
     "daemon/runtime/relay/service.py",
     "daemon/runtime/relay/sessions.py",
     "daemon/runtime/ssh/attempt.py",

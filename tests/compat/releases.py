@@ -12,6 +12,7 @@ import pytest
 
 from fleettrio._util.versions import predates
 from fleettrio.daemon.broker import stepped_loop
+from fleettrio.ssh.platforms import PYTHON
 from fleettrio.testing.fleet import Fleet
 from tests.architecture.sources import ROOT
 from tests.support.mirror import RELEASED_LIBRARIES, mirror_variables
@@ -30,6 +31,10 @@ SCHEMAS = {"0.1": 6, "0.2": 7, "0.3": 8, "0.4": 9, "0.5": 9, "0.6": 9}
 *_, OUTDATED, LATEST = RELEASES
 """The newest release below the floor, and the one with which the working tree exchanges messages."""
 BUILD_FILES = ("pyproject.toml", "setup.py", "README.md", "LICENSE")
+_PORTS = (
+    ("runs/**/store.py", '?mode=rw", 60,', '?mode=rw", timeout=60,'),
+    ("ssh/platforms.py", 'PYTHONS = ("3.13",', f'PYTHONS = ("{PYTHON}",'),
+)
 
 
 def each_of(*selected):
@@ -90,12 +95,16 @@ def installed(release):
     """Return a release's installation, with bytecode. Its parent has the source and the manual. Do not change them.
 
     It is kept in the virtual environment, where later runs find it and the machines of a test network can read it.
+    The releases predate this Python, so `_PORTS` and a stand-in for trio-asyncio make them run on it.
     """
 
     def prepare(folder):
         unpack(release, folder)
+        for pattern, old, new in _PORTS:
+            for file in folder.glob(f"src/fleettrio/{pattern}"):
+                file.write_text(file.read_text().replace(old, new))
         _pip_install(folder / "installed", *RELEASED_LIBRARIES, **mirror_variables(conda=False))
-        if release == "0.1":  # it needs trio-asyncio, which does not run on this Python
+        if release == "0.1":
             stand_in = f"{Path(stepped_loop.__file__).read_text()}\nTrioEventLoop = _SteppedLoop\n"
             (folder / "installed/trio_asyncio/__init__.py").write_text(stand_in)
 

@@ -17,8 +17,6 @@ INSTALL = """
 import pathlib, shutil, sys, psutil
 from fleettrio.config.paths import resolve_paths
 from fleettrio.deploy.downloads.child import Reporter
-from fleettrio.ssh import platforms
-platforms.PYTHONS = ["%d.%d" % sys.version_info[:2]]  # a release does not know this Python
 from fleettrio.ssh import bundle, install, probe, shell
 
 class Login(shell.Login):

@@ -27,11 +27,12 @@ __all__ = ("activate",)
 
 _SITE_MODULE = "_fleettrio_copy"
 _SITE_CODE = """import os, sys
-# A framework build for macOS resolves the links in its own path.
-if sys.prefix != {current!a} and os.path.realpath(sys.prefix) == os.path.realpath({current!a}):
-    sys.prefix = sys.exec_prefix = {current!a}
-    sys.executable = sys.prefix + "/bin/python"
-sys.path.insert(0, sys.prefix + "/{packages}")  # before PYTHONPATH, which may be meant for another Python
+def start():
+    # A framework build for macOS resolves the links in its own path.
+    if sys.prefix != {current!a} and os.path.realpath(sys.prefix) == os.path.realpath({current!a}):
+        sys.prefix = sys.exec_prefix = {current!a}
+        sys.executable = sys.prefix + "/bin/python"
+    sys.path.insert(0, sys.prefix + "/{packages}")  # before PYTHONPATH, which may be meant for another Python
 """
 _LAUNCHER = """#!/bin/sh
 # Written by `fleettrio connect`.
@@ -92,7 +93,7 @@ def _furnish(build: Path, current: Path, made_for: str, tmux: str) -> None:
         script.unlink()  # they would name the build's own folder
     site = next(build.glob("lib/python*/site-packages"))
     (site / f"{_SITE_MODULE}.py").write_text(_SITE_CODE.format(current=str(current), packages=PACKAGES))
-    (site / "fleettrio.pth").write_text(f"import {_SITE_MODULE}\n")
+    (site / "fleettrio.start").write_text(f"{_SITE_MODULE}:start\n")
     (build / COMMANDS).mkdir()
     for name, module in PROGRAMS.items():
         text = _LAUNCHER.format(current=shlex.quote(str(current)), commands=COMMANDS, module=module)

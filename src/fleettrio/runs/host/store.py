@@ -87,7 +87,7 @@ class RunStore:
         if writes:
             self._manage_reserve()
         try:
-            database = sqlite3.connect(f"{path.as_uri()}?mode=rw", 60, isolation_level=None, uri=True)
+            database = sqlite3.connect(f"{path.as_uri()}?mode=rw", timeout=60, isolation_level=None, uri=True)
             with contextlib.closing(database):
                 for pragma in _PRAGMAS * writes:
                     database.execute(pragma)
