@@ -21,9 +21,9 @@ clang -fsanitize=address -x c -o /dev/null - <<< 'int main(void) { return 0; }' 
 
 export PIP_DISABLE_PIP_VERSION_CHECK=1
 python=$fuzz/bin/python
-[ -x "$python" ] || .venv/bin/python -m venv "$fuzz"
+[ -x "$python" ] || python3.14 -m venv "$fuzz" || fail "this needs python3.14, because Atheris has no build for 3.15"
 "$python" -m pip install --quiet --no-compile --no-deps --require-hashes -r requirements.lock
-"$python" -m pip install --quiet 'atheris>=3,<4'
+"$python" -m pip install --quiet 'atheris>=3.1,<4'
 
 say "building the instrumented extension"
 rm -rf "$fuzz/source"
@@ -32,7 +32,7 @@ tar -c --exclude '*.so' --exclude _fast.c --exclude '*.egg-info' --exclude __pyc
     pyproject.toml setup.py README.md LICENSE src | tar -x -C "$fuzz/source"
 CC=clang LDSHARED='clang -shared' CFLAGS='-fwrapv -fsanitize=address,fuzzer-no-link' \
     FLEETTRIO_EXTENSIONS=yes FLEETTRIO_DEBUG=1 \
-    "$python" -m pip install --quiet --no-deps --no-build-isolation --force-reinstall "$fuzz/source"
+    "$python" -m pip install --quiet --no-deps --no-build-isolation --ignore-requires-python --force-reinstall "$fuzz/source"
 runtime=$("$python" -c 'import atheris; print(atheris.path())')/asan_with_fuzzer.so
 
 # Python's own allocator would hide object boundaries from AddressSanitizer. The interpreter leaks at exit by design.

@@ -46,7 +46,7 @@ def main(folder, *arguments):
     if unknown := [one for one in clients if one not in PACKAGES]:
         sys.exit(f"Unknown client: {' '.join(unknown)}. Choose from: {' '.join(PACKAGES)}")
     if not shutil.which("npm"):
-        sys.exit("npm is not on the PATH. Install Node.js 22.19 or later.")
+        sys.exit("npm is not on the PATH. Install Node.js 26 or later.")
     packages = [f"{PACKAGES[one]}@{versions.get(one.upper().replace('-', '_')) or 'latest'}" for one in clients]
     npm = ["npm", "--prefix", folder, "--no-audit", "--no-fund", "--loglevel", "error"]
     if failed := subprocess.call([*npm, "install", *packages]):

@@ -19,8 +19,7 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from tests.support.e2e.workers import coder_config
 
-INSPECTOR = "@modelcontextprotocol/inspector@0.15.0"
-"""The latest version that runs on Node 20."""
+INSPECTOR = "@modelcontextprotocol/inspector@2.19.0"
 
 
 class Inspector:

@@ -16,7 +16,7 @@ MANUAL = Path(__file__).parents[4] / "docs" / "how-to" / "broker.md"
 
 
 def handshake(folder, name="broker.example"):
-    """Verify the server's certificate in `folder` as strictly as Python 3.13 does."""
+    """Verify the server's certificate in `folder` as strictly as Python does."""
     client, server = tls_context(str(folder / "ca.pem")), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     client.verify_flags |= ssl.VERIFY_X509_STRICT
     server.load_cert_chain(folder / "server.pem", folder / "server.key")

@@ -22,7 +22,7 @@ def files(home):
 
 
 def handshake(files, name):
-    """Connect in memory, with the strict verification of Python 3.13."""
+    """Connect in memory, with the strict verification of Python."""
     trust = ssl.create_default_context(cafile=files.ca_file)
     trust.verify_flags |= ssl.VERIFY_X509_STRICT
     identity = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
