@@ -129,9 +129,7 @@ timing: test-tools ## run CI's tests that measure time, one by one; needs an idl
 	$(PYTEST) --journal $@ -q -m 'timing and not release' $(TIMED)
 
 peers: dev ## install the AMQP clients and the task queue that the benchmarks compare with
-	$(BIN)/python -m pip install --quiet 'celery>=5.7,<6' 'matplotlib>=3.9' 'pika>=1.3,<2' 'py-spy>=0.4' 'uvloop>=0.21'
-	$(BIN)/python -m venv .venv-peers
-	.venv-peers/bin/python -m pip install --quiet -r benchmarks/peers/requirements-faststream.txt
+	$(BIN)/python -m pip install --quiet 'celery>=5.7,<6' 'faststream>=0.7.9,<0.8' 'matplotlib>=3.9' 'pika>=1.3,<2' 'py-spy>=0.4' 'uvloop>=0.21'
 
 ROUNDS := 5
 bench: peers ## run and record all benchmarks; follow with make docs
@@ -142,7 +140,7 @@ lock: dev ## regenerate requirements.lock from pyproject.toml
 	@bash scripts/relock.sh
 
 clean: ## remove environments, caches and build output
-	rm -rf .clients .matrix .mirror .snapshot .venv .venv-fuzz .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
+	rm -rf .clients .matrix .mirror .snapshot .venv .venv-fuzz $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
 	rm -rf .mypy_cache .pytest_cache .ruff_cache .hypothesis .import_linter_cache
 	find src -name '_fast*.so' -delete
 	find src tests benchmarks -name __pycache__ -prune -exec rm -rf {} + 2> /dev/null || true

@@ -4,6 +4,8 @@ No other module imports `_fast`. `IMPLEMENTATION` is `compiled` or `pure`. `PROB
 failed to load, and is empty if it loaded or was disabled.
 """
 
+from __future__ import annotations
+
 import os
 from typing import TYPE_CHECKING
 

@@ -22,6 +22,8 @@ FleetTrioError
 └── ProtocolMisuse         a bug in fleettrio: an event that the current state does not allow
 """
 
+from __future__ import annotations
+
 TYPE_CHECKING = False  # `cli.quick` imports this module, and `typing` is slow to import
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence

@@ -104,9 +104,8 @@ def installed(release):
             for file in folder.glob(f"src/fleettrio/{pattern}"):
                 file.write_text(file.read_text().replace(old, new))
         _pip_install(folder / "installed", *RELEASED_LIBRARIES, **mirror_variables(conda=False))
-        if release == "0.1":
-            stand_in = f"{Path(stepped_loop.__file__).read_text()}\nTrioEventLoop = _SteppedLoop\n"
-            (folder / "installed/trio_asyncio/__init__.py").write_text(stand_in)
+        stand_in = f"{Path(stepped_loop.__file__).read_text()}\nTrioEventLoop = _SteppedLoop\n"
+        (folder / "installed/trio_asyncio/__init__.py").write_text(stand_in)
 
     return install_once(Path(sys.prefix, "releases", RELEASES[release]), prepare)
 

@@ -21,11 +21,11 @@ import copy
 import dataclasses
 import itertools
 import os
-import pty
 import re
 import select
 import shlex
-import signal
+import shutil
+import subprocess
 import sys
 import termios
 import time
@@ -173,21 +173,18 @@ class Machine:
         """Run the shell for the duration of the block. `prefix` is the command that enters the machine."""
         self.prefix = prefix
         shell = ["bash", "--rcfile", str(self.home / ".bashrc"), "--noediting", "-i"]
-        pid, self._terminal = pty.fork()
-        if not pid:
-            try:
-                os.execvpe(prefix[0], [*prefix, *shell], self.env)  # noqa: S606
-            finally:
-                os._exit(127)
+        self._terminal, theirs = os.openpty()
+        command = [shutil.which("setsid"), "--ctty", *prefix, *shell]
+        process = subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, env=self.env)
+        os.close(theirs)
         try:
             termios.tcsetwinsize(self._terminal, (40, 80))
             self._type("stty -echo; set +m; PS1=; cd ~/$START")
             self.run("true")
             yield
         finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-            os.waitpid(pid, 0)
+            process.kill()
+            process.wait()
             os.close(self._terminal)
 
     @contextlib.contextmanager

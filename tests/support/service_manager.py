@@ -53,8 +53,8 @@ class FakeLaunchd:
             (os.POSIX_SPAWN_OPEN, 1, job["StandardOutPath"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644),
             (os.POSIX_SPAWN_DUP2, 1, 2),
         ]
-        argv = job["ProgramArguments"]
-        pid = os.posix_spawn(argv[0], argv, job["EnvironmentVariables"], file_actions=actions, setsid=True)
+        argv = ["/usr/bin/setsid", *job["ProgramArguments"]]  # some builds of Python lack `setsid=True`
+        pid = os.posix_spawn(argv[0], argv, job["EnvironmentVariables"], file_actions=actions)
         (self.folder / f"{name}.pid").write_text(str(pid))
 
     def _stop(self, name: str) -> None:

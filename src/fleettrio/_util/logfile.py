@@ -1,5 +1,7 @@
 """Log files: rotate them, read them across rotations, and collapse repeated warnings."""
 
+from __future__ import annotations
+
 import contextlib
 import itertools
 import os

@@ -10,6 +10,8 @@ psutil is imported on first use, because the CLI imports this module. It does ev
 A process may exit at any moment, so no look-up raises an exception. Reading arguments or an environment may block.
 """
 
+from __future__ import annotations
+
 import contextlib
 import functools
 import glob

@@ -50,8 +50,6 @@ class Peer:
     library: str
     expected_share: float
     options: tuple[str, ...] = ()
-    venv: str = ""
-    """The checkout's separate environment for a library that conflicts with fleettrio's dependencies."""
 
 
 BASELINE = Peer("baseline", "baseline.py", "pika", 0.0)
@@ -67,7 +65,7 @@ PEERS = {
         Peer("pika", "pika_select.py", "pika", 0.45),
         Peer("aio-pika", "aio_pika_client.py", "aio_pika", 0.14),
         Peer("aio-pika/uvloop", "aio_pika_client.py", "uvloop", 0.16, ("--uvloop",)),
-        Peer("FastStream", "faststream_client.py", "faststream", 0.09, venv=".venv-peers"),
+        Peer("FastStream", "faststream_client.py", "faststream", 0.09),
     )
 }
 
@@ -195,10 +193,8 @@ def command_of(peer: Peer) -> list[str]:
     root = checkout()
     folder = root / "benchmarks" / "peers" if root else pathlib.Path(__file__).with_name("peer_programs")
     file = folder / peer.file
-    if root and peer.venv and (python := root / peer.venv / "bin" / "python").exists():
-        return [str(python), str(file)]
     if importlib.util.find_spec(peer.library) is None:
-        advice = "run `make peers` in a checkout" if peer.venv else f"run `pip install {peer.library}`"
+        advice = f"run `pip install {peer.library}`"
         raise PeerMissing(f"the {peer.name} peer needs {peer.library}, which is not installed; {advice}")
     if not file.exists():
         raise PeerMissing(f"the {peer.name} peer is missing from {folder}; reinstall fleettrio from a full checkout")

@@ -1,5 +1,7 @@
 """Input for the microbenchmarks: a batch of realistic 1 KiB messages from one host. Only the ciphertext varies."""
 
+from __future__ import annotations
+
 import random
 import struct
 from collections.abc import Sequence

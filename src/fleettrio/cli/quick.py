@@ -10,6 +10,8 @@ Every module that this one loads must put its slow imports inside functions or u
 and compare the two parsers.
 """
 
+from __future__ import annotations
+
 import os
 import sys
 

@@ -1,5 +1,7 @@
 """The exceptions of the Python clients. docs/reference/python.md shows the hierarchy."""
 
+from __future__ import annotations
+
 from fleettrio.errors import EXPIRED, FAILED, NO_DAEMON, UNKNOWN, USAGE, WAITING, FleetTrioError
 
 TYPE_CHECKING = False

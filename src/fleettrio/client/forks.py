@@ -5,6 +5,8 @@ messages nor withdraws its questions. A fork in C code, such as uWSGI's, may ski
 compare process ids before they use a connection.
 """
 
+from __future__ import annotations
+
 import os
 from _weakref import ref  # `weakref` is too slow to import for `cli.quick`
 

@@ -5,6 +5,8 @@ response that it does not recognise exactly, such as an error or a result from a
 are therefore either records or structs, which have the same attributes.
 """
 
+from __future__ import annotations
+
 from _json import encode_basestring, make_encoder, make_scanner
 from binascii import a2b_base64, b2a_base64
 

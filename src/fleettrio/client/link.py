@@ -3,6 +3,8 @@
 `cli.quick` depends on this module, so it must not import anything that is slow to load.
 """
 
+from __future__ import annotations
+
 import _socket
 import errno
 import os

@@ -12,6 +12,8 @@ Rules:
 `cli.quick` depends on this module, so it must not import anything that is slow to load.
 """
 
+from __future__ import annotations
+
 from fleettrio.errors import FAILED, WAITING, is_failure, worst_code
 
 TYPE_CHECKING = False

@@ -4,6 +4,8 @@ All validation errors are reported together, each with its key. An unknown key i
 valid one. The file is optional: by default the host id derives from the host name and there is no broker.
 """
 
+from __future__ import annotations
+
 import os
 import re
 import socket

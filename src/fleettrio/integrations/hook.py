@@ -8,7 +8,7 @@ Invariants:
    prints nothing and exits 0. The daemon has `ALIVE_S` to answer the greeting (override it with
    `FLEETTRIO_HOOK_ALIVE_S` on a busy machine), and then `ANSWER_S` to answer the event.
 2. It starts in a few milliseconds, usually without `site` (see `hook_script`). It imports only built-in modules: no
-   `json`, `re` or `os` and, from fleettrio, only `locations`. Text is therefore sent as base64, and the
+   `json`, `re`, `os` or `__future__` and, from fleettrio, only `locations`. Text is therefore sent as base64, and the
    response is parsed by searching for quotes. Input is parsed only if it is too large for the daemon, in order to drop
    its largest fields or shorten the final output.
 3. `wait` runs until the daemon has a message that wakes the agent, and survives daemon restarts. It exits when its

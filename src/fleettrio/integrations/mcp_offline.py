@@ -6,6 +6,8 @@ without a handshake is declined: a client that uses the handshake can be connect
 its tools changed.
 """
 
+from __future__ import annotations
+
 import json
 import os
 

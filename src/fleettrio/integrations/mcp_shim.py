@@ -18,6 +18,8 @@ Invariants:
 6. The proxy exits at the end of its standard input, or on SIGTERM.
 """
 
+from __future__ import annotations
+
 import errno
 import json
 import os

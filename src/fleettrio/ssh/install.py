@@ -70,7 +70,7 @@ def _check(where: str, machine: Machine, missing: list[str]) -> None:
     # conda-forge does not build for musl, and its programs for macOS are signed while they are relocated.
     if missing and (platform.libc == "musl" or (platform.libc == "macOS" and sys.platform != "darwin")):
         message = f"{where} ({platform}) has no usable {' or '.join(missing)}, and this host cannot supply one for it"
-        command = "apk add python3 tmux" if platform.libc == "musl" else f"brew install python@{PYTHON} tmux"
+        command = f"apk add python3~{PYTHON} tmux" if platform.libc == "musl" else f"brew install python@{PYTHON} tmux"
         raise ConnectError("unsupported-platform", message, f"run `{command}` there, {_AGAIN}")
 
 

@@ -1,5 +1,7 @@
 """Run a host's dashboard, and drive it in the system's Chromium. Needs Playwright."""
 
+from __future__ import annotations
+
 import contextlib
 import shutil
 from collections.abc import Iterator

@@ -11,6 +11,8 @@
 5. `abort` leaves the turn's permission requests open, and their dialog on the screen, so an interrupt rejects them.
 """
 
+from __future__ import annotations
+
 import base64
 import contextlib
 import re

@@ -408,7 +408,7 @@ def slow_imports(pair, line, allowed, **how):
 
 
 def test_common_forms_load_only_light_modules(pair):
-    allowed = imported(pair, "-c", "import _json, _socket, binascii, errno, unicodedata")
+    allowed = imported(pair, "-c", "import __future__, _json, _socket, binascii, errno, unicodedata")
     for line in (
         "inbox --take",
         "reply @last -",
@@ -425,7 +425,7 @@ def test_common_forms_load_only_light_modules(pair):
 
 @pytest.mark.parametrize("results", [{}, varied_results("a reviewer, née “tester”")], ids=["real", "varied"])
 def test_views_load_only_light_modules(pair, results):
-    allowed = imported(pair, "-c", "import _json, _socket, binascii, errno, unicodedata, zlib")
+    allowed = imported(pair, "-c", "import __future__, _json, _socket, binascii, errno, unicodedata, zlib")
     wait_until(  # the wide characters in an earlier test's task would load Rich
         "no task is running", lambda: not any(one["task"] for one in pair.host.ok("list", "--json").json()["agents"])
     )

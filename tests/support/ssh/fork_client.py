@@ -22,7 +22,7 @@ def start_server():
     argv = [sys.executable, "-P", f"{os.path.dirname(__file__)}/../fork_server.py", str(channel.fileno())]
     env = {name: value for name, value in os.environ.items() if name != "FLEETTRIO_TOKEN"}
     streams = [(os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in range(3)]
-    os.posix_spawn(sys.executable, argv, env, file_actions=streams, setsid=True)
+    os.posix_spawnp("setsid", ["setsid", *argv], env, file_actions=streams)  # some builds lack `setsid=True`
     channel.close()
 
 

@@ -1,5 +1,7 @@
 """The work of `status` and `status --check` once their arguments are parsed, by either click or `cli.quick`."""
 
+from __future__ import annotations
+
 from fleettrio.cli.common.attention_view import fetch_attention, print_attention
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.fleet_view import (

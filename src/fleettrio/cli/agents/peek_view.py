@@ -1,5 +1,7 @@
 """Format what `peek` reports about an agent. All of it comes from the agent's host, so it is sanitised again here."""
 
+from __future__ import annotations
+
 import sys
 import time
 

@@ -1,5 +1,7 @@
 """The work of `list` once its arguments are parsed, by either click or `cli.quick`."""
 
+from __future__ import annotations
+
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.fleet_view import (
     format_host_status,

@@ -1,5 +1,7 @@
 """Fetch and print what needs the operator."""
 
+from __future__ import annotations
+
 from fleettrio.cli.common.output import echo, format_time
 from fleettrio.client.errors import CallFailed
 

@@ -1,5 +1,7 @@
 """Read and print message bodies. Pipes and files get the exact bytes; terminals get sanitised text."""
 
+from __future__ import annotations
+
 import codecs
 import sys
 

@@ -1,5 +1,7 @@
 """Connect to the local daemon, using the socket path and token from the environment."""
 
+from __future__ import annotations
+
 import os
 import sys
 import time

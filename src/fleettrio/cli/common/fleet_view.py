@@ -1,5 +1,7 @@
 """Format the fleet overview for `status`, `list` and `fleettrio` without a command."""
 
+from __future__ import annotations
+
 import os
 import time
 

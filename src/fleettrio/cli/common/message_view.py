@@ -1,5 +1,7 @@
 """Format messages for display: delivery details, message tables and journal entries."""
 
+from __future__ import annotations
+
 import sys
 import time
 

@@ -1,5 +1,7 @@
 """Detect a daemon that runs other code than this command, as it does between an upgrade and a restart."""
 
+from __future__ import annotations
+
 import os
 
 from fleettrio import __version__

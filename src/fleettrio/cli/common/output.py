@@ -4,6 +4,8 @@ Output is wrapped to at most 80 columns and is unstyled in a pipe. Text is sanit
 terminal. Results go to standard output; notes, errors and progress go to standard error.
 """
 
+from __future__ import annotations
+
 import codecs
 import os
 import sys

@@ -1,5 +1,7 @@
 """Make the standard streams safe to use in any locale, and when one of them is closed."""
 
+from __future__ import annotations
+
 import codecs
 import io
 import os

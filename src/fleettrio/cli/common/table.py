@@ -4,6 +4,8 @@ Importing Rich takes several times as long as a whole `list`, so it only measure
 all be one column wide. A test compares the layout with that of Rich's tables.
 """
 
+from __future__ import annotations
+
 import os
 import sys
 

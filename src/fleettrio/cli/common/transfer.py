@@ -1,5 +1,7 @@
 """Show the progress of attachments. Nothing is shown unless standard error is a terminal."""
 
+from __future__ import annotations
+
 import contextlib
 import math
 import os

@@ -8,6 +8,8 @@
 - After a daemon restart, only the wait is repeated, never the send.
 """
 
+from __future__ import annotations
+
 import sys
 import time
 

@@ -1,5 +1,7 @@
 """The work of `send` and `reply` once their arguments are parsed, by either click or `cli.quick`."""
 
+from __future__ import annotations
+
 import os
 import time
 

@@ -1,5 +1,7 @@
 """The work of `inbox --take` once its arguments are parsed, by either click or `cli.quick`."""
 
+from __future__ import annotations
+
 import time
 
 from fleettrio.cli.common.body import file_lines, flush, quote_body, with_text

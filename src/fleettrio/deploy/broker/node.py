@@ -5,6 +5,8 @@ mapper and Erlang distribution listen only on loopback. Programs read the cookie
 standard input or a private file, so no secret appears on a command line.
 """
 
+from __future__ import annotations
+
 import os
 import secrets
 import shlex

@@ -7,6 +7,8 @@ configured both ways runs each hook twice, and the daemon ignores the duplicate.
 `fleettrio --help` loads this module, so records are imported on first use.
 """
 
+from __future__ import annotations
+
 import functools
 import importlib
 

@@ -1,5 +1,7 @@
 """Recognise the secrets of a run's included files and of its agents' environment in text, files and git objects."""
 
+from __future__ import annotations
+
 import contextlib
 import functools
 import io

@@ -1,5 +1,7 @@
 """The screens and terminal titles of a fake Claude Code or Codex, with the features that harness files match."""
 
+from __future__ import annotations
+
 import os
 import sys
 from typing import TYPE_CHECKING

@@ -1,5 +1,7 @@
 """The context of a tool call: its caller, access to the socket methods, and progress reporting."""
 
+from __future__ import annotations
+
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any
 

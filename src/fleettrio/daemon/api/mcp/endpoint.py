@@ -1,5 +1,7 @@
 """The socket method that switches a connection to MCP."""
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING
 
 import trio

@@ -1,5 +1,7 @@
 """Keep one ssh process running for each saved link, and know the state of each."""
 
+from __future__ import annotations
+
 import math
 import os
 import subprocess
