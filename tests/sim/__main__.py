@@ -76,7 +76,7 @@ def main(arguments):
     deadline = started + 60 * options.minutes if options.minutes else math.inf
     jobs = itertools.takewhile(lambda _: time.monotonic() < deadline, _jobs(options))
     runs = {name: [] for name in SCENARIOS}
-    with multiprocessing.Pool(options.processes, gc.set_threshold, (GC_THRESHOLD,)) as pool:
+    with multiprocessing.get_context("fork").Pool(options.processes, gc.set_threshold, (GC_THRESHOLD,)) as pool:
         results = filter(None, pool.imap_unordered(functools.partial(_run, deadline), jobs))
         for done, (name, run) in enumerate(results, 1):
             runs[name].append(run)

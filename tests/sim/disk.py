@@ -26,14 +26,27 @@ from fleettrio.errors import StoreError
 from fleettrio.ids import WallMs
 from tests.support.write_order import check_write_order
 
-__all__ = ("SyncStore", "is_store_failure", "new_disk")
+__all__ = ("SyncStore", "copy_of", "is_store_failure", "new_disk")
 
 DUMMY_PATH = Path("in-memory")
 
 
+class _Disk(sqlite3.Connection):
+    """A database that lives for as long as a host or a backup refers to it."""
+
+    def __del__(self) -> None:
+        self.close()
+
+
+def copy_of(disk: sqlite3.Connection) -> sqlite3.Connection:
+    copy = _Disk(":memory:", isolation_level=None, check_same_thread=False)
+    disk.backup(copy)
+    return copy
+
+
 def new_disk(created_at: WallMs) -> sqlite3.Connection:
     """Create an empty store database."""
-    disk = sqlite3.connect(":memory:", isolation_level=None)
+    disk = _Disk(":memory:", isolation_level=None, check_same_thread=False)
     disk.deserialize(_empty_store())
     disk.execute("UPDATE setting SET value = ? WHERE key = ?", (str(created_at), CREATED_SETTING))
     return disk

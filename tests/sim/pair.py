@@ -1,6 +1,5 @@
 """A driver for scripted scenarios with one message."""
 
-import sqlite3
 import tempfile
 
 import msgspec
@@ -12,7 +11,7 @@ from fleettrio.core.receipts.refused_copies import RETRY_MARK
 from fleettrio.core.state.clock_guard import RECEIVED_SETTING
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.rollback import BACKUP_SETTING, CommitCounter, read_setting, write_setting
-from tests.sim.disk import DUMMY_PATH
+from tests.sim.disk import DUMMY_PATH, copy_of
 from tests.sim.host import Host
 from tests.sim.run import DISCOVERY_S, NAMES, run_world, start_workload
 from tests.sim.world import World
@@ -91,9 +90,7 @@ class Pair:
         await self.wait(0.2)
 
     def back_up(self):
-        copy = sqlite3.connect(":memory:", isolation_level=None)
-        self.beta.disk.backup(copy)
-        return copy
+        return copy_of(self.beta.disk)
 
     @property
     def status(self):

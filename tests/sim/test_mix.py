@@ -123,6 +123,7 @@ def test_each_day_has_its_own_seeds():
     assert first_seed(dt.date(2027, 1, 2)) == 270_102_000_000
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")  # the pool forks, and inherits patches
 def test_a_failure_is_printed_with_arguments_that_repeat_it(monkeypatch, capsys):
     monkeypatch.setattr(PeerRecords, "flush", lambda *_: [])
     assert main(["6", "--only", "peer-records", "--seed", "0", "--processes", "1"]) == 1

@@ -3,6 +3,8 @@
 import math
 import re
 
+import pytest
+
 from tests.sim.__main__ import main
 from tests.sim.coverage import find_gaps
 from tests.sim.faults import CHANCES, HOST_FAULTS, KINDS, WORKLOAD
@@ -51,11 +53,13 @@ def test_only_mixed_seeds_of_tier_c_have_few_features():
     assert {target_tier(seed) for seed in range(60) if len(select_features(seed)) > MAX_FEATURES} == {Tier.A, Tier.B}
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_the_report_counts_the_runs_of_each_tier(capsys):
     assert main(["3", "--only", "main", "--seed", "0", "--processes", "1"]) == 0
     assert capsys.readouterr().out.splitlines()[-1].split() == ["all", "0/1", "0/1", "0/1"]
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_search_draws_seeds_until_its_time_is_up(capsys):
     assert main(["--minutes", "0.05", "--only", "peer-records", "--seed", "0", "--processes", "1"]) == 0
     assert re.search(r"^all .* 0/[1-9]", capsys.readouterr().out, re.MULTILINE)

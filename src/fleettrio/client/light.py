@@ -82,7 +82,7 @@ class Record:
 class _Scanner:
     """The settings for scanning one response, and the number of its objects that are not accounted for."""
 
-    strict, object_pairs_hook, unknown = True, None, 0
+    strict, object_pairs_hook, array_hook, unknown = True, None, None, 0
     parse_int, parse_float, parse_constant = int, float, float
 
     def object_hook(self, fields: dict[str, Any]) -> object:

@@ -8,12 +8,14 @@ import pytest
 from fleettrio._util.git import OTHER_OWNER, find_worktree_root
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.handover import build_handover
+from fleettrio.attachments.projects.fetching import fetch_work
 from fleettrio.daemon.git import repository
 from fleettrio.daemon.git.command import GitError, run_git
 from fleettrio.daemon.git.repository import compare_worktree, take_snapshot
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.worktree import make_worktree
 from fleettrio.daemon.launch.worktree_removal import remove_worktree
+from fleettrio.schema.teams import Members
 from tests.support.repositories import Repo
 
 
@@ -101,3 +103,15 @@ async def test_a_repository_linked_into_an_agents_worktree_is_not_checked_out(re
     (inner.folder / ".git").symlink_to("../store")
     with pytest.raises(LaunchError):
         await make_worktree(inner.folder, tmp_path / "trees", "w-2", {})
+
+
+@pytest.mark.parametrize("link", ["refs/heads/fleet", "logs/refs/elsewhere"])
+def test_fetch_for_an_agent_accepts_plain_refs_and_refuses_a_link(repo, tmp_path, link):
+    def fetch():
+        return [*fetch_work(lambda *_: Members([]), str(repo.folder), [], confined=True)]
+
+    assert fetch() == []
+    (repo.folder / ".git" / link).symlink_to(tmp_path / "out")
+    with pytest.raises(FileError) as refusal:
+        fetch()
+    assert refusal.value.reason == "file-not-allowed"

@@ -1,10 +1,9 @@
 """Faults that lose data: a store that is restored from a backup, and a broker that is rebuilt without its messages."""
 
-import sqlite3
-
 from fleettrio.core.model.requests import PauseRequested
 from fleettrio.daemon.store.rollback import make_safe
 from fleettrio.daemon.store.tables import ENTITY
+from tests.sim.disk import copy_of
 from tests.support.core.builders import TRACE
 
 RESTORE, REBUILD = "store-restore", "broker-rebuild"
@@ -23,8 +22,7 @@ class Losses:
         world, store_number, copied_at = self._world, host.store_number, self._world.now
         if RESTORE not in world.faults.enabled:
             return
-        copy = sqlite3.connect(":memory:", isolation_level=None)
-        host.disk.backup(copy)
+        copy = copy_of(host.disk)
 
         async def restore():
             if host.store_number != store_number or not world.faults.fires_scheduled(RESTORE):

@@ -166,6 +166,7 @@ OTHER_UPDATES = [
     update("config_option_update", configOptions=[]),
     update("session_info_update", title="noise"),
     update("usage_update", used=1, size=2),
+    update("token_usage", usage={"totalTokens": 1}),
     update("notice", severity="error", title="noise"),
     update("compaction_update", compactionId="c", status="completed"),
     update("compaction_summary_chunk", compactionId="c", content=TEXT),

@@ -46,7 +46,7 @@ def fetch_work(
 ) -> Iterator[Fetched]:
     """Fetch the work of each agent that `addresses` name. One agent's failure is a result, and not an error."""
     with opened(directory, confined=confined) as repo:
-        stored = (path for name in ("refs", "logs") for path in (repo.common_dir / name).glob("**"))
+        stored = (path for name in ("refs", "logs") for path in (repo.common_dir / name).glob("**/"))
         if confined and any(path.is_symlink() for folder in stored for path in (folder, *folder.iterdir())):
             raise FileError(f"the refs of {repo.tree} contain a link", reason="file-not-allowed", hint="ask the user")
         team: Members = call("team", Team(addresses, stopped=True))

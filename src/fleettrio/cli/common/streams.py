@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import codecs
-import io
 import os
 import stat
 import sys
+from _io import TextIOWrapper  # start-up does not load `io`
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def prepare_streams() -> None:
             setattr(sys, name, os.fdopen(os.open(os.devnull, flags), mode, encoding="utf-8"))
     codecs.register_error(_ERROR_HANDLER, _substitute)
     for stream in (sys.stdout, sys.stderr):
-        if isinstance(stream, io.TextIOWrapper):
+        if isinstance(stream, TextIOWrapper):
             stream.reconfigure(errors=_ERROR_HANDLER)
 
 

@@ -71,7 +71,7 @@ async def test_any_error_during_the_handshake_raises_session_lost(adapter, setti
 
 
 async def test_error_of_an_abandoned_library_task_or_callback_is_only_logged(caplog):
-    async with amqp._open_loop() as loop:
+    async with amqp.open_loop() as loop:
         loop.create_future().set_exception(ConnectionResetError())
         loop.call_soon(asyncio.Transport().close)  # raises NotImplementedError
         gc.collect()

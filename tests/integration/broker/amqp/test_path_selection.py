@@ -53,7 +53,7 @@ def test_installations_are_pinned_to_the_fast_path_versions() -> None:
 async def test_other_minor_version_falls_back_to_the_standard_path(
     fake_version: Any, broker: BrokerNode, vhost: str, package: str
 ) -> None:
-    version = {"aiormq": "7.99.0", "pamqp": "4.99"}[package]
+    version = {"aiormq": "7.99.0", "pamqp": "6.99"}[package]
     fake_version(package, version)
     async with open_adapter(), open_session(BrokerSettings(uris=(broker.uri(vhost=vhost),)), 1) as session:
         path, reason = session.io_path
