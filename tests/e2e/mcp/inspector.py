@@ -28,12 +28,19 @@ class Inspector:
     def __init__(self, program: Path, host: Host, token: str) -> None:
         self._program = program
         self.host, self.token = host, token
-        self._env = {**host.env, "FLEETTRIO_TOKEN": token}
+        self._env = {**host.env, "FLEETTRIO_TOKEN": token, "MCP_INSPECTOR_SECRET_STORE": "memory"}
 
     def begin(self, method: str, *more: str, compat: bool = False) -> subprocess.Popen[bytes]:
         options = ["--names=seed4"] if compat else []
-        command = [str(self._program), "--cli", *COMMAND, "mcp", *options, "--method", method, *more]
+        server = {"command": COMMAND[0], "args": [*COMMAND[1:], "mcp", *options], "env": self._env}
+        with tempfile.NamedTemporaryFile("w", suffix=".json", dir=self._program.parent, delete=False) as config:
+            json.dump({"mcpServers": {"fleettrio": server}}, config)
+        command = [self._program, "--cli", "--config", config.name, "--server", "fleettrio", "--method", method, *more]
         return subprocess.Popen(command, env=self._env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
+
+    def tools(self) -> set[str]:
+        """Return the tools that the agent is offered. The Inspector calls no others."""
+        return {tool["name"] for tool in _result(self.begin("tools/list"))["tools"]}
 
     def start(self, tool: str, **arguments: object) -> subprocess.Popen[bytes]:
         options = [
@@ -87,7 +94,7 @@ def check_messages(lead: Inspector, worker: Inspector, beta: Host, token: str) -
     assert lead.call("fleet_trace", id=sent["id"])["messages"]
     lead.expect_error("fleet_cancel", "too-late", id=sent["id"])
     lead.expect_error("fleet_trace", "ffffffff", id="ffffffff")
-    worker.expect_error("fleet_broadcast", "worker", text="hear me")
+    assert "fleet_broadcast" in lead.tools() - worker.tools()
     lead.call("fleet_broadcast", text="main is frozen", group="crew")
     taken = beta.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]
     assert [m["text"] for m in taken] == ["main is frozen"]
@@ -141,7 +148,6 @@ def check_compat_tools(lead: Inspector, worker: Inspector) -> None:
     worker.call("inbox_ack")
     lead.expect_error("msg_send", "inbox_ack", to="worker@beta", body="thanks", kind="ack")
     worker.expect_error("inbox_read", "limit", limit=0)
-    lead.expect_error("fleet_sned", "fleet_send")
 
 
 def main() -> int:
@@ -163,8 +169,6 @@ def run(program: Path, fleet: Fleet) -> None:
     wait_until("alpha sees the worker", lambda: alpha.agent("worker@beta"))
     wait_until("beta sees the lead", lambda: beta.agent("lead@alpha"))
     lead, worker = Inspector(program, alpha, lead_token), Inspector(program, beta, worker_token)
-    out, _ = lead.begin("tools/list").communicate(timeout=60)
-    print("listed:", ", ".join(tool["name"] for tool in json.loads(out)["tools"]))
     assert lead.call("fleet_list")["you"] == "lead@alpha"
     check_messages(lead, worker, beta, worker_token)
     check_questions(lead, beta, worker_token)

@@ -32,6 +32,13 @@ cwd = "~"
 ready = "quiet"
 command = ["sh", "-c", "echo $$ > pane.pid; fleettrio --version; tmux -V; echo started; exec cat"]
 """
+OWN_PYTHON = b"""
+from pathlib import Path
+from fleettrio.deploy.downloads import child, conda
+from fleettrio.ssh.platforms import PYTHON
+folder, specs = Path.home() / "python", [f"python {PYTHON}.*"]
+conda.install_packages(folder, specs, conda.local_target(), what="Python", reporter=child.Reporter())
+"""
 SCRIPT = b"import fleettrio; print(fleettrio.connect.__name__, fleettrio.__file__)"
 
 
@@ -172,7 +179,8 @@ def test_upgrade_keeps_the_agents_and_an_older_release_does_not_undo_it(laptop, 
 
 
 def test_installation_by_pipx_repairs_a_member_whose_copy_was_deleted(laptop, box):
-    pipx = f"PYTHONPATH=~/tools PIPX_BIN_DIR=~/pipx-bin PIPX_DEFAULT_BACKEND=pip {sys._base_executable} -m pipx"
+    laptop.sh(f"{sys.executable} - && chmod -R g-w python", OWN_PYTHON)  # pipx refuses a group-writable interpreter
+    pipx = "PYTHONPATH=~/tools PIPX_BIN_DIR=~/pipx-bin PIPX_DEFAULT_BACKEND=pip ~/python/bin/python3 -m pipx"
     laptop.sh(f"cd clone; {pipx} install .")
     laptop.sh(f"cd clone; {pipx} install --force .")  # the upgrade
     key = (box.home / STATE / "keys/host.json").read_text()
