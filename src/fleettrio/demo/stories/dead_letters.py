@@ -21,9 +21,12 @@ def dead_letter(lead: Lead) -> None:
     stage.narrator.say(f"stopped beta and set a broker policy that quickly expires messages for {_CLERK}")
     task = lead.send("unfetched task", b"Please send today's minutes.\n", _CLERK)
     stage.narrator.say(f"{LEAD} sent {stage.narrator.id(task.short)}")
-    view = stage.narrator.until(f"{LEAD} to be notified", lambda: _final_status(lead, task.msg_id), TURN_TIMEOUT_S)
-    expect_equal("final state and reason", (view["state"], view["reason"]), ("expired", "expired"))
+    view = stage.narrator.until(f"{LEAD} to be notified", lambda: _outcome(lead, task.msg_id), TURN_TIMEOUT_S)
+    expect_equal("state and reason without beta", (view["state"], view["reason"]), ("unknown", "expired"))
     stage.narrator.passed(f"{LEAD} was notified: {view['sentence']}")
+    stage.beta.start()
+    stage.narrator.until("beta to confirm it", lambda: lead.show(task.msg_id)["state"] == "expired", TURN_TIMEOUT_S)
+    stage.narrator.passed("beta came back and confirmed that it had never received the message, which is now expired")
     letter = stage.narrator.until("the dead letter", lambda: _find_dead_letter(lead, task.msg_id), SYNC_TIMEOUT_S)
     journal = stage.alpha.call("trace", task.trace_id, "--local", "--json").json()["journal"]
     expect_equal("dead-letter reports", [line["what"] for line in journal].count("dead-letter"), 1)
@@ -42,7 +45,7 @@ def _has_inbox(lead: Lead) -> bool:
     return clerk is not None and clerk["inbox"] == "open" and agent(lead.stage.alpha, _CLERK) is not None
 
 
-def _final_status(lead: Lead, msg_id: str) -> dict[str, Any] | None:
+def _outcome(lead: Lead, msg_id: str) -> dict[str, Any] | None:
     view = lead.show(msg_id)
     return view if view["state"] not in ("waiting", "accepted", "written", "confirmed") else None
 
