@@ -160,7 +160,7 @@ class Network:
 @contextlib.contextmanager
 def network(*names: str) -> Iterator[Network]:
     with tempfile.TemporaryDirectory(prefix="ft-", dir=OUTSIDE_TMP) as temporary, contextlib.ExitStack() as stack:
-        Path(temporary).chmod(0o711)
+        Path(temporary).chmod(0o755)  # bubblewrap 0.12 must be able to list the parents of a mount
         try:
             yield Network(names, Path(temporary), stack)
         except HostTrouble as trouble:  # the logs are about to be deleted

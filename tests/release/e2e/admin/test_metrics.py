@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 import urllib.parse
+import urllib.error
 import urllib.request
 
 import pytest
@@ -38,8 +39,12 @@ OPTIONAL = {
 
 
 def get(address, path):
-    with DIRECT.open(f"http://{address}{path}", timeout=30) as response:
-        return response.read().decode()
+    try:
+        with DIRECT.open(f"http://{address}{path}", timeout=30) as response:
+            return response.read().decode()
+    except urllib.error.HTTPError as error:
+        error.close()
+        raise
 
 
 @pytest.fixture
