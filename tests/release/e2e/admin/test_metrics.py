@@ -5,8 +5,8 @@ import json
 import re
 import shutil
 import subprocess
-import urllib.parse
 import urllib.error
+import urllib.parse
 import urllib.request
 
 import pytest
