@@ -50,6 +50,7 @@ __all__ = (
     "is_hidden_from",
     "is_running",
     "lock_limit_of",
+    "reachable_path",
     "running_pids",
     "session_members",
     "set_lock_limit",
@@ -258,6 +259,13 @@ def is_hidden_from(pid: int, path: str) -> bool:
 def descendants_of(pid: int) -> list[int]:
     """Return the pids of a process's children, their children and so on."""
     return _ask_psutil(pid, lambda process: [child.pid for child in process.children(recursive=True)], [])
+
+
+def reachable_path(path: str, pid: int) -> str:
+    """Return our name for a file that may exist only in the mounts of a process's descendants, as in a sandbox."""
+    if os.path.exists(path):
+        return path
+    return next(filter(os.path.exists, (f"/proc/{each}/root{path}" for each in descendants_of(pid))), path)
 
 
 def session_members(leader: int, started: int) -> Iterator[int]:

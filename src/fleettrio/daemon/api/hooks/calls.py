@@ -4,7 +4,6 @@ import dataclasses
 import functools
 import hashlib
 import math
-import os
 import time
 from collections.abc import Callable, Collection
 
@@ -14,7 +13,7 @@ import trio
 from fleettrio import schema
 from fleettrio._util.files import read_tail
 from fleettrio._util.observe import COUNTERS, get_logger
-from fleettrio._util.processes import descendants_of, environment_of
+from fleettrio._util.processes import environment_of, reachable_path
 from fleettrio.core.model.outage import USAGE_LIMIT
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
@@ -130,7 +129,7 @@ async def complete(call: Call, states: AgentStateTracker, work: Collection[str])
         return call.with_event(lacks_start=True)
     reported = end.transcript
     if reported and call.entity.process:
-        call = call.with_event(transcript=await trio.to_thread.run_sync(_reachable, reported, call.entity.process))
+        call = call.with_event(transcript=await trio.to_thread.run_sync(reachable_path, reported, call.entity.process))
         end = call.event
     if is_done := end.kind is EventType.TURN_ENDED:
         await call.search_transcript(lambda tail, until: dialect.has_end(tail, until, end) or None, TURN_BYTES)
@@ -141,13 +140,6 @@ async def complete(call: Call, states: AgentStateTracker, work: Collection[str])
     if end.is_unrecorded and may_wait:
         return None
     return dataclasses.replace(call, event=end).with_event(transcript=reported)
-
-
-def _reachable(path: str, agent: int) -> str:
-    """Return our name for an agent's file, which may exist only in the mounts of its sandbox. May block."""
-    if os.path.exists(path):
-        return path
-    return next(filter(os.path.exists, (f"/proc/{pid}/root{path}" for pid in descendants_of(agent))), path)
 
 
 async def _with_report(call: Call, states: AgentStateTracker) -> Call:
