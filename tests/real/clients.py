@@ -123,7 +123,7 @@ class Client:
             self.end_processes()
 
     @contextlib.contextmanager
-    def spawned(self, reply="auto"):
+    def spawned(self, reply="auto", sandbox=()):
         """Start the client with `spawn`, from a profile whose command is only the program."""
         host, work = self.host, self.work
         env = ", ".join(f'{name} = "{value}"' for name, value in self.env.items() if name != "FLEETTRIO_HOME")
@@ -132,6 +132,7 @@ class Client:
             config.write(
                 f'[[profile]]\nname = "{self.name}"\ncommand = ["{self.harness}"]\nharness = "{self.harness}"\n'
                 f'reply = "{reply}"\ncwd = "{work}"\nroots = ["{work}"]\nlimit_s = {TASK_S}\nenv = {{ {env} }}\n'
+                f"sandbox = {json.dumps(sandbox)}\n"
             )
         host.up()
         try:

@@ -265,7 +265,8 @@ def reachable_path(path: str, pid: int) -> str:
     """Return our name for a file that may exist only in the mounts of a process's descendants, as in a sandbox."""
     if os.path.exists(path):
         return path
-    return next(filter(os.path.exists, (f"/proc/{each}/root{path}" for each in descendants_of(pid))), path)
+    views = (f"/proc/{each}/root{path}" for each in descendants_of(pid) if has_own_mounts(each))
+    return next(filter(os.path.exists, views), path)
 
 
 def session_members(leader: int, started: int) -> Iterator[int]:

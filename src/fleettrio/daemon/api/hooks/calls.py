@@ -116,6 +116,8 @@ def identify(params: schema.Hook, caller: Caller, connection: Connection, sessio
 async def complete(call: Call, states: AgentStateTracker, work: Collection[str]) -> Call | None:
     """Add what only the transcript shows, or return None until it does. `work` is the known background work."""
     dialect = call.dialect
+    if path := call.event.transcript:
+        call = call.with_event(transcript=await trio.to_thread.run_sync(reachable_path, path, call.entity.process))
     if call.event.is_subagent or (call.event.stamp and call.is_token_only):
         return call
     if call.event.stamp:
@@ -127,19 +129,13 @@ async def complete(call: Call, states: AgentStateTracker, work: Collection[str])
         return call
     if not (end.transcript or call.is_token_only):
         return call.with_event(lacks_start=True)
-    reported = end.transcript
-    if reported and call.entity.process:
-        call = call.with_event(transcript=await trio.to_thread.run_sync(reachable_path, reported, call.entity.process))
-        end = call.event
     if is_done := end.kind is EventType.TURN_ENDED:
         await call.search_transcript(lambda tail, until: dialect.has_end(tail, until, end) or None, TURN_BYTES)
     read = functools.partial(with_transcript, end, dialect, known=work)
     end = await call.search_transcript(read, TURN_BYTES) or read(b"", math.inf)
     deadline = call.at + LAG_S + dialect.drawing_s
     may_wait = (is_done or end.outage) and not call.is_token_only and time.monotonic() < deadline
-    if end.is_unrecorded and may_wait:
-        return None
-    return dataclasses.replace(call, event=end).with_event(transcript=reported)
+    return None if end.is_unrecorded and may_wait else dataclasses.replace(call, event=end)
 
 
 async def _with_report(call: Call, states: AgentStateTracker) -> Call:
