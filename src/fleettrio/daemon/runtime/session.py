@@ -53,7 +53,7 @@ from fleettrio.daemon.runtime.tasks.heartbeat import run_heartbeat
 from fleettrio.daemon.runtime.tasks.inboxes import Inboxes, InboxRequests, run_inboxes
 from fleettrio.daemon.runtime.tasks.lane_watch import run_lane_watch
 from fleettrio.daemon.runtime.tasks.publish import PublishQueue, report_confirms, run_confirms, run_publish
-from fleettrio.daemon.runtime.window import WINDOW_BYTES, PublishWindow
+from fleettrio.daemon.runtime.window import DIRECT_QUEUE_S, SSH_QUEUE_S, WINDOW_BYTES, PublishWindow
 from fleettrio.daemon.store.crash_guard import ROSTER_SLOT, InFlightSlot
 from fleettrio.errors import SessionLost, first_of
 from fleettrio.ids import HostId
@@ -145,8 +145,9 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
         async with trio.open_nursery() as outbound:
 
             async def start_lane(lane: Lane, broker: BrokerSession) -> LanePorts:
-                grows = lane is Lane.DATA and bool(session.settings.socket)  # an ssh link puts the control lane first
-                queue, window = PublishQueue(PUBLISH_CAPACITY), PublishWindow(broker, WINDOW_BYTES[lane], grows=grows)
+                queue_s = SSH_QUEUE_S if session.settings.socket else DIRECT_QUEUE_S
+                window = PublishWindow(broker, WINDOW_BYTES[lane], queue_s=queue_s if lane is Lane.DATA else 0.0)
+                queue = PublishQueue(PUBLISH_CAPACITY)
                 outbound.start_soon(broker.run_until_lost)
                 outbound.start_soon(_run_events, broker, realm, inboxes, end_request, blocked)
                 await outbound.start(run_publish, queue, window, realm, session.signer)

@@ -17,9 +17,11 @@ from fleettrio.core.model.tiers import Lane, Tier
 from fleettrio.daemon.broker.port import BrokerSession, PublishResult, PublishStatus, RawPublish, Traffic
 from fleettrio.ids import Seconds
 
-__all__ = ("BACKLOG_BYTES", "BACKLOG_MESSAGES", "WINDOW_BYTES", "PublishWindow")
+__all__ = ("BACKLOG_BYTES", "BACKLOG_MESSAGES", "DIRECT_QUEUE_S", "SSH_QUEUE_S", "WINDOW_BYTES", "PublishWindow")
 
 _MIB = 1024 * 1024
+DIRECT_QUEUE_S, SSH_QUEUE_S = 0.2, 1.0
+"""The `queue_s` of the data lane. An ssh link allows more, because it puts the control lane first."""
 WINDOW_BYTES = {Lane.CONTROL: _MIB // 4, Lane.DATA: _MIB}
 _MAX_GROWN_BYTES = 4 * _MIB
 BACKLOG_BYTES = {
@@ -37,12 +39,12 @@ _OVERHEAD = 768
 class PublishWindow:
     """Writes signed messages to `broker`, with at most `limit` bytes, or one larger message, unconfirmed."""
 
-    def __init__(self, broker: BrokerSession, limit: int, *, grows: bool = False) -> None:
-        """If it `grows`, the window is about what the last second has settled, so that it fills a long, fast link."""
+    def __init__(self, broker: BrokerSession, limit: int, *, queue_s: float = 0.0) -> None:
+        """The window grows to what the broker has recently settled in `queue_s`, so that it fills a fast link."""
         self.progress_at = Seconds(-math.inf)
         self._broker = broker
         self._limit = limit
-        self._grows = grows
+        self._queue_s = queue_s
         self._settled_bytes, self._settled_at = 0.0, -math.inf
         self._backlog = {tier: deque[RawPublish]() for tier in sorted(Tier, reverse=True)}
         self._backlog_bytes = dict.fromkeys(Tier, 0)
@@ -82,11 +84,11 @@ class PublishWindow:
             if result.status is not PublishStatus.UNKNOWN or result.detail == PublishStatus.UNAVAILABLE:
                 self._unconfirmed_bytes -= self._unconfirmed.pop(result.id, 0)
                 self.progress_at, self._sent_since_result, self._sample = now, 0, None
-        if self._grows:
-            self._settled_bytes, self._settled_at = self._recent_bytes(now) + before - self._unconfirmed_bytes, now
+        self._settled_bytes, self._settled_at = self._recent_bytes(now) + before - self._unconfirmed_bytes, now
         self._write(now)
 
     def _recent_bytes(self, now: Seconds) -> float:
+        """Return about what the last second has settled."""
         return self._settled_bytes * math.exp(self._settled_at - now)
 
     def poll(self, now: Seconds) -> None:
@@ -119,7 +121,7 @@ class PublishWindow:
         if not self._unconfirmed:
             self._busy_since = now
         batch = []
-        size_limit = max(self._limit, min(self._recent_bytes(now), _MAX_GROWN_BYTES)) if self._grows else self._limit
+        size_limit = max(self._limit, min(self._queue_s * self._recent_bytes(now), _MAX_GROWN_BYTES))
         for tier, queue in self._backlog.items():
             limit = math.inf if tier is Tier.LIVENESS else size_limit
             while queue:

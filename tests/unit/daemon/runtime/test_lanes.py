@@ -6,7 +6,7 @@ from fleettrio.core.model.requests import PingRequested
 from fleettrio.core.model.tiers import Tier
 from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawPublish, Traffic
 from fleettrio.daemon.runtime.tasks import lane_watch
-from fleettrio.daemon.runtime.window import BACKLOG_BYTES, BACKLOG_MESSAGES, PublishWindow
+from fleettrio.daemon.runtime.window import BACKLOG_BYTES, BACKLOG_MESSAGES, DIRECT_QUEUE_S, SSH_QUEUE_S, PublishWindow
 from tests.support.runtime_host import two_hosts, until
 
 SIZE = 2**18
@@ -15,9 +15,9 @@ SIZE = 2**18
 class Rig:
     """A window for two messages, and the broker session that it writes to."""
 
-    def __init__(self, *, grows=False):
+    def __init__(self, *, queue_s=0.0):
         self.written = []
-        self.window = PublishWindow(self, 3 * SIZE, grows=grows)
+        self.window = PublishWindow(self, 3 * SIZE, queue_s=queue_s)
 
     def publish(self, messages):
         self.written += [message.id for message in messages]
@@ -46,9 +46,9 @@ def test_higher_tiers_go_first_and_small_messages_do_not_overtake():
     assert rig.written == [1, 2, 6, 5, 3, 4]
 
 
-@pytest.mark.parametrize(("grows", "fast"), [(True, 15), (False, 2)])
-def test_window_grows_only_while_confirms_come_quickly(grows, fast):
-    rig, settled, now = Rig(grows=grows), 0, 0.0
+@pytest.mark.parametrize(("queue_s", "fast"), [(SSH_QUEUE_S, 15), (0.0, 2)])
+def test_window_grows_only_while_confirms_come_quickly(queue_s, fast):
+    rig, settled, now = Rig(queue_s=queue_s), 0, 0.0
     rig.add(Tier.BULK, *range(500))
     for round_trip_s, expected in ((0.1, fast), (10, 2)):
         for _ in range(10):
@@ -56,6 +56,15 @@ def test_window_grows_only_while_confirms_come_quickly(grows, fast):
             for number, each in enumerate(batch, 1 - len(batch)):
                 rig.settle(each, now=now + number * round_trip_s / len(batch))
         assert len(rig.written) - settled == expected
+
+
+@pytest.mark.parametrize(("confirms_per_s", "in_flight"), [(5, 2), (50, 10), (100, 15)])
+def test_window_of_a_direct_link_holds_a_fifth_of_a_second_within_its_limits(confirms_per_s, in_flight):
+    rig = Rig(queue_s=DIRECT_QUEUE_S)
+    rig.add(Tier.BULK, *range(500))
+    for number in range(400):
+        rig.settle(number, now=number / confirms_per_s)
+    assert len(rig.written) - 400 == in_flight
 
 
 def test_message_larger_than_the_window_is_sent_alone():
