@@ -106,7 +106,7 @@ class PendingCalls:
         """
         group, results = self._waiting[number], list[tuple[int, object]]()
         try:
-            with wait_scope or trio.CancelScope():
+            with wait_scope or contextlib.nullcontext():
                 results = await group.next_results()
             if not results and timed_out is not None:
                 await timed_out()

@@ -260,9 +260,10 @@ class ConnectionHandler:
 
     async def _run(self, request: Request, params: Any) -> None:
         try:
-            answer = jsonrpc.encode_error(request.id, jsonrpc.internal_error(request.method))
+            answer = b""
             with log_internal_errors(request.method):
                 answer = jsonrpc.encode(request.id, await self._result(request.method, params))
+            answer = answer or jsonrpc.encode_error(request.id, jsonrpc.internal_error(request.method))
             if not request.is_notification and (rest := self._write_now(answer)):
                 await self.send(rest)
         finally:
