@@ -7,6 +7,7 @@ import dataclasses
 import itertools
 import pathlib
 import random
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
@@ -21,7 +22,9 @@ from fleettrio.schema.work import Result, Work
 __all__ = ("WORKLOADS", "count_messages")
 
 _BODY = random.Random(0).randbytes(1024)  # noqa: S311 - sample data
+_LARGE_BODY = _BODY * 256
 _BATCH = 64
+_INBOXES = 30
 _HANDLER_S = 0.0001
 _TASK = Send(to=["far@beta"], body=b"", any=True, wants_reply=True, call=True, depth=1)
 _PULL = Pull(limit=200, wait_s=50)
@@ -44,6 +47,7 @@ class _Agents:
         self.near = hosts.connect("alpha", self._attach("near", "alpha"))
         self._far_token = self._attach("far", "beta")
         self.far = hosts.connect("beta", self._far_token)
+        self._readers: dict[str, Caller] = {}
         self._pace = Pace()
         self._working = 0
         """The id of an idle worker's open request."""
@@ -79,6 +83,33 @@ class _Agents:
             pulling = reader.begin("pull", _PULL)
         if received != sent or len(sent) != _BATCH:
             raise CountingFailed(f"of {_BATCH} messages, {len(sent)} were accepted and {len(received)} arrived")
+        return sent
+
+    def large(self) -> list[str]:
+        return self._send_singly({"far@beta": self.far}, 4, _LARGE_BODY)
+
+    def open_inboxes(self) -> None:
+        names = [f"reader{number}" for number in range(_INBOXES)]
+        self._readers = {f"{name}@beta": self.hosts.connect("beta", self._attach(name, "beta")) for name in names}
+        self.hosts.sleep(_LONGEST_BEAT_MS)
+        self.hosts.sleep(_ROSTER_MS)
+
+    def inboxes(self) -> list[str]:
+        return self._send_singly(self._readers, 2, _BODY)
+
+    def _send_singly(self, readers: Mapping[str, Caller], each: int, body: bytes) -> list[str]:
+        """Send `each` messages to each reader in turn, with a request for each message."""
+        pulls = {reader: reader.begin("pull", _PULL) for reader in readers.values()}
+        self.hosts.settle()
+        sends = [self.operator.begin("send", Send(to=[address], body=body)) for address in [*readers] * each]
+        sent, received = [self.operator.result(send)["messages"][0]["msg_id"] for send in sends], Counter[Caller]()
+        while pulls:
+            pulled = {reader: reader.result(pull) for reader, pull in pulls.items()}
+            confirms = {reader: reader.begin("confirm", Confirm(got["cursor"])) for reader, got in pulled.items()}
+            for reader, confirm in confirms.items():
+                reader.result(confirm)
+                received[reader] += len(pulled[reader]["messages"])
+            pulls = {reader: reader.begin("pull", _PULL) for reader in pulls if received[reader] < each}
         return sent
 
     def round_trip(self) -> list[str]:
@@ -205,10 +236,12 @@ WORKLOADS = {
     "hop": _Workload(_Agents.hop, 2, 8, 15),
     "round-trip": _Workload(_Agents.round_trip, 10, 24, 8),
     "local": _Workload(_Agents.local, 2, 8, 10),
+    "large": _Workload(_Agents.large, 1, 3, 30),
     "heartbeat": _Workload(_Agents.heartbeat, 2, 60, 0, _Agents.check_online),
     "task": _Workload(_Agents.task, 1, 4, 50, prepare=_Agents.start_worker),
     "default-task": _Workload(_Agents.default_task, 0, 1, 50, prepare=_Agents.start_default_worker),
     "call": _Workload(_Agents.call, 2, 24, 8, prepare=_Agents.start_idle_worker),
+    "inboxes": _Workload(_Agents.inboxes, 1, 3, 50, prepare=_Agents.open_inboxes),
 }
 
 
