@@ -16,6 +16,8 @@ from itertools import compress, groupby
 from operator import itemgetter, ne
 from typing import NamedTuple, assert_never
 
+from msgspec.structs import astuple
+
 from fleettrio.core.agents.cascade import CASCADE
 from fleettrio.core.agents.spawn_client import PROMPT
 from fleettrio.core.model.actions import (
@@ -288,10 +290,10 @@ class _MessageRows[M: InboxRow | SentRow]:
 
     def _write_changes(self, connection: sqlite3.Connection) -> None:
         """Update the changed columns. Rows of one recipient that change in the same way share a statement."""
-        table, mutable = self._table, self._table.mutable_values
+        table, mutable = self._table, self._table.mutable_of
         alike: dict[tuple[_Values, _Values, str, Gid], list[MsgId]] = defaultdict(list)
         for (msg_id, gid), (row, before, steps) in self._updates.items():
-            alike[mutable(row), mutable(before), steps, gid].append(msg_id)
+            alike[mutable(astuple(row)), mutable(astuple(before)), steps, gid].append(msg_id)
         statements: dict[tuple[tuple[bool, ...], bool], list[_Values]] = defaultdict(list)
         for (values, old_values, steps, gid), msg_ids in alike.items():
             mask, is_set = tuple(map(ne, values, old_values, strict=True)), len(msg_ids) >= _MIN_SET

@@ -1,7 +1,6 @@
 """Map the structs of `core.model.rows` to tables, with one column per field under the same name.
 
-Tuples and structs are stored as JSON. Enums and booleans are converted to plain strings and integers, which `sqlite3`
-binds several times faster than values that go through its adapter protocol.
+Tuples and structs are stored as JSON.
 """
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
@@ -11,7 +10,7 @@ import json
 import typing
 from collections.abc import Callable, Sequence
 from itertools import compress
-from operator import attrgetter
+from operator import itemgetter
 from typing import Any
 
 import msgspec
@@ -71,14 +70,6 @@ def _is_json(kind: object) -> bool:
     return is_struct or typing.get_origin(kind) is tuple
 
 
-def _bindable_path(field: str, kind: object) -> str:
-    """Return the `attrgetter` path that yields a field as a type that `sqlite3` binds directly."""
-    if kind is bool:
-        return f"{field}.real"
-    is_enum = isinstance(kind, type) and issubclass(kind, enum.Enum)
-    return f"{field}._value_" if is_enum else field
-
-
 class Table[R: msgspec.Struct]:
     """Column list and codec of one table."""
 
@@ -88,7 +79,6 @@ class Table[R: msgspec.Struct]:
         self.columns = ", ".join(f'"{field}"' for field in self.fields)
         self._row = row
         hints = typing.get_type_hints(row)
-        self._values = attrgetter(*(_bindable_path(field, hints[field]) for field in self.fields))
         decoders = ((index, _decoder(hints[field])) for index, field in enumerate(self.fields))
         self._decoders = tuple((index, decoder) for index, decoder in decoders if decoder is not None)
         self._json = tuple(index for index, field in enumerate(self.fields) if _is_json(hints[field]))
@@ -100,7 +90,7 @@ class Table[R: msgspec.Struct]:
 
     def values(self, row: R) -> tuple[object, ...]:
         """Encode `row` as parameters in the order of `columns`."""
-        values: tuple[object, ...] = self._values(row)
+        values = msgspec.structs.astuple(row)
         if not self._json:
             return values
         changed = list(values)
@@ -125,8 +115,8 @@ class MessageTable[R: msgspec.Struct](Table[R]):
 
     def __init__(self, name: str, row: type[R], mutable: Sequence[str], kept_if_empty: Sequence[str] = ()) -> None:
         super().__init__(name, row)
-        hints = typing.get_type_hints(row)
-        self.mutable_values = attrgetter(*(_bindable_path(field, hints[field]) for field in mutable))
+        self.mutable_of = itemgetter(*map(self.fields.index, mutable))
+        """Selects the mutable fields from a row's tuple, which is faster than reading each attribute."""
         insert = f"INSERT INTO {name}({self.columns}, steps) {{}} ON CONFLICT(msg_id, gid) DO "
         replaced = ", ".join(
             f'"{field}" = iif(length(excluded."{field}"), excluded."{field}", "{field}")'
