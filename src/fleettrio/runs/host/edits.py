@@ -5,7 +5,7 @@ Functions block, and raise `FleetTrioError` or `OSError`.
 
 import contextlib
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from fleettrio._util.answers import shorten
 from fleettrio.errors import USAGE
@@ -50,13 +50,11 @@ def change(store: RunStore, request: ChangeTask) -> str:
             return accept(store, numbers)
         if request.action == "drop":
             before = standing_of(store)
-            for n in numbers:
-                drop(store, n)
+            drop(store, *numbers)
             return describe_losses(numbers, before, standing_of(store))
         for task in tasks:  # continuing its blocker would hide that
             _require_unblocked(task.n, task)
-        keys = (request.key and request.key + f"-{n}" * (n != request.n) for n in numbers)
-        return "\n".join([follow_up(store, n, request.text, key) for n, key in zip(numbers, keys, strict=True)])
+        return follow_up(store, request.n, request.text, request.key, request.others)
 
 
 def accept(store: RunStore, numbers: list[int]) -> str:
@@ -75,20 +73,22 @@ def accept(store: RunStore, numbers: list[int]) -> str:
     return "\n".join(lines)
 
 
-def follow_up(store: RunStore, n: int, text: str, key: str) -> str:
-    """Queue a finished task again or, if others have built on it, a new task after those. Say which."""
+def follow_up(store: RunStore, first: int, text: str, key: str, others: Iterable[int] = ()) -> str:
+    """Queue each finished task again or, if others have built on it, a new task after those. Say which."""
     key = key or secrets.token_hex(8)
+    keys = {n: key + f"-{n}" * (n != first) for n in (first, *others)}
     with store.transaction():
-        task = store.task(n)
         graph = store.graph()
-        number = next((node.n for node in graph if node.key == _FOLLOW_UP + key), n)
-        if number == n and key not in task.follow_ups:
+        by_key = {node.key: node.n for node in graph}
+        numbers = {n: by_key.get(_FOLLOW_UP + keys[n], n) for n in keys}
+        if new := [n for n in keys if numbers[n] == n and keys[n] not in store.task(n).follow_ups]:
             with _changing(store):
-                number = _queue_follow_up(store, graph, task, text, key)
-            _require_unblocked(n, store.task(number))
-    if number != n:
-        return f"later tasks have built on task {n}, so its follow-up is the new task {number}"
-    return f"task {n} continues"
+                for n in new:
+                    numbers[n] = _queue_follow_up(store, graph, store.task(n), text, keys[n])
+            for n in new:
+                _require_unblocked(n, store.task(numbers[n]))
+    later = "later tasks have built on task {}, so its follow-up is the new task {}"
+    return "\n".join(f"task {n} continues" if number == n else later.format(n, number) for n, number in numbers.items())
 
 
 def _require_unblocked(n: int, task: Task) -> None:
@@ -114,6 +114,7 @@ def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: 
             task.earlier.append(task.result())
         follow_ups.resume(task, graph)
         task.settled_for = []
+        graph.note_state(task)  # for the next follow-up of the same change
     task.earlier_problem = "\n\n".join(filter(None, (task.earlier_problem, told)))
     task.gets_tests_of = verification
     task.follow_ups[key] = text
@@ -150,22 +151,22 @@ def next_number(store: RunStore, count: int) -> int:
     return used + 1
 
 
-def drop(store: RunStore, n: int) -> None:
-    """Drop a task and all that builds on it."""
+def drop(store: RunStore, *numbers: int) -> None:
+    """Drop the tasks and all that builds on them."""
     with store.transaction():
-        if store.task(n).dropped_by != "review":
+        if new := [n for n in numbers if store.task(n).dropped_by != "review"]:
             with _changing(store) as run:
-                for task in map(store.task, _spare_follow_ups(store, n)):
+                for task in map(store.task, _spare_follow_ups(store, new)):
                     task.dropped_by = "review"
                     leave_out(store, run, task)
 
 
-def _spare_follow_ups(store: RunStore, n: int) -> list[int]:
-    """Return a task and all that builds on it, except the follow-ups of other steps, which now come before those."""
+def _spare_follow_ups(store: RunStore, numbers: list[int]) -> list[int]:
+    """Return tasks and all that builds on them, except the follow-ups of other steps, which now come before those."""
     graph = store.graph()
-    gone = {n: None}
-    for node in graph.descendants(n):
-        if node.continues in (0, *gone):
+    gone = dict.fromkeys(numbers)
+    for node in graph.descendants(*numbers):
+        if not node.continues or node.continues in gone:
             gone[node.n] = None
         else:
             others = (each.n for each in graph if graph.builds_on(node.n, each.n) and not each.dropped_by)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 import msgspec
 
 from fleettrio.errors import USAGE
-from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, RunError
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, RunError, Task
 
 __all__ = ("Graph", "Node")
 
@@ -44,6 +44,8 @@ class Graph:
     def __init__(self, nodes: Collection[Node]) -> None:
         self._nodes = {node.n: node for node in nodes}
         self._follow_ups = sorted((node for node in nodes if node.continues), key=lambda node: node.n)
+        self._doubtful = {node.n for node in nodes if not self._is_wanted(node, None)}
+        """All others are wanted with any commit."""
         self._ancestors: dict[int, int] = {}
         """A bit for each."""
         successors = defaultdict[int, list[Node]](list)
@@ -72,9 +74,15 @@ class Graph:
     def builds_on(self, n: int, other: int) -> bool:
         return bool(self._ancestors[n] >> other & 1)
 
-    def descendants(self, n: int) -> list[Node]:
-        """Return all that builds on a task, and is not dropped."""
-        return [node for node in self if self.builds_on(node.n, n) and not node.dropped_by]
+    def note_state(self, task: Task) -> None:
+        """Record a change to a task that keeps its place in the order."""
+        self._nodes[task.n] = msgspec.convert(task, Node, from_attributes=True)
+        self._doubtful.add(task.n)
+
+    def descendants(self, *numbers: int) -> list[Node]:
+        """Return all that builds on any of the tasks, and is not dropped."""
+        bits = sum(1 << n for n in set(numbers))
+        return [self[n] for n, behind in self._ancestors.items() if behind & bits and not self[n].dropped_by]
 
     def family(self, n: int) -> list[int]:
         """Return the step that a task is or continues, and that step's follow-ups which became tasks, oldest first."""
@@ -107,7 +115,7 @@ class Graph:
 
     def has_unwanted_work(self, contains: dict[int, str]) -> bool:
         """Return whether a commit with the work of these tasks can never be combined."""
-        return not all(self._is_wanted(self[n], commit) for n, commit in contains.items())
+        return not all(self._is_wanted(self[n], contains[n]) for n in contains.keys() & self._doubtful)
 
     def can_combine(self, node: Node) -> bool:
         is_final = not any(self[n].state in UNFINISHED for n in node.contains)
@@ -141,6 +149,6 @@ class Graph:
         return bits
 
     @staticmethod
-    def _is_wanted(node: Node, commit: str) -> bool:
+    def _is_wanted(node: Node, commit: str | None) -> bool:
         may_succeed = node.state in (*SUCCEEDED, *UNFINISHED)
         return not node.dropped_by and (may_succeed or (node.is_left_failing and node.commit == commit))
