@@ -1,10 +1,15 @@
 """A task is merged only if HEAD has its change now, and in its place."""
 
+import subprocess
+from unittest.mock import Mock
+
 import pytest
 
 from fleettrio.attachments.projects.packs import opened
+from fleettrio.runs.git import command
 from fleettrio.runs.laptop.merged import standings
 from fleettrio.schema.runs import Combined, Part, RunResults, RunSummary
+from tests.support.patching import patch_in_module
 from tests.support.repositories import Repo
 from tests.support.run_repository import sh
 
@@ -77,6 +82,12 @@ PLANS = {
 }
 
 
+def results_of(base, tip, parts):
+    summary = dict.fromkeys(RunSummary.__struct_fields__) | {"base": base, "combined": Combined(commit=tip)}
+    known = {"summary": RunSummary(**summary), "head": base, "parts": parts}
+    return RunResults(**dict.fromkeys(RunResults.__struct_fields__) | known)
+
+
 @pytest.mark.parametrize(("table", "is_plan"), [(LISTS, False), (PLANS, True)], ids=["lists", "plans"])
 def test_what_head_has_of_two_tasks(tmp_path, table, is_plan):
     repo = Repo.new(tmp_path / "shop", **BASE)
@@ -93,11 +104,26 @@ def test_what_head_has_of_two_tasks(tmp_path, table, is_plan):
             Part(n=2, key="", state="succeeded", origin=first if is_plan else base, commit=second, final=tip),
         ]
         parts[1].after = [0] * is_plan
-        summary = dict.fromkeys(RunSummary.__struct_fields__) | {"base": base, "combined": Combined(commit=tip)}
-        known = {"summary": RunSummary(**summary), "head": base, "parts": parts}
-        results = RunResults(**dict.fromkeys(RunResults.__struct_fields__) | known)
+        results = results_of(base, tip, parts)
         for line in cases:
             sh(repo.folder, f"{HELPERS} git switch -qC main {base}; {line}")
             with opened(repo.folder) as scratch:
                 found.setdefault(tasks, {})[line] = standings(scratch, results)
     assert found == table
+
+
+def test_later_commits_and_a_repeated_question_add_no_comparisons(tmp_path, monkeypatch):
+    repo = Repo.new(tmp_path / "shop", **BASE)
+    base = repo.head
+    sh(repo.folder, f"{HELPERS} git config user.name A; git config user.email a@b.test; guard list; save")
+    results = results_of(base, repo.head, [Part(n=1, key="", state="succeeded", origin=base, commit=repo.head)])
+    patch_in_module(monkeypatch, command, subprocess, Popen=(started := Mock(wraps=subprocess.Popen)))
+    counts = []
+    for commits in 1, 10:
+        sh(repo.folder, f"{HELPERS} for n in $(seq {commits}); do sed -i 's/^@.*/&x/' views; save; done")
+        with opened(repo.folder) as scratch:
+            for _ in range(2):
+                started.reset_mock()
+                assert standings(scratch, results) == [MERGED]
+                counts.append(started.call_count)
+    assert counts == [counts[0], 1] * 2

@@ -8,7 +8,7 @@ import bisect
 import contextlib
 import functools
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Literal
 
 from fleettrio.attachments.scratch_repository import ScratchRepository
@@ -42,15 +42,14 @@ def is_on_own_branch(repo: ScratchRepository, name: str = "") -> bool:
 
 def standings(repo: ScratchRepository, results: RunResults) -> list[Standing]:
     """Judge each part. One that a later run has removed stays merged, as long as that run is."""
-    git = git_of(repo)
-    found = _standings(git, repo.head, results)
+    found = _standings(repo, repo.head, results)
     if "reverted" in found:
         later = [run for run in recorded_results(repo) if run.summary.created_at > results.summary.created_at]
         spans = [(run.head, tip) for run in later if (tip := run.summary.combined.commit)]
-        fetched = git.commits(tip for _, tip in spans)
+        fetched = git_of(repo).commits(tip for _, tip in spans)
         spans = [span for span in spans if span[1] in fetched]
-        at_commit = functools.cache(lambda commit: _standings(git, commit, results))
-        is_merged = functools.cache(lambda span: _has(git, repo.head, *span))
+        at_commit = functools.cache(lambda commit: _standings(repo, commit, results))
+        is_merged = functools.cache(lambda span: _has(repo, repo.head, *span))
 
         def is_replaced(at: int) -> bool:
             first = bisect.bisect_left(spans, True, key=lambda span: at_commit(span[1])[at] == "reverted")
@@ -60,17 +59,17 @@ def standings(repo: ScratchRepository, results: RunResults) -> list[Standing]:
     return found
 
 
-def _standings(git: Git, head: str, results: RunResults) -> list[Standing]:
+def _standings(repo: ScratchRepository, head: str, results: RunResults) -> list[Standing]:
     """A part that leaves no trace is judged by those that come after it, or before it."""
     parts = results.parts
     tip = results.summary.combined.commit
-    has_all = functools.cache(lambda: _has(git, head, results.head, tip))
-    verdicts = _verdicts(git, head, results.summary.base, parts)
+    has_all = functools.cache(lambda: _has(repo, head, results.head, tip))
+    verdicts = _verdicts(repo, head, results.summary.base, parts)
     implied: set[int] = set()
     for at, part in reversed([*enumerate(parts)]):
         if verdicts[at] == "replaced":
             is_implied = at in implied or (part.final == tip and has_all())
-            verdicts[at] = "merged" if is_implied or _has(git, head, part.origin, part.commit) else "absent"
+            verdicts[at] = "merged" if is_implied or _has(repo, head, part.origin, part.commit) else "absent"
         if verdicts[at] == "merged" or at in implied:
             implied.update(part.after)
     found: list[Standing] = []
@@ -86,31 +85,42 @@ def _standings(git: Git, head: str, results: RunResults) -> list[Standing]:
 def has_work_of(repo: ScratchRepository, tip: str) -> bool:
     """Judge all of a branch as one change, for a run of which the clone has no record."""
     base = repo.git("merge-base", tip, repo.head, empty_on=(1,))
-    return base == tip or _has(git_of(repo), repo.head, base, tip)
+    return base == tip or _has(repo, repo.head, base, tip)
 
 
-def _has(git: Git, head: str, origin: str | None, commit: str | None) -> bool:
+def _has(repo: ScratchRepository, head: str, origin: str | None, commit: str | None) -> bool:
     whole = Part(n=0, key="", state="succeeded", origin=origin, commit=commit)
-    return bool(origin) and _verdicts(git, head, origin or "", [whole]) == ["merged"]
+    return bool(origin) and _verdicts(repo, head, origin or "", [whole]) == ["merged"]
 
 
-def _verdicts(git: Git, head: str, base: str, parts: Sequence[Part]) -> list[_Verdict]:
-    verdicts: list[_Verdict] = ["absent" if part.commit else "empty" for part in parts]
-    if head in ("", base):
-        return verdicts
-    fetched = git.commits({each for part in parts for each in (part.commit, part.final) if each})
-    changes: dict[int, list[Change]] = {}
-    for at, part in enumerate(parts):
+def _verdicts(repo: ScratchRepository, head: str, base: str, parts: Sequence[Part]) -> list[_Verdict]:
+    judged: Mapping[int, _Verdict] = {}
+    if head not in ("", base):
+        fetched = git_of(repo).commits({each for part in parts for each in (part.commit, part.final) if each})
+        spans = (
+            (at, part.origin, fetched[part.commit], fetched.get(part.final or "", part.commit))
+            for at, part in enumerate(parts)
+            if part.origin and part.commit and part.commit in fetched
+        )
+        judged = _judge(repo, head, base, *spans)
+    return [judged.get(at, "absent" if part.commit else "empty") for at, part in enumerate(parts)]
+
+
+@functools.lru_cache  # a command asks more than once, and commits never change
+def _judge(repo: ScratchRepository, head: str, base: str, *spans: tuple[int, str, str, str]) -> Mapping[int, _Verdict]:
+    """Judge the parts with these positions, origins, commits and final commits. One that is omitted is absent."""
+    git = git_of(repo)
+    verdicts: dict[int, _Verdict] = {}
+    changes: dict[tuple[int, str, str], list[Change]] = {}
+    for at, origin, commit, final in spans:
         with contextlib.suppress(GitError):  # a partial clone may lack an object
-            if part.origin and part.commit in fetched:
-                found = git.changes("diff-tree", part.origin, fetched[part.commit])
-                changes[at] = [one for one in found if not LOCK.search(one.path)] or found
+            found = git.changes("diff-tree", origin, commit)
+            changes[at, commit, final] = [one for one in found if not LOCK.search(one.path)] or found
     with blobs_of(git) as blobs:
         judge = Head(blobs, head, base, {one.path for found in changes.values() for one in found})
-        for at, found in changes.items():
-            commit = parts[at].commit or ""
+        for (at, commit, final), found in changes.items():
             with contextlib.suppress(GitError):
-                fates = judge.fates(found, commit, fetched.get(parts[at].final or "", commit))
+                fates = judge.fates(found, commit, final)
                 kept, removed, missing = fates["kept"], fates["removed"], fates["missing"]
                 if not kept + removed + missing:
                     verdicts[at] = "absent" if fates["not-undone"] else "replaced" if found and not fates else "empty"

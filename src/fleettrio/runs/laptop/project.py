@@ -1,5 +1,6 @@
 """What a run needs of the caller's clone apart from its commits, and what stays behind."""
 
+import functools
 import stat
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
@@ -52,6 +53,7 @@ def uncommitted(repo: ScratchRepository, file: Path | None) -> list[str]:
     ]
 
 
+@functools.lru_cache(maxsize=1)  # one command asks twice
 def _status(repo: ScratchRepository) -> dict[str, bool]:
     """Map each uncommitted file to whether git tracks it. Only the caller's own git has filters such as Git LFS."""
     options = ("--porcelain", "-z", "--untracked-files=all", "--no-renames", "--ignore-submodules=dirty")
