@@ -1,5 +1,6 @@
 """`fleettrio status --since`: every task of a period, with its outcome."""
 
+import functools
 from collections import Counter
 
 from fleettrio._util.durations import format_duration
@@ -13,13 +14,16 @@ __all__ = ("fetch_report", "print_report")
 
 _WORDS = {"pending": "queued", "delivered": "open"}
 _LINE = 300
+_PAGE = 500
+_cell = functools.lru_cache(functools.partial(one_line, limit=_LINE))
+"""Most tasks have the minute, the agent and the outcome of another."""
 
 
 def fetch_report(client: Client, since: int) -> Report:
     """Fetch all pages. A host that missed any of them is listed as unreached."""
-    pages: list[Report] = [client.call("report", ShowReport(since))]
+    pages: list[Report] = [client.call("report", ShowReport(since, limit=_PAGE))]
     while pages[-1].after:
-        pages.append(client.call("report", ShowReport(since, pages[-1].after)))
+        pages.append(client.call("report", ShowReport(since, pages[-1].after, _PAGE)))
     unreached = {item.host: item for page in pages for item in page.unreached}
     return Report([task for page in pages for task in page.tasks], unreached=[*unreached.values()])
 
@@ -47,7 +51,7 @@ def _print_task(task: TaskReport, here: str) -> None:
     parts = [reference(task.msg_id), format_time(task.sent_at), task.agent, _word(task)]
     if task.duration_ms is not None:
         parts.append(format_duration(task.duration_ms / 1000))
-    print("  ".join(one_line(part, _LINE) for part in parts))
+    print("  ".join(map(_cell, parts)))
     print(f"  task: {one_line(task.request, 72)}")
     if task.answered_by:
         label = f"  answer {one_line(reference(task.answered_by), _LINE)}: "

@@ -206,7 +206,8 @@ def _display_width(text: str) -> int:
         return len(text)
     from unicodedata import combining, east_asian_width
 
-    return sum(0 if combining(char) else 2 if east_asian_width(char) in "WF" else 1 for char in text)
+    others = [char for char in text if char > "~"]
+    return len(text) + sum(-1 if combining(char) else east_asian_width(char) in "WF" for char in others)
 
 
 def _wrap(text: str, indent: str) -> str:
@@ -222,15 +223,17 @@ def _wrap(text: str, indent: str) -> str:
     line = ""
     for word in _with_whole_commands(_words(text), available - len(indent)):
         piece = word if line.strip() or not lines else word.lstrip()
-        must_split = _display_width(word) > available - len(indent)
-        if _display_width(line + piece) > available and line.strip() and not must_split:
+        if _display_width(line + piece) <= available:
+            line += piece
+        elif line.strip() and _display_width(word) <= available - len(indent):
             lines.append(line)
-            line, piece = indent, word.lstrip()
-        for char in piece:
-            if _display_width(line + char) > available:
-                lines.append(line)
-                line = indent
-            line += char
+            line = indent + word.lstrip()
+        else:
+            for char in piece:
+                if _display_width(line + char) > available:
+                    lines.append(line)
+                    line = indent
+                line += char
     return "\n".join([*lines, line])
 
 
@@ -247,6 +250,9 @@ def _with_whole_commands(words: Iterator[str], limit: int) -> Iterator[str]:
     """Join the words between each pair of backticks if they fit on a line, so that a command can be copied."""
     span: list[str] = []
     for word in words:
+        if not span and "`" not in word:
+            yield word
+            continue
         span.append(word)
         if (joined := "".join(span)).count("`") % 2 == 0 or _display_width(joined) > limit:
             yield from [joined] if _display_width(joined) <= limit else span

@@ -42,16 +42,22 @@ _SENT = (
     f" FROM outbox WHERE {IS_TASK} AND state <> 'scheduled' AND (max(ts, at) >= :since"
     f" OR {OUTCOME} IN ('pending', 'unknown') OR {OUTCOME} = 'delivered' AND state = 'injected') {_PAGE}"
 )
+_IS_RECEIVED = (
+    "wants_reply AND kind IN ('SEND', 'BROADCAST') AND from_host NOT IN (SELECT value FROM json_each(:skipped))"
+)
+_PAGE_END = f"coalesce((SELECT msg_id FROM ledger WHERE {_IS_RECEIVED} AND ts >= :since {_PAGE} OFFSET :limit), re)"
+"""An id that no task of the page exceeds, whatever its reply."""
 # The ledger records a reply only for push delivery, so the replies are taken from the outbox.
 _RECEIVED = f"""WITH reply AS (
     SELECT re AS task, sender AS agent, min(msg_id) AS id, ts AS sent FROM outbox
-    WHERE kind = 'REPLY' AND to_host NOT IN (SELECT value FROM json_each(:skipped)) GROUP BY re, sender)
+    WHERE kind = 'REPLY' AND to_host NOT IN (SELECT value FROM json_each(:skipped))
+    AND re BETWEEN :msg_id AND {_PAGE_END} GROUP BY re, sender)
     SELECT msg_id, gid, sender, from_host, '', '', CASE
         WHEN id IS NOT NULL THEN 'answered' WHEN state = 'unconfirmed' THEN state WHEN answer = 'ended' THEN answer
         WHEN {OPEN} THEN 'pending' WHEN {DELIVERED} THEN 'delivered' WHEN state IN ('failed', 'expired') THEN state
         ELSE 'cancelled' END AS outcome, reason, detail, ts, coalesce(sent, at), id
     FROM ledger LEFT JOIN reply ON task = msg_id AND agent = gid
-    WHERE wants_reply AND kind IN ('SEND', 'BROADCAST') AND from_host NOT IN (SELECT value FROM json_each(:skipped))
+    WHERE {_IS_RECEIVED}
     AND (max(ts, coalesce(sent, at)) >= :since OR {OPEN} OR outcome = 'delivered' AND state = 'injected') {_PAGE}"""
 _START = "SELECT substr(body, 1, 4096) FROM bus WHERE msg_id = ? AND typeof(body) = 'blob' AND length(body)"
 """More than any preview needs, so that a cut is always marked."""
