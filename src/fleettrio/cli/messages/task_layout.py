@@ -6,10 +6,10 @@ import re
 from typing import NamedTuple
 
 from fleettrio.runs.reading.exports import is_table
-from fleettrio.runs.reading.items import Block, read_blocks, with_context
-from fleettrio.runs.reading.outline import read_outline
 from fleettrio.runs.reading.plain_lines import is_task, plain_items
 from fleettrio.runs.reading.task_file import ITEM, VERB, Item, Unclear, normalise
+lazy from fleettrio.runs.reading.items import Block, read_blocks, with_context
+lazy from fleettrio.runs.reading.outline import read_outline
 
 __all__ = ("Layout", "is_record", "read_layout", "read_line")
 
