@@ -25,6 +25,7 @@ OTHERS = {
     "files": ("files.rate", "Attachment, 200 MiB"),
     "spawn": ("spawn.second", "Second spawn, 50 MiB repository"),
     "runs": ("runs.task", "Task of a run, 5,000 files"),
+    "growth": ("growth.plan.cpu", "CPU of a plan of 50 steps"),
     "curve": ("curve.in-flight.1", "One message in flight"),
     "scale": ("G10", "CPU tracking 200 hosts"),
     "memory": ("memory.level", "After 48,000 messages"),

@@ -12,6 +12,7 @@ from fleettrio.bench.counts.bounds import Bound, GatesUnreadable, compare, read_
 from fleettrio.bench.counts.cachegrind import CountingFailed
 from fleettrio.bench.counts.plants import PLANTS
 from fleettrio.bench.counts.reference import count_references
+from fleettrio.bench.counts.scenarios import SCENARIOS
 from fleettrio.bench.counts.start_up import COMMANDS, count_commands
 from fleettrio.bench.counts.workloads import WORKLOADS, count_messages
 from fleettrio.bench.gate import main, report
@@ -100,9 +101,10 @@ def test_a_count_without_a_bound_is_an_error(gates):
 
 def test_bounds_file_covers_exactly_the_counted_cases():
     bounds = read_gates(BOUNDS).bounds
-    assert set(bounds) == {"micro", "compiled", "start-up", *WORKLOADS}
+    assert set(bounds) == {"micro", "compiled", "start-up", "growth", *WORKLOADS}
     assert set(bounds["micro"]) == set(bounds["compiled"]) == set(COUNTED)
     assert set(bounds["start-up"]) == set(COMMANDS)
+    assert {name.partition("-")[0] for name in bounds["growth"]} == {name.partition("-")[0] for name in SCENARIOS}
     assert all(plant.name in bounds[plant.table] for plant in PLANTS.values())
 
 

@@ -5,7 +5,7 @@ is one message sent between two hosts through the broker. `benchmarks/README.md`
 
 - `benchmarks`: `headline` and the modules in `BENCHMARKS`. `scale` combines `many_agents`, `many_hosts`, `recovery`
   and `growth`; `wire` includes `single_message`; `micro` runs `cases`; `monitoring` includes `first_view`,
-  `metrics_cost`, `peek_time` and `overview_time`.
+  `metrics_cost`, `peek_time` and `overview_time`. The benchmark `growth` is the package `tenfold`.
 - Fixtures: `context`, `host_pair`, `in_process`, `delivery_paths`, `peers`, `patches`, `sample_data`,
   `scraper`, `sshd` and `tap`.
 - Load generators, started through `processes`: `traffic`, `readers` and `beats`.
@@ -33,6 +33,7 @@ BENCHMARKS = {
     "files": "fleettrio.bench.benchmarks.files",
     "spawn": "fleettrio.bench.benchmarks.projects",
     "runs": "fleettrio.bench.benchmarks.runs",
+    "growth": "fleettrio.bench.benchmarks.tenfold",
     "scale": "fleettrio.bench.benchmarks.scale",
     "memory": "fleettrio.bench.benchmarks.scale.memory",
     "monitoring": "fleettrio.bench.benchmarks.monitoring",

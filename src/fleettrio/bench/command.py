@@ -78,6 +78,7 @@ def bench(
     files      throughput and memory of a 200 MiB attachment between two hosts
     spawn      traffic of a second spawn --from-here of a 50 MiB repository
     runs       time per task of a list and of a chain, with one agent; memory
+    growth     CPU time and memory of each feature, with ten times the input
     scale      a thousand agents, many hosts and broker recovery
     memory     growth of the daemons' memory under steady traffic with link cuts
     monitoring scrapes, the dashboard, the cost of metrics, peek and overview

@@ -8,13 +8,14 @@ import argparse
 import concurrent.futures
 import pathlib
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from fleettrio import _accel
 from fleettrio.bench.context import Context, checkout
 from fleettrio.bench.counts.bounds import REGRESSION, Bound, Counts, GatesUnreadable, compare, read_gates, update
 from fleettrio.bench.counts.plants import PLANTS, Plant
 from fleettrio.bench.counts.reference import count_references
+from fleettrio.bench.counts.scenarios import SCENARIOS, count_scenarios
 from fleettrio.bench.counts.start_up import COMMANDS, count_commands
 from fleettrio.bench.counts.workloads import WORKLOADS, count_messages
 from fleettrio.bench.instructions import count_all
@@ -43,14 +44,20 @@ def _count_everything(context: Context) -> Counts:
             messages[name] = counts | messages[name]
         context.progress.step("counting the instructions of commands")
         start_up = count_commands(context.folder, COMMANDS, {})
+        context.progress.step("counting the work of runs and reports")
+        growth = count_scenarios(context.folder, SCENARIOS)
         compiled, pure, reference = (job.result() for job in jobs)
     finally:
         pool.shutdown(cancel_futures=True)
     gain = {case: pure[case] / compiled[case] for case in compiled}
-    return {"reference": reference, "micro": compiled, "compiled": gain, **messages, "start-up": start_up}
+    tables = {"reference": reference, "micro": compiled, "compiled": gain, **messages}
+    return tables | {"start-up": start_up, "growth": growth}
 
 
-def _count_affected(folder: pathlib.Path, plant: Plant, env: Mapping[str, str]) -> dict[str, float]:
+def _count_affected(folder: pathlib.Path, plant: Plant, code: str) -> dict[str, float]:
+    if plant.table == "growth":
+        return count_scenarios(folder, [plant.name.partition("-")[0]], code)
+    env = patched(folder, code) if code else {}
     if plant.table == "micro":
         return count_all([plant.name], env)
     if plant.table == "start-up":
@@ -60,9 +67,9 @@ def _count_affected(folder: pathlib.Path, plant: Plant, env: Mapping[str, str]) 
 
 def _count_planted(context: Context, plant: Plant) -> Counts:
     context.progress.step("counting without the regression")
-    usual = _count_affected(context.folder, plant, {})
+    usual = _count_affected(context.folder, plant, "")
     context.progress.step("counting with the regression")
-    planted = _count_affected(context.folder, plant, patched(context.folder, plant.code(context.folder, usual)))
+    planted = _count_affected(context.folder, plant, plant.code(context.folder, usual))
     reference = count_references(context.folder)
     context.progress.end()
     print(f"planted in {plant.table}: {plant.name} {planted[plant.name] / usual[plant.name] - 1:+.0%}\n")

@@ -2,9 +2,10 @@
 
 import os
 import subprocess
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-__all__ = ("TRACKED_FILE", "add_commit", "make_history")
+__all__ = ("TRACKED_FILE", "add_commit", "import_commits", "make_history")
 
 TRACKED_FILE = "notes.txt"
 
@@ -21,6 +22,17 @@ def make_history(folder: Path, commits: int, author: str = "ann") -> Path:
     _git(folder, "fast-import", given=script)
     _git(folder, "reset", "--hard")
     return folder
+
+
+def import_commits(folder: Path, commits: Sequence[Mapping[str, str]]) -> None:
+    """Add commits to `main`, and check it out. Each commit maps paths to their new ASCII contents."""
+    script = "reset refs/heads/main\nfrom refs/heads/main^0\n" + "".join(
+        "commit refs/heads/main\ncommitter ann <ann@example.org> now\ndata 6\nchange\n"
+        + "".join(f"M 644 inline {path}\ndata {len(text)}\n{text}\n" for path, text in files.items())
+        for files in commits
+    )
+    _git(folder, "fast-import", "--date-format=now", given=script)
+    _git(folder, "reset", "--hard")
 
 
 def add_commit(folder: Path) -> None:

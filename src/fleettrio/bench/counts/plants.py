@@ -49,6 +49,12 @@ assert executor.seal_recorded
 executor.seal_recorded = lambda *arguments: None
 """
 
+_GRAPH_READ_FOR_EACH_TASK = """\
+from fleettrio.runs.host.store import RunStore
+put = RunStore.put
+RunStore.put = lambda self, task: (put(self, task), [*self.graph()])[0]
+"""
+
 _WASTE = "sum(range({}))"
 _SAMPLE = 1_000_000
 
@@ -110,6 +116,7 @@ PLANTS = {
     "call": Plant("call", "commits", lambda *_: _TASK_STORED_TWICE),
     "default-task": Plant("default-task", "commits", lambda *_: _ROOM_ANNOUNCED_LATE),
     "fast": Plant("micro", "encode", lambda *_: _ENCODED_TWICE),
+    "growth": Plant("growth", "drop-steps", lambda *_: _GRAPH_READ_FOR_EACH_TASK),
     "heartbeat": Plant("heartbeat", "commits", lambda *_: _EVERY_HEARTBEAT_STORED),
     "hop": Plant("hop", "instructions", _slow_sends),
     "list": Plant("start-up", "list", lambda folder, usual: _waste(folder, usual["list"])),

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import pathlib
+import sys
 import tempfile
 from collections.abc import Iterable, Mapping
 
@@ -25,8 +26,9 @@ COMMANDS = {
     "status": (*COMMAND, "status"),
     "inbox": (*COMMAND, "inbox"),
     "help": (*COMMAND, "--help"),
+    "adapter": (sys.executable, "-P", "-c", "import fleettrio.acp.__main__, fleettrio.acp.headless.claude"),
 }
-"""`inbox` stands for the commands that click parses."""
+"""`inbox` stands for the commands that click parses. `adapter` is the start of a built-in driver, in every task."""
 _LISTED_AGENTS = 100
 
 

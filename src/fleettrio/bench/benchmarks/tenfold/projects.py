@@ -1,0 +1,130 @@
+"""Scenarios with runs. Each takes a size, and leaves its costs in the meter."""
+
+import bisect
+import itertools
+import json
+import shlex
+import statistics
+from collections.abc import Container
+from pathlib import Path
+
+from fleettrio.bench.benchmarks.tenfold.meter import Cost, Meter
+from fleettrio.bench.processes import MeasurementFailed
+from fleettrio.demo.repository import Repository
+from fleettrio.schema.runs import AttemptView, ListRuns, OneTask
+from fleettrio.testing.histories import import_commits
+from fleettrio.testing.hosts import COMMAND, unconfined_options
+
+__all__ = ("PROFILE", "checkouts", "conflicts", "drop", "instant", "large_repository", "later_commits", "plan")
+
+_AGENT = f"""
+prompt=$(cat)
+case $prompt in *"Give up"*) exit 1 ;; esac
+if [ -e .git/MERGE_HEAD ]; then
+    sed -i '/^[<=>]/d' CHANGES
+else
+    echo "$FLEETTRIO_MSG_ID" > "$(mktemp feature-XXXXXXXX)"
+    case $prompt in *changelog*) echo "- $FLEETTRIO_MSG_ID" >> CHANGES ;; esac
+fi
+sh check
+exec {shlex.join(COMMAND)} reply "$FLEETTRIO_MSG_ID" done
+"""
+"""Adds a file, and a line to the changelog if asked. Settles a conflict by keeping both sides."""
+PROFILE = f"""
+[[profile]]
+name = "script"
+command = ["sh", "-c", {json.dumps(_AGENT)}]
+runtime = "process"
+cwd = "/"
+runs = true
+"""
+_CHECK = "stat -c '%i %w' check >> {log}\ntest -s CHANGES\n"
+"""Logs the inode and birth time of a file that no task changes, which tell its checkouts apart."""
+_LOGGED = "Add feature {}, and mention it in the changelog"
+
+
+def _project(meter: Meter, task: str, tasks: int, files: int = 20) -> Repository:
+    project = Repository.create(meter.folder / "project", "CHANGES", "Changes\n\n")
+    project.git("config", "gc.auto", "0")
+    project.git("config", "maintenance.auto", "false")
+    pages = {f"book-{number % 50}/page-{number}": f"{number:>31}\n" * 64 for number in range(files)}
+    check = _CHECK.format(log=shlex.quote(str(meter.folder / "checks.log")))
+    import_commits(project.folder, [pages | {"check": check}])
+    _tasks_file(meter).write_text("".join(f"- {task.format(number)}\n" for number in range(tasks)))
+    return project
+
+
+def _tasks_file(meter: Meter) -> Path:
+    return meter.folder / "tasks.md"
+
+
+def _run(meter: Meter, name: str, project: Repository, *more: str, codes: Container[int] = (0,)) -> None:
+    """Measure a run from its command to its review."""
+    options = ("--with", "script:1", "--check", "sh check", "--no-base-check", "--wait", *unconfined_options(), *more)
+    meter.time(name, "run", str(_tasks_file(meter)), *options, cwd=project.folder, codes=codes)
+
+
+def instant(meter: Meter, tasks: int) -> None:
+    """Run independent tasks."""
+    _run(meter, "instant", _project(meter, "Add feature {}", tasks))
+
+
+def plan(meter: Meter, steps: int) -> None:
+    """Run a chain of steps, and review it."""
+    project = _project(meter, _LOGGED, steps)
+    _run(meter, "plan", project, "--in-order")
+    meter.time("review", "review", cwd=project.folder)
+    meter.time("markdown", "review", "--markdown", cwd=project.folder)
+
+
+def conflicts(meter: Meter, tasks: int, files: int = 20) -> None:
+    """Run tasks that all add a line to the same place, so that each but the first needs a settlement."""
+    _run(meter, "conflicts", _project(meter, _LOGGED, tasks, files))
+    if (settled := sum(each.is_settlement for each in _attempts(meter))) != tasks - 1:
+        raise MeasurementFailed(f"{tasks} conflicting tasks had {settled} settlements")
+
+
+def checkouts(meter: Meter) -> int:
+    """Return the number of checkouts that were written from scratch, and used by an agent or a check."""
+    return len(set((meter.folder / "checks.log").read_text().splitlines()))
+
+
+def large_repository(meter: Meter, files: int) -> None:
+    """Run four conflicting tasks, and add the median CPU time from one `task`, or `settlement`, to the next."""
+    conflicts(meter, 4, files)
+    meter.costs["files"] = meter.costs["conflicts"]
+    samples, attempts = meter.costs["files"].cpu_at, _attempts(meter)
+    for name, settles in (("task", False), ("settlement", True)):
+        starts = sorted(each.started_at / 1_000 for each in attempts if each.is_settlement == settles)
+        totals = [samples[bisect.bisect(samples, (start,))][1] for start in starts]
+        meter.costs[name] = Cost(statistics.median(later - earlier for earlier, later in itertools.pairwise(totals)))
+
+
+def _attempts(meter: Meter) -> list[AttemptView]:
+    with meter.host.client() as client:
+        [run] = client.call("run.list", ListRuns()).runs
+        details = [client.call("run.task", OneTask("", run.id, n + 1)) for n in range(sum(run.counts.values()))]
+    return [attempt for each in details for attempt in each.history]
+
+
+def later_commits(meter: Meter, commits: int) -> None:
+    """Merge a run, edit one of its lines in each of many commits, then prune and run the extended list."""
+    project = _project(meter, _LOGGED, 2)
+    _run(meter, "first-night", project, "--in-order")
+    project.git("merge", "--quiet", "run/tasks/all")
+    changes = (project.folder / "CHANGES").read_text().rstrip()
+    import_commits(project.folder, [{"CHANGES": f"{changes} (revision {number})\n"} for number in range(commits)])
+    if "run/tasks/all" not in meter.time("prune", "prune", cwd=project.folder):
+        raise MeasurementFailed("prune did not find the merged branch")
+    with _tasks_file(meter).open("a") as file:
+        file.write(f"- {_LOGGED.format('of the next night')}\n")
+    _run(meter, "next-night", project, "--in-order")
+    if len(json.loads(meter.command("review", "--json", cwd=project.folder))["tasks"]) != 1:
+        raise MeasurementFailed("the next run repeated merged tasks")
+
+
+def drop(meter: Meter, steps: int) -> None:
+    """Drop the second half of a chain whose first step has failed."""
+    project = _project(meter, "Give up on feature {}", steps)
+    _run(meter, "blocked", project, "--in-order", "--attempts", "1", codes=(3,))
+    meter.time("drop", "review", f"{steps // 2 + 1}-{steps}", "--drop", cwd=project.folder, codes=(3, 6))
