@@ -61,8 +61,11 @@ def busy_host(meter: Meter, messages: int) -> None:
     _, task = add_busy_agents(meter.host, range(messages // 100), make_history(meter.folder / "project", 1))
     with meter.host.client() as operator:
         with meter.measuring("socket-send"):
-            for _ in range(messages // 1_000):
-                operator.call("send_many", SendMany([Send(to=["human"], body=b"A build has ended.")] * 100))
+            for number in range(messages // 100):
+                sends = [Send(to=[name], body=b"A build has ended.") for name in [f"busy-{number}"] * 8 + ["human"] * 2]
+                results = operator.call("send_many", SendMany(sends)).results
+                if any(sent.error or sent.messages[0].exit_code for sent in results):
+                    raise MeasurementFailed("a message was refused")
         wait_for_index(meter.host)
         with meter.measuring("socket-read"):
             for _ in range(_CALLS):
