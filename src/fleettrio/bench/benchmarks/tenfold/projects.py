@@ -21,10 +21,10 @@ _AGENT = f"""
 prompt=$(cat)
 case $prompt in *"Give up"*) exit 1 ;; esac
 if [ -e .git/MERGE_HEAD ]; then
-    sed -i '/^[<=>]/d' CHANGES
+    sed -i '/^[<=>]/d' news.txt
 else
     echo "$FLEETTRIO_MSG_ID" > "$(mktemp feature-XXXXXXXX)"
-    case $prompt in *changelog*) echo "- $FLEETTRIO_MSG_ID" >> CHANGES ;; esac
+    case $prompt in *changelog*) echo "- $FLEETTRIO_MSG_ID" >> news.txt ;; esac
 fi
 sh check
 exec {shlex.join(COMMAND)} reply "$FLEETTRIO_MSG_ID" done
@@ -38,13 +38,13 @@ runtime = "process"
 cwd = "/"
 runs = true
 """
-_CHECK = "stat -c '%i %w' check >> {log}\ntest -s CHANGES\n"
+_CHECK = "stat -c '%i %w' check >> {log}\ntest -s news.txt\n"
 """Logs the inode and birth time of a file that no task changes, which tell its checkouts apart."""
 _LOGGED = "Add feature {}, and mention it in the changelog"
 
 
 def _project(meter: Meter, task: str, tasks: int, files: int = 20) -> Repository:
-    project = Repository.create(meter.folder / "project", "CHANGES", "Changes\n\n")
+    project = Repository.create(meter.folder / "project", "news.txt", "Changes\n\n")
     project.git("config", "gc.auto", "0")
     project.git("config", "maintenance.auto", "false")
     pages = {f"book-{number % 50}/page-{number}": f"{number:>31}\n" * 64 for number in range(files)}
@@ -112,8 +112,8 @@ def later_commits(meter: Meter, commits: int) -> None:
     project = _project(meter, _LOGGED, 2)
     _run(meter, "first-night", project, "--in-order")
     project.git("merge", "--quiet", "run/tasks/all")
-    changes = (project.folder / "CHANGES").read_text().rstrip()
-    import_commits(project.folder, [{"CHANGES": f"{changes} (revision {number})\n"} for number in range(commits)])
+    changes = (project.folder / "news.txt").read_text().rstrip()
+    import_commits(project.folder, [{"news.txt": f"{changes} (revision {number})\n"} for number in range(commits)])
     if "run/tasks/all" not in meter.time("prune", "prune", cwd=project.folder):
         raise MeasurementFailed("prune did not find the merged branch")
     with _tasks_file(meter).open("a") as file:
