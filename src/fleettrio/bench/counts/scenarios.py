@@ -45,8 +45,8 @@ def _commits(meter: Meter) -> dict[str, float]:
 
 
 def _drop(meter: Meter) -> dict[str, float]:
-    projects.drop(meter, 200)
-    return {"steps": meter.costs["drop"].steps, "printed": meter.costs["drop"].printed}
+    projects.drop(meter, 100, is_chain=False)
+    return {"steps": meter.costs["drop-list"].steps, "printed": meter.costs["drop-list"].printed}
 
 
 def _since(meter: Meter) -> dict[str, float]:

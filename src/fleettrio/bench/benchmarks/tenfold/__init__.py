@@ -3,6 +3,7 @@
 The scenarios in `projects` and `messages` use only what users call. `meter` measures all processes of their host.
 """
 
+import functools
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
@@ -43,7 +44,14 @@ SCENARIOS = {
     "conflicts": Scenario(projects.conflicts, (10, 40), {"conflicts": "run, N tasks that conflict in a changelog"}),
     "files": Scenario(projects.large_repository, (2_000, 20_000), {"files": "run, 4 conflicting tasks, N files"}),
     "commits": Scenario(projects.later_commits, (200, 2_000), _LATER),
-    "drop": Scenario(projects.drop, (100, 1_000), {"blocked": "run, N blocked steps", "drop": "drop half of N steps"}),
+    "drop": Scenario(
+        projects.drop, (100, 1_000), {"blocked": "run, N blocked steps", "drop": "drop half of N chained steps"}
+    ),
+    "drop-list": Scenario(
+        functools.partial(projects.drop, is_chain=False),
+        (100, 1_000),
+        {"drop-list": "drop half of N independent steps"},
+    ),
     "host": Scenario(messages.busy_host, (2_000, 20_000), _HOST),
 }
 _UNITS = {"cpu": "s", "memory": "MiB", "git": "processes", "printed": "bytes"}
@@ -54,6 +62,7 @@ _MAX_GROWTH = {
     "next-night.git": 1.5,
     "drop.cpu": 8,
     "drop.printed": 12,
+    "drop-list.cpu": 8,
     "since.cpu": 3,
 }
 """The goals. Other cases have rows only for CPU time and memory."""

@@ -123,8 +123,11 @@ def later_commits(meter: Meter, commits: int) -> None:
         raise MeasurementFailed("the next run repeated merged tasks")
 
 
-def drop(meter: Meter, steps: int) -> None:
-    """Drop the second half of a chain whose first step has failed."""
-    project = _project(meter, "Give up on feature {}", steps)
-    _run(meter, "blocked", project, "--in-order", "--attempts", "1", codes=(3,))
-    meter.time("drop", "review", f"{steps // 2 + 1}-{steps}", "--drop", cwd=project.folder, codes=(3, 6))
+def drop(meter: Meter, steps: int, *, is_chain: bool = True) -> None:
+    """Drop the second half of a plan whose first step has failed. The others form a chain, or follow only that."""
+    project = _project(meter, "Give up on feature {}", 1)
+    with _tasks_file(meter).open("a") as file:
+        file.writelines(f"- Add feature {n}\n  After: {n if is_chain else 1}\n" for n in range(1, steps))
+    _run(meter, "blocked", project, "--attempts", "1", codes=(3,))
+    name = "drop" if is_chain else "drop-list"
+    meter.time(name, "review", f"{steps // 2 + 1}-{steps}", "--drop", cwd=project.folder, codes=(3, 6))
