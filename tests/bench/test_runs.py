@@ -7,9 +7,10 @@ from fleettrio.bench.context import Context
 @pytest.mark.real_exec
 def test_all_runs_pass_and_the_runner_stays_small():
     with Context(rounds=1) as context:
-        task, chain, growth, boundary, memory = runs.measure(context, files=50, sizes=(2, 3))
+        task, driver, chain, growth, boundary, memory = runs.measure(context, files=50, sizes=(2, 3))
     assert task.measured == chain.peer == growth.peer > 0
     assert task.ratio == task.peer / task.measured
+    assert driver.ratio == task.peer / driver.measured
     assert chain.ratio == task.measured / chain.measured
     assert 0 < memory.measured < 50
     assert (boundary.id, boundary.unit, boundary.goal) == ("runs.boundary", "ms", "≤ 50 ms")

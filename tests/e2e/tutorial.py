@@ -32,6 +32,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from fleettrio.testing.agents import headless
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import HostTrouble
 
@@ -249,9 +250,6 @@ class Machine:
         return re.sub(r"[^\n\r]*\r(?:\x1b\[[0-9;]*[A-Za-z])*", "", text)
 
 
-_HEADLESS = Path(__file__).parents[1] / "support/headless_client.py"
-
-
 def install_fake_harness(machine: Machine, name: str, source: str, reviewer: Path, *, connects: bool = False) -> None:
     """Install a fake `claude` or `codex` command that runs the `reviewer` script on each turn.
 
@@ -262,7 +260,7 @@ def install_fake_harness(machine: Machine, name: str, source: str, reviewer: Pat
         name,
         '[ "$1" = --help ] && exec echo "  --settings"\n'
         '[ "$1" = --version ] && exec echo 99.0.0\n'
-        f'case "$1" in -p | app-server) exec {sys.executable} {_HEADLESS} {shlex.quote(on_turn)} "$@"; esac\n'
+        f'case "$1" in -p | app-server) exec {sys.executable} {headless.__file__} {shlex.quote(on_turn)} "$@"; esac\n'
         f"export PYTHONPATH={source} STANDIN_OPTIONS={shlex.quote(f'--on-turn {shlex.quote(on_turn)}')}\n"
         f"{f'{on_turn} connect > /dev/null 2>&1 &' if connects else ''}\n"
         f'exec {sys.executable} -m fleettrio.testing.agents.harness {name} --log "{machine.home}/agent-$$.jsonl" "$@"',

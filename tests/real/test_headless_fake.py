@@ -11,9 +11,9 @@ import pytest
 from fleettrio.acp.headless.claude import claude_arguments
 from fleettrio.core.model.delegates import Permit
 from fleettrio.integrations.harnesses.unattended import Unattended
+from fleettrio.testing.agents import headless
 from tests.real.harnesses import CLIENTS
 from tests.real.model import Model
-from tests.support import headless_client
 
 CONVERSATION = "0b8e7a52-55c4-4f0c-9d0e-6a3f3b2f7c11"
 
@@ -71,6 +71,6 @@ def test_the_fake_writes_only_fields_of_the_real_client(client, tmp_path):
         arguments = claude_arguments(session, CONVERSATION, is_new=True) if client == "claude" else ["app-server"]
         requests = claude_requests if client == "claude" else codex_requests
         real = converse([shutil.which(client), *arguments], requests, tmp_path, env)
-    fake = converse([sys.executable, headless_client.__file__, "echo hello", *arguments], requests, tmp_path, env)
+    fake = converse([sys.executable, headless.__file__, "echo hello", *arguments], requests, tmp_path, env)
     assert len(fake) > 20
     assert fake - real == set()

@@ -6,8 +6,8 @@ import sys
 import pytest
 
 from fleettrio.errors import FAILED
+from fleettrio.testing.agents import headless
 from fleettrio.testing.fleet import Fleet
-from tests.support import headless_client
 from tests.support.e2e.teams import new_project
 from tests.support.runs import run
 
@@ -18,7 +18,7 @@ MODEL = "touch $$; grep -m1 -o '![a-z][a-z]*'"
 def test_an_unknown_event_is_ignored_and_a_missing_final_event_ends_at_the_idle_timeout(tmp_path, client):
     repo = new_project(tmp_path)
     (program := tmp_path / "bin" / client).parent.mkdir()
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} {headless_client.__file__} "{MODEL}" "$@"\n')
+    program.write_text(f'#!/bin/sh\nexec {sys.executable} {headless.__file__} "{MODEL}" "$@"\n')
     program.chmod(0o755)
     options = ("--attempts", "1", "--idle-timeout", "5s", "--wait", "--json")
     with Fleet(None, "solo", env={"PATH": f"{program.parent}:{os.environ['PATH']}"}) as fleet:
@@ -27,4 +27,4 @@ def test_an_unknown_event_is_ignored_and_a_missing_final_event_ends_at_the_idle_
     first, second = done.json()["tasks"]
     assert (first["state"], first["answer"]) == ("unchecked", "!unknown")
     assert (second["state"], second["reason"], len(second["kept"])) == ("failed", "idle-timeout", 1)
-    assert done.json()["usage"]["input_tokens"] == 2 * headless_client.TOKENS[0]
+    assert done.json()["usage"]["input_tokens"] == 2 * headless.TOKENS[0]

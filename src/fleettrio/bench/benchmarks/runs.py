@@ -3,9 +3,11 @@
 import contextlib
 import itertools
 import json
+import os
 import shlex
 import statistics
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,12 +23,14 @@ from fleettrio.bench.results import Row, at_most, ratio_at_least, row
 from fleettrio.bench.samples import Samples
 from fleettrio.demo.repository import Repository
 from fleettrio.schema.runs import ListRuns, OneTask
+from fleettrio.testing.agents import headless
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, unconfined_options
 
 __all__ = ("measure",)
 
-_AGENT = f'cat > $(mktemp task-XXXXXXXX); exec {shlex.join(COMMAND)} reply "$FLEETTRIO_MSG_ID" done'
+_WORK = "cat > $(mktemp task-XXXXXXXX)"
+_AGENT = f'{_WORK}; exec {shlex.join(COMMAND)} reply "$FLEETTRIO_MSG_ID" done'
 _PROFILE = f"""
 [[profile]]
 name = "instant"
@@ -35,6 +39,11 @@ runtime = "process"
 cwd = "/"
 runs = true
 """
+_CLIENT = f"""#!/bin/sh
+[ "$1" = --version ] && exec echo 99.0.0
+exec {shlex.join([sys.executable, "-IS", headless.__file__, f"{_WORK}; echo done"])} "$@"
+"""
+"""A stand-in for Claude Code, which the built-in profile drives."""
 _LOOP = """
 for number in $(seq "$1"); do
     git -C agent checkout -qf --detach "$2"
@@ -61,7 +70,7 @@ class _Cost(NamedTuple):
 
 
 def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 400)) -> Iterator[Row]:
-    """Time a short list, also without the boundary and as a chain, a long list, and a shell loop that does the same.
+    """Time a shell loop and a short list, then that list with a built-in driver, unconfined, chained and longer.
 
     Each run has a new host and one agent, so a list gains nothing from parallelism, which a chain cannot have.
     """
@@ -76,14 +85,19 @@ def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 
     project.commit("lead", "README", "1\n")
     loop = Samples((_loop_s(context, project, sizes[0]),))
     short = _run(context, project.folder, sizes[0])
+    peer = Samples((short.task_s,))
+    title = f"time per task in a run of {sizes[0]}, {files:,} files"
+    yield row("runs.task", title, "s", peer, loop, peer_name="shell loop", goal=ratio_at_least(1 / 4))
+    unverified = "--no-verify"  # only a built-in profile would verify, which is work beyond the tasks
+    driven = Samples((_run(context, project.folder, sizes[0], unverified, profile="claude").task_s,))
+    title = "the same with a built-in driver and a stand-in client"
+    yield row("runs.driver", title, "s", driven, loop, peer_name="shell loop", goal=ratio_at_least(1 / 6))
+
     unconfined = _run(context, project.folder, sizes[0], "--skip-permissions")
     chain = _run(context, project.folder, sizes[0], in_order=True)
     long = _run(context, project.folder, sizes[1])
 
     ours = Samples((long.task_s,))
-    peer = Samples((short.task_s,))
-    title = f"time per task in a run of {sizes[0]}, {files:,} files"
-    yield row("runs.task", title, "s", peer, loop, peer_name="shell loop", goal=ratio_at_least(0.25))
     title = f"time per step in a chain of {sizes[0]}, with one agent like the list"
     steps = Samples((chain.task_s,))
     notes = [
@@ -117,14 +131,28 @@ def _loop_s(context: Context, project: Repository, size: int) -> float:
     return (time.monotonic() - started) / size
 
 
-def _run(context: Context, project: Path, size: int, *more: str, in_order: bool = False) -> _Cost:
-    context.progress.step(f"a {'chain' if in_order else 'list'} of {size} tasks")
+def _run(
+    context: Context, project: Path, size: int, *more: str, in_order: bool = False, profile: str = "instant"
+) -> _Cost:
+    context.progress.step(f"a {'chain' if in_order else 'list'} of {size} tasks for {profile}")
     tasks = context.folder / f"tasks-{size}.md"
     tasks.write_text("".join(f"- Add file {number}\n" for number in range(size)))
+    (program := context.folder / "run-programs/claude").parent.mkdir(exist_ok=True)
+    program.write_text(_CLIENT)
+    program.chmod(0o755)
+    env = {"PATH": f"{program.parent}:{os.environ['PATH']}"}
     peak_mib = 0.0
-    with Fleet(None, "box", more=_PROFILE) as fleet, fleet["box"].client() as client:
+    with Fleet(None, "box", more=_PROFILE, env=env) as fleet, fleet["box"].client() as client:
         box = fleet["box"]
-        options = ("--with", "instant:1", "--check", "true", *["--in-order"] * in_order, *unconfined_options(), *more)
+        options = (
+            "--with",
+            f"{profile}:1",
+            "--check",
+            "true",
+            *["--in-order"] * in_order,
+            *unconfined_options(),
+            *more,
+        )
         with box.popen("run", str(tasks), *options, cwd=project) as command:
             while True:
                 peak_mib = max(peak_mib, _runner_mib(box.pid))

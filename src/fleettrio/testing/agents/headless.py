@@ -1,4 +1,4 @@
-"""A fake `claude -p` or `codex app-server`: `python headless_client.py COMMAND ARGUMENTS...`.
+"""A fake `claude -p` or `codex app-server`: `python headless.py COMMAND ARGUMENTS...`.
 
 The shell line COMMAND gets each prompt, and its output is the answer. If that has the word `!unknown`, events of a
 later version come first. With `!unfinished`, the turn never ends. `tests/real/test_headless_fake.py` compares its
@@ -10,22 +10,24 @@ import subprocess
 import sys
 import uuid
 
+__all__ = ("TOKENS",)
+
 TOKENS = (1_200, 80)
 """The input and output tokens of each turn."""
 
 
-def write(**record):
+def write(**record: object) -> None:
     print(json.dumps(record), flush=True)
 
 
-def answer_to(prompt):
+def answer_to(prompt: str) -> str:
     done = subprocess.run(["sh", "-c", sys.argv[1]], input=prompt, stdout=subprocess.PIPE, text=True, check=False)
     return done.stdout.strip()
 
 
-def claude(message):
+def claude(message: object) -> None:
     match message:
-        case {"type": "control_request", "request_id": number, "request": {"subtype": subtype}}:
+        case {"type": "control_request", "request_id": number, "request": {"subtype": str(subtype)}}:
             hello = {"account": {"tokenSource": "CLAUDE_CODE_OAUTH_TOKEN"}, "claude_code_version": "2.1.358"}
             results = {
                 "initialize": hello,
@@ -34,12 +36,12 @@ def claude(message):
             }
             response = {"subtype": "success", "request_id": number, "response": results.get(subtype, {})}
             write(type="control_response", response=response)
-        case {"type": "user", "message": {"content": [{"text": prompt}]}}:
+        case {"type": "user", "message": {"content": [{"text": str(prompt)}]}}:
             write(type="system", subtype="init")
             claude_turn(answer_to(prompt))
 
 
-def claude_turn(answer):
+def claude_turn(answer: str) -> None:
     if "!unknown" in answer:
         write(type="weather", result="rain", message=7)
         write(type="system", subtype="weather")
@@ -53,12 +55,13 @@ def claude_turn(answer):
         write(type="result", subtype="success", is_error=False, num_turns=1, result=answer)
 
 
-def codex(message, turns=[]):  # noqa: B006 - it counts them
+def codex(message: object, turns: list[str] = []) -> None:  # noqa: B006 - it counts them
     results = {
         "initialize": {"userAgent": "fleettrio/0.177.4 (Linux)"},
         "account/read": {"account": None, "requiresOpenaiAuth": False},
         "thread/start": {"thread": {"id": "t"}, "model": "gpt-6"},
     }
+    assert isinstance(message, dict)
     if "id" in message:
         write(id=message["id"], result=results.get(message["method"].replace("resume", "start"), {}))
     if message["method"] != "turn/start":
