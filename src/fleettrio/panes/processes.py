@@ -15,7 +15,7 @@ __all__ = ("Process", "end_process", "process_of")
 
 GRACE_PERIOD_S = 5.0
 """Grace period between SIGHUP/SIGTERM and SIGKILL."""
-POLL_S = 0.05
+FIRST_POLL_S, POLL_S = 0.002, 0.05
 
 
 class Process(msgspec.Struct, frozen=True):
@@ -43,9 +43,11 @@ async def end_process(process: Process) -> None:
     """
     signal_all(_remaining(process), signal.SIGHUP)
     signal_all(_remaining(process), signal.SIGTERM)
+    pause_s = FIRST_POLL_S
     with trio.move_on_after(GRACE_PERIOD_S):
-        while _remaining(process):  # noqa: ASYNC110 - only child processes can be awaited
-            await trio.sleep(POLL_S)
+        while _remaining(process):  # only child processes can be awaited
+            await trio.sleep(pause_s)
+            pause_s = min(2 * pause_s, POLL_S)
         return
     signal_all(_remaining(process), signal.SIGKILL)
 

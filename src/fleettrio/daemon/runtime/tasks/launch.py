@@ -41,6 +41,7 @@ from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema.relaunch import Relaunched
 from fleettrio.transports.abilities import SessionOwner
 from fleettrio.transports.acp import STARTING_POLL_S
+from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.factory import open_transport, terminate_program
 from fleettrio.transports.harness import load_harness
@@ -357,11 +358,12 @@ def _launched_event(spawn_id: Gid, launched: Launched) -> LaunchedEvent:
 async def _until_acp_ready(transport: SessionOwner, limit_s: float, *, names_outage: bool) -> None:
     """Start the program and wait until its session is open. The agent's delivery task then adopts it."""
     error = LaunchError("limit", f"the agent was not ready within {limit_s:g} s")
+    backoff = Backoff(STARTING_POLL_S, first_s=0.005, growth=1.03)  # a run waits for this in each task
     with trio.move_on_after(limit_s):
         while await transport.state() is not AgentState.GONE:
             if transport.about:
                 return
-            await trio.sleep(STARTING_POLL_S)
+            await backoff.pause()
         reason = transport.outage.reason if names_outage and transport.outage else "died"
         error = LaunchError(reason, transport.problem or "the agent exited before it was ready")
     error.screen = tuple(last_lines(await transport.output(LAST_LINES), LAST_LINES).splitlines())
