@@ -2,4 +2,7 @@
 
 It is a process of its own, so that the program and its open permission requests survive a daemon restart. It speaks
 ACP to its child, and the lines that `transports.acp` describes to the daemon.
+
+A run starts an adapter for each task. So Trio is imported only once the child is starting, and a driver does not import
+what only ACP needs. Nothing may load after the start, when an upgrade may have replaced it.
 """

@@ -5,8 +5,6 @@ import os
 import signal
 import sys
 
-import trio
-
 from fleettrio.acp.adapter import run_adapter
 from fleettrio.acp.connection import Failure
 from fleettrio.acp.lines import emit
@@ -21,7 +19,7 @@ def main() -> None:
     command = AcpCommand.from_words(sys.argv[1:])
     run = importlib.import_module(f"fleettrio.acp.headless.{command.argv[0]}").run if command.permit else run_adapter
     try:
-        trio.run(run, command, os.environ.pop(SESSION_VARIABLE, ""))
+        run(command, os.environ.pop(SESSION_VARIABLE, ""))
     except* Failure as failures:
         failure = first_of(failures)
         assert isinstance(failure, Failure)

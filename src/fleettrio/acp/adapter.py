@@ -12,21 +12,27 @@ import subprocess
 from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple, Protocol
 
-import trio
+lazy import trio
 
 from fleettrio._util.answers import MAX_BODY_BYTES, OUTPUT_LIMIT, fit_answer, omission, shorten
 from fleettrio.acp.answer import Answer, text_of
-from fleettrio.acp.approvals import Approvals, Request, title_of
 from fleettrio.acp.connection import METHOD_NOT_FOUND, AgentError, Connection, Failure, Json, as_object
 from fleettrio.acp.lines import LineReader, emit, record
 from fleettrio.acp.sdk_records import SdkRecords
-from fleettrio.acp.session import LOG_IN, Session, open_session
 from fleettrio.core.model.outage import Outage
-from fleettrio.integrations.acp.clients import REFUSAL_NOTICE, SideChannel, extra_arguments, is_fleet_tool, is_subagent
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import outage_of, quota_reset_ms
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.programs import mcp_command
+lazy from fleettrio.acp.approvals import Approvals, Request, title_of
+lazy from fleettrio.acp.session import LOG_IN, Session, open_session
+lazy from fleettrio.integrations.acp.clients import (
+    REFUSAL_NOTICE,
+    SideChannel,
+    extra_arguments,
+    is_fleet_tool,
+    is_subagent,
+)
 
 __all__ = ("ACTIVE_S", "RETRYING_S", "Adapter", "Spawner", "emit_result", "run_adapter", "run_driver")
 
@@ -56,6 +62,8 @@ _EXIT_S = 1.0
 """Timeout for the rest of the output after the program's exit, or for its exit after the output ends."""
 Spawner = Callable[[Callable[[], Awaitable[object]]], None]
 """Runs a function in the background, for as long as the program lives."""
+_Started = tuple[subprocess.Popen[bytes], int, int]
+"""A program, with the descriptors of its input and its output."""
 
 
 class _Translator(Protocol):
@@ -67,25 +75,26 @@ class _Translator(Protocol):
     def handle(self, message: Json) -> None: ...
 
 
-async def run_adapter(
-    command: AcpCommand, saved: str, kind: type[Adapter] | None = None, argv: Sequence[str] = ()
-) -> None:
+def run_adapter(command: AcpCommand, saved: str, kind: type[Adapter] | None = None, argv: Sequence[str] = ()) -> None:
     """Run the program or `argv`, continuing the conversation `saved`, until that raises `Failure`."""
     argv = argv or [*command.argv, *extra_arguments(command.argv, mcp_command())]
-    await _run(argv, saved, lambda agent, nursery: (kind or Adapter)(agent, command, nursery), Connection)
+    started = _start(argv)
+    trio.run(_serve, started, saved, lambda agent, nursery: (kind or Adapter)(agent, command, nursery), Connection)
 
 
-async def run_driver(
+def run_driver(
     argv: Sequence[str], saved: str, make: Callable[[Connection, Spawner], _Translator], dialect: type[Connection]
 ) -> None:
     """Do the same for a program with a protocol of its own."""
-    await _run(argv, saved, lambda agent, nursery: make(agent, nursery.start_soon), dialect)
+    started = _start(argv)
+    trio.run(_serve, started, saved, lambda agent, nursery: make(agent, nursery.start_soon), dialect)
 
 
-async def _run(
-    argv: Sequence[str], saved: str, make: Callable[[Connection, trio.Nursery], _Translator], dialect: type[Connection]
+async def _serve(
+    started: _Started, saved: str, make: Callable[[Connection, trio.Nursery], _Translator], dialect: type[Connection]
 ) -> None:
-    process, agent = _start(argv, dialect)
+    process, requests, responses = started
+    agent = dialect(trio.lowlevel.FdStream(requests), trio.lowlevel.FdStream(responses))
     async with trio.open_nursery() as nursery:
         adapter = make(agent, nursery)
 
@@ -104,7 +113,7 @@ async def _run(
     raise Failure(f"the program {ending}" + ("" if adapter.session else " before it opened a session"))
 
 
-def _start(argv: Sequence[str], dialect: type[Connection]) -> tuple[subprocess.Popen[bytes], Connection]:
+def _start(argv: Sequence[str]) -> _Started:
     """Start the program from the main thread, unlike Trio: `bwrap --die-with-parent` dies with the starting thread."""
     (source, requests), (responses, sink) = os.pipe(), os.pipe()
     try:
@@ -113,7 +122,7 @@ def _start(argv: Sequence[str], dialect: type[Connection]) -> tuple[subprocess.P
         raise Failure(f"the program {argv[0]} cannot be started: {error.strerror}") from None
     os.close(source)
     os.close(sink)
-    return process, dialect(trio.lowlevel.FdStream(requests), trio.lowlevel.FdStream(responses))
+    return process, requests, responses
 
 
 def emit_result(answer: str, problem: str, outage: Outage | None) -> None:
@@ -141,6 +150,8 @@ class Adapter:
         self._approvals = Approvals(command, nursery)
         self.session: Session | None = None
         self._in_turn = self._is_cancelled = False
+        self._is_idle = False
+        """Whether the program has reported that it has nothing more to say in this turn, which ACP itself cannot."""
         self._answer, self._side = Answer(), SideChannel()
         self._sdk = SdkRecords()
         self._chunks = self._responses = self._quota_reset_ms = 0
@@ -202,13 +213,11 @@ class Adapter:
     async def _on_open(self, session: Session) -> None:
         await self._approvals.close_earlier()  # before a reply can be delivered as a prompt
 
-    async def _run_turn(
-        self, session: Session, text: str, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
-    ) -> None:
+    async def _run_turn(self, session: Session, text: str, *, task_status: trio.TaskStatus[None]) -> None:
         self._in_turn, self._is_cancelled, self._refused = True, False, ""
         self._answer, self._side = Answer(self._answer.message_id), SideChannel()
         self._is_collecting = True
-        self._has_late_text = False
+        self._has_late_text = self._is_idle = False
         self._calls.clear()
         emit("began", interruptible=True)  # some programs send no update until the model answers
         emit("session", id=session.id)  # one without a prompt may not be restorable
@@ -228,7 +237,8 @@ class Adapter:
         self._in_turn = False
         self._cancel_requests()
         try:
-            seen = -1
+            is_complete = self._is_idle and session.is_ordered and not (problem or self._may_send_late(session))
+            seen = self._chunks if is_complete else -1
             while seen != self._chunks:
                 seen = self._chunks
                 await trio.sleep(LATE_QUIET_S if not problem and self._may_send_late(session) else QUIET_S)

@@ -1,13 +1,12 @@
 """JSON-RPC 2.0 over a child's standard input and output, with one message per line."""
 
 import contextlib
-import dataclasses
 import itertools
 import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
-import trio
+lazy import trio
 
 from fleettrio._util.answers import shorten
 from fleettrio.acp.lines import MAX_LINE_BYTES, LineReader, LineTooLong, record
@@ -41,10 +40,10 @@ class AgentError(Exception):
         self.needs_login = fields.get("code") == AUTH_REQUIRED
 
 
-@dataclasses.dataclass
 class _Call:
-    done: trio.Event = dataclasses.field(default_factory=trio.Event)
-    response: Json = dataclasses.field(default_factory=dict)
+    def __init__(self) -> None:
+        self.done = trio.Event()
+        self.response: Json = {}
 
 
 class Connection:

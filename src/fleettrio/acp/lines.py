@@ -7,7 +7,7 @@ import sys
 import time
 
 import msgspec
-import trio
+lazy import trio
 
 __all__ = ("LineReader", "LineTooLong", "emit", "record")
 

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from fleettrio._util.answers import MAX_BODY_BYTES, OUTPUT_LIMIT, has_omission
 from fleettrio.acp import adapter
 from fleettrio.acp.connection import Connection
+from fleettrio.acp.headless.opencode import OpenCode
 from fleettrio.acp.session import Session
 from fleettrio.integrations.acp.command import AcpCommand
 
@@ -65,7 +66,7 @@ def copilot_response(reason):
     return copilot("assistant.usage", interactionType="conversation-agent", finishReason=reason)
 
 
-def run(*turns, is_ordered=True):
+def run(*turns, is_ordered=True, kind=adapter.Adapter):
     """Play each turn's steps: messages, raw bytes or pauses. Return the adapter's lines."""
 
     async def tell(_text, recipient):
@@ -75,7 +76,7 @@ def run(*turns, is_ordered=True):
         output, lines = trio.testing.memory_stream_one_way_pair()
         agent = Connection(trio.testing.MemorySendStream(), lines)
         async with trio.open_nursery() as nursery:
-            subject = adapter.Adapter(agent, AcpCommand(argv=("program",)), nursery)
+            subject = kind(agent, AcpCommand(argv=("program",)), nursery)
             subject.session = session = Session(OWN, "program", "", is_ordered=is_ordered)
             subject._approvals.tell = tell
             nursery.start_soon(agent.read, subject.handle)
@@ -111,6 +112,18 @@ def result(*turns):
 
 def answers(lines):
     return [line["text"] for line in lines if line["type"] == "result"]
+
+
+@pytest.mark.parametrize(
+    ("status", "owner", "is_ordered", "waits"),
+    [("idle", OWN, True, False), ("busy", OWN, True, True), ("idle", "other", True, True), ("idle", OWN, False, True)],
+)
+def test_opencode_needs_no_pause_once_its_plugin_has_reported_the_end(status, owner, is_ordered, waits):
+    report = {"method": "_fleettrio/status", "params": {"sessionId": owner, "type": status}}
+    rest = [end(), 0.1, say(" more")]
+    lines = run([say("one"), report, *rest], [say("two"), *rest], is_ordered=is_ordered, kind=OpenCode)
+    assert answers(lines) == [f"one more{MARK}" if waits else "one", f"two more{MARK}"]
+    assert any(line["type"] == "told" for line in lines) != waits
 
 
 RETRY = {"method": "_session/retrying", "params": {"sessionId": OWN, "category": "rate_limited", "detail": "429"}}

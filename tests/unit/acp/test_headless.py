@@ -1,6 +1,8 @@
 """The drivers act on a client's signals. `tests/real/test_signals.py` gets the same ones from the real clients."""
 
 import json
+import subprocess
+import sys
 import time
 
 import pytest
@@ -13,6 +15,7 @@ from fleettrio.acp.headless.codex import Codex
 from fleettrio.acp.headless.supervisor import Supervisor
 from fleettrio.core.model.delegates import Permit
 from fleettrio.integrations.acp.command import AcpCommand
+from fleettrio.integrations.harnesses.headless import HEADLESS_SINCE
 from fleettrio.integrations.harnesses.journal import read_entries
 
 RESET = int(time.time()) + 86_400
@@ -185,6 +188,14 @@ def test_claude_is_denied_only_what_needs_a_person(converse, everything):
     done = converse("claude", *requests, prefixes=("git tag",), everything=everything)
     assert [each["behavior"] == "allow" for each in done.responses] == [True] * 4 + [everything] * 4
     assert len([entry for entry in done.entries if entry.denied]) == 4 * (not everything)
+
+
+def test_a_driver_can_start_its_client_before_the_slowest_imports():
+    modules = ", ".join(
+        f"fleettrio.acp.{name}" for name in ("__main__", *(f"headless.{each}" for each in HEADLESS_SINCE))
+    )
+    loaded = subprocess.check_output([sys.executable, "-c", f"import sys, {modules}; print(*sys.modules)"], text=True)
+    assert {"trio", "fleettrio.client", "fleettrio.config.settings"}.intersection(loaded.split()) == set()
 
 
 def test_half_an_emoji_does_not_end_a_turn(converse):

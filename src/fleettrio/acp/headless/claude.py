@@ -4,7 +4,7 @@ import contextlib
 import json
 import uuid
 
-import trio
+lazy import trio
 
 from fleettrio.acp.adapter import Spawner, run_driver
 from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
@@ -48,11 +48,11 @@ _REST = "rest"
 """The total of the tokens that no message shows, such as those of a compaction."""
 
 
-async def run(command: AcpCommand, saved: str) -> None:
+def run(command: AcpCommand, saved: str) -> None:
     supervisor = Supervisor(command)
     conversation = saved or str(uuid.uuid4())
     argv = supervisor.command(*claude_arguments(supervisor.session, conversation, is_new=not saved))
-    await run_driver(argv, saved, lambda agent, spawn: Claude(agent, supervisor, spawn, conversation), Control)
+    run_driver(argv, saved, lambda agent, spawn: Claude(agent, supervisor, spawn, conversation), Control)
 
 
 def claude_arguments(session: Unattended, conversation: str, *, is_new: bool) -> tuple[str, ...]:

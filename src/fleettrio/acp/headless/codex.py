@@ -5,7 +5,7 @@ import os
 import re
 import shlex
 
-import trio
+lazy import trio
 
 from fleettrio import __version__
 from fleettrio._util.answers import shorten
@@ -30,10 +30,10 @@ _MAIN_QUOTA = "codex"
 _QUOTA_S = 10.0
 
 
-async def run(command: AcpCommand, saved: str) -> None:
+def run(command: AcpCommand, saved: str) -> None:
     supervisor = Supervisor(command)
     argv = supervisor.command("app-server")
-    await run_driver(argv, saved, lambda agent, spawn: Codex(agent, supervisor, spawn), Connection)
+    run_driver(argv, saved, lambda agent, spawn: Codex(agent, supervisor, spawn), Connection)
 
 
 class Codex(Driver):

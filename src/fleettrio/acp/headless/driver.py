@@ -5,7 +5,7 @@ import json
 import os
 import time
 
-import trio
+lazy import trio
 
 from fleettrio.acp.adapter import ACTIVE_S, RETRYING_S, Spawner, emit_result
 from fleettrio.acp.connection import METHOD_NOT_FOUND, AgentError, Connection, Failure, Json

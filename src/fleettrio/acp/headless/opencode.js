@@ -5,6 +5,7 @@
 // - An error has only its text, so a lost login would look like the task's fault.
 // - The work of a subagent is not reported, and its permission requests are never answered.
 // - The summary of a compaction looks like a part of the answer.
+// - Nothing shows that the reports above are complete at the end of a turn.
 // - The default agent may be one that cannot edit.
 
 const ACTIVE_MS = 2000
@@ -26,7 +27,8 @@ export default async ({ client }) => {
       activeAt = Date.now()
       send({ method: "_fleettrio/active" })
     },
-    "session.status": ({ status: { type, message, next } }) => {
+    "session.status": ({ sessionID, status: { type, message, next } }) => {
+      send({ method: "_fleettrio/status", params: { sessionId: sessionID, type } })
       if (type === "retry") send({ method: "_fleettrio/retry", params: { message, next: Math.round(next) } })
     },
     "session.error": ({ sessionID, error: { name, data } }) => {

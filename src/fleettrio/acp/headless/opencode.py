@@ -7,25 +7,25 @@ import time
 from pathlib import Path
 
 from fleettrio.acp.adapter import RETRYING_S, Adapter, run_adapter
-from fleettrio.acp.approvals import Request
 from fleettrio.acp.connection import Failure, Json, as_object
 from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import emit
-from fleettrio.acp.session import Session
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.dialect import Fields
 from fleettrio.integrations.harnesses.opencode.dialect import outage_in_error
 from fleettrio.integrations.harnesses.opencode.launch import with_config
 from fleettrio.integrations.harnesses.opencode.providers import model_problem, model_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
+lazy from fleettrio.acp.approvals import Request
+lazy from fleettrio.acp.session import Session
 
 __all__ = ("run",)
 
 
-async def run(command: AcpCommand, saved: str) -> None:
+def run(command: AcpCommand, saved: str) -> None:
     supervisor = Supervisor(command)
     os.environ.update(_environment(supervisor.session))
-    await run_adapter(command, saved, OpenCode, supervisor.command("acp"))
+    run_adapter(command, saved, OpenCode, supervisor.command("acp"))
 
 
 def _environment(session: Unattended) -> dict[str, str]:
@@ -66,6 +66,8 @@ class OpenCode(Adapter):
                 emit("active")
             case "_fleettrio/error" if self._is_own(params):
                 self._side.outage = outage_in_error(Fields(params)) or self._side.retrying  # it has given up
+            case "_fleettrio/status" if self._is_own(params):
+                self._is_idle = params.get("type") == "idle"
             case "_fleettrio/retry":
                 self._on_retry(params)
             case _:
