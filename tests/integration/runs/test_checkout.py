@@ -200,6 +200,27 @@ def test_a_warm_reset_keeps_only_ignored_files_and_the_times_of_untouched_ones(r
     assert (run.path / ".gitignore").stat().st_mtime_ns == written
 
 
+@pytest.mark.parametrize("hashing", ["sha1", "sha256"])
+def test_renewed_files_are_unchanged_for_git_until_they_are_edited(tmp_path, hashing):
+    names = "touch 1 12 123 1234 12345 123456 1234567 12345678 ü; ln -s a link; git add -A"  # each length of padding
+    run = RunRepository(tmp_path / "run", make_source(tmp_path / "source", names, hashing))
+    run.attempt("")
+    written = (run.path / "a").stat().st_mtime_ns
+    run.checkout.reset(run.base, renews=True)
+    assert (run.path / "a").stat().st_mtime_ns != written
+    assert sh(run.path, "git fsck --no-dangling >&2; git diff-files --name-only") == ""
+    sh(run.path, "echo two > a")
+    assert run.checkout.modified() == ["a"]
+
+
+def test_a_renewal_hides_no_change_that_the_reset_has_overlooked(run, monkeypatch):
+    run.attempt("echo two > a")
+    sh(run.path, "touch -t 200001010000 a")
+    monkeypatch.setattr("fleettrio.runs.git.checkout.check_out", lambda *_, **__: sh(run.path, "rm -rf .git"))
+    run.checkout.reset(run.base, renews=True)
+    assert run.checkout.modified() == ["a"]
+
+
 def test_a_reset_restores_the_mode_of_a_file_that_was_written_long_before(run, monkeypatch):
     monkeypatch.setattr("fleettrio.runs.git.cleaning._MARGIN_NS", -(10**18))
     run.checkout.reset(run.base)

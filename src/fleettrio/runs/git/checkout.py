@@ -7,7 +7,6 @@ next attempt. The runner has its own index for the folder, in `indexes/NAME`.
 import contextlib
 import dataclasses
 import fcntl
-import functools
 import hashlib
 import json
 import os
@@ -24,12 +23,12 @@ import msgspec
 from fleettrio._util.files import locked, make_folder, sync_files
 from fleettrio._util.usertext import escaped
 from fleettrio.errors import FleetTrioError
-from fleettrio.runs.git.cleaning import Layout, check_out, renew
+from fleettrio.runs.git.cleaning import check_out, layout_of, renew
 from fleettrio.runs.git.command import Git, GitError, lines
 from fleettrio.runs.git.git_folders import linked_worktrees
 from fleettrio.runs.git.ignored_files import IgnoredFiles
 from fleettrio.runs.git.listing import Listing, submodules_of
-from fleettrio.runs.git.objects import BRANCH, Objects, write_durably
+from fleettrio.runs.git.objects import BRANCH, Objects, hash_name, write_durably
 from fleettrio.runs.git.secrets import BASE, load_secrets
 from fleettrio.runs.git.snapshots import LastSnapshot, Snapshot, Snapshotter, Start
 from fleettrio.runs.git.worktree_files import (
@@ -39,6 +38,7 @@ from fleettrio.runs.git.worktree_files import (
     files_below,
     mode_of,
     permit,
+    set_entries,
     stage,
     with_scratch_index,
     written_since,
@@ -46,10 +46,9 @@ from fleettrio.runs.git.worktree_files import (
 
 __all__ = ("Checkout", "DamagedCheckout", "Snapshot", "begin_merge")
 
-_SHA1_DIGITS = 40
 _SPARED_PART = 4
-_TICK_S = 0.011
-"""File times advance in steps of up to 10 ms, and what is written after the record must be newer than that."""
+_TICK_MS = 11
+"""File times advance in steps of up to 10 ms."""
 _MISSING = "The working directory has been deleted or replaced, so none of your work can be found."
 
 
@@ -90,7 +89,7 @@ def _encoded(start: Start) -> bytes:
 def _blob_id(path: Path, commit: str) -> str:
     """Return the id that a file would have in the repository of `commit`, or "" if it is empty."""
     size = path.stat().st_size
-    hashed = hashlib.new("sha1" if len(commit) == _SHA1_DIGITS else "sha256", b"blob %d\0" % size)
+    hashed = hashlib.new(hash_name(commit), b"blob %d\0" % size)
     with path.open("rb") as file:
         return hashlib.file_digest(file, lambda: hashed).hexdigest() if size else ""
 
@@ -134,20 +133,19 @@ class Checkout:
         commit = self._objects.commit(start.tree, start.given, "Merge, before any conflict is resolved")
         return commit, sorted(map(escaped, start.conflicts))
 
-    def prepared(self, *, has_setup: bool = True) -> None:
+    def prepared(self) -> None:
         """Record that the changes so far are those of set-up, and not the task's work."""
         with self._locked() as git:
             start = self._load()
-            if self._is_usable(start) and (has_setup or start.merge):
+            if self._is_usable(start):
                 listing = Listing(with_scratch_index(git), start.submodules, linked_worktrees(self.path), self.path)
                 names = listing.changed.union(listing.nested, listing.unreadable).difference(start.conflicts)
                 start.prepared = {name: digest(self.path, name) for name in names}
                 start.repositories = sorted({folder.rstrip("/") for folder in listing.nested.values()})
                 self._exclude({*listing.changed, *listing.nested.values()})
-            if self._is_usable(start):
                 sync_files([self._index])
                 write_durably(self._record, _encoded(start))
-                time.sleep(_TICK_S)
+                self._await_tick()
 
     def snapshot(self, message: str) -> Snapshot:
         """Store the agent's work durably. This changes nothing in the checkout, except to make files readable."""
@@ -164,12 +162,18 @@ class Checkout:
             if not self._is_usable(start):
                 return {}
             since_ns = self._record.stat().st_mtime_ns
-            scratch = git.using(GIT_INDEX_FILE=f"{self._index}.ignored")
-            save = functools.partial(self._ignored.save, n=n, parent=commit, has_changes=commit != start.commit)
-            kept = save(scratch, since_ns, [*start.submodules, *start.repositories])
+            changes = self._objects.git.changes("diff-tree", start.tree, commit)
+
+            def save(top: Path, repositories: list[str]) -> dict[str, str]:
+                scratch = with_scratch_index(git).using(GIT_WORK_TREE=top)
+                set_entries(scratch, ((one.mode, one.new, one.path) for one in changes))  # quicker than `read-tree`
+                has_changes = commit != start.commit
+                return self._ignored.save(scratch, since_ns, repositories, n=n, parent=commit, has_changes=has_changes)
+
+            kept = save(self.path, [*start.submodules, *start.repositories])
             outside = (name for name in linked_worktrees(self.path) if name.startswith("../"))
             for number, name in enumerate(outside, 1):
-                more = save(scratch.using(GIT_WORK_TREE=(self.path / name).resolve()), since_ns, [])
+                more = save((self.path / name).resolve(), [])
                 kept |= {f"{label}-worktree-{number}": tip for label, tip in more.items()}
             return kept
 
@@ -177,7 +181,7 @@ class Checkout:
     def checking(self) -> Iterator[None]:
         """Record the ignored files that are written during the block as the check's, and earlier ones as set-up's."""
         os.utime(self._record)
-        time.sleep(_TICK_S)
+        self._await_tick()
         yield
         with self._locked() as git:
             if self._is_usable(start := self._load()):
@@ -189,7 +193,7 @@ class Checkout:
         with self._locked() as git:
             start = self._load()
             if not self._is_usable(start):
-                return sorted(Layout(self._objects.git, start.commit).files)
+                return sorted(layout_of(self._objects, start.commit).files)
             return changed_files(with_scratch_index(git))
 
     def mask(self, text: str) -> str:
@@ -268,6 +272,14 @@ class Checkout:
         finally:
             os.close(handle)
 
+    def _await_tick(self) -> None:
+        """Wait until a file that is written would be newer than the record."""
+        for _ in range(_TICK_MS):
+            os.utime(self._private)
+            if self._private.stat().st_mtime_ns > self._record.stat().st_mtime_ns:
+                return
+            time.sleep(0.001)
+
     def _load(self) -> Start:
         if not stat.S_ISDIR(mode_of(self.path)) and not self._record.exists():
             return Start(self._objects.git("rev-parse", BASE))
@@ -315,7 +327,7 @@ class Checkout:
         for name in previous.included:  # although git ignores them
             if mode_of(self.path, name):
                 delete(self.path / name)
-        layout = Layout(git, start.commit)
+        layout = layout_of(self._objects, start.commit)
         start.attributes = layout.attributes | ({"": start.merge} if start.merge else {})
         check_out(git, layout, previous.reset_ns if previous.attributes == start.attributes else 0, warm=warm)
         if renews:

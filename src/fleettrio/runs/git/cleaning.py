@@ -1,20 +1,28 @@
 """Make a folder hold exactly the files of a commit, and rewrite only those that may differ."""
 
+import functools
+import hashlib
 import os
+import struct
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from fleettrio.attachments.scratch_repository import SUBMODULE
-from fleettrio.runs.git.command import Git
+from fleettrio.runs.git.command import Git, GitError
+from fleettrio.runs.git.objects import Objects, hash_name
 from fleettrio.runs.git.worktree_files import delete
 
-__all__ = ("Layout", "check_out", "renew")
+__all__ = ("Layout", "check_out", "layout_of", "renew")
 
 _NEVER_KEPT = (".gitignore", "__pycache__", "*.pyc")
 """An untracked `.gitignore` would protect a task's files. Python uses stale bytecode if the size and second match."""
 _SECOND_NS = 10**9
 _MARGIN_NS = 2 * _SECOND_NS
 _FOLDER = "040000"
+_INDEX_START = b"DIRC\0\0\0\2"
+_TIMES = struct.Struct(">4I")
+"""The start of an entry of the index: the seconds and nanoseconds of the file's ctime and mtime."""
 
 
 class Layout:
@@ -38,6 +46,12 @@ class Layout:
                 self.attributes[name] = version
 
 
+@functools.lru_cache(2)
+def layout_of(objects: Objects, commit: str) -> Layout:
+    """Return a layout that is shared. Most tasks start from the same commit, and one other is checked in between."""
+    return Layout(objects.git, commit)
+
+
 def check_out(git: Git, layout: Layout, since_ns: int, *, warm: bool) -> None:
     """Restore the worktree of `git`, whose index is from `since_ns`. With `warm`, keep ignored files."""
     _sweep(git.cwd, layout, since_ns, warm=warm)
@@ -51,14 +65,40 @@ def renew(git: Git, layout: Layout, since_ns: int) -> None:
 
     A cache outside the checkout, such as uv's, would otherwise skip a build whose output has been cleaned away. The new
     times lie just before this second, since git reads a file again for as long as it is not older than the index.
+
+    git would read every file to refresh the index. So an entry that had its file's exact times gets the new ones here.
     """
     new_ns = time.time_ns() // _SECOND_NS * _SECOND_NS - 1
     top = git.cwd
-    old = [path for path in (f"{top}/{name}" for name in layout.files) if os.lstat(path).st_mtime_ns < since_ns]
-    for path in old:
-        os.utime(path, ns=(new_ns, new_ns), follow_symlinks=False)
-    if old:
+    index = Path(git.env["GIT_INDEX_FILE"])
+    id_bytes = len(layout.commit) // 2
+    data = bytearray(index.read_bytes()[:-id_bytes])
+    needs_refresh = False
+    for at, name in _entries(data, id_bytes):
+        if name in layout.files and (status := os.lstat(path := f"{top}/{name}")).st_mtime_ns < since_ns:
+            os.utime(path, ns=(new_ns, new_ns), follow_symlinks=False)
+            if _TIMES.unpack_from(data, at) == _times(status):
+                _TIMES.pack_into(data, at, *_times(os.lstat(path)))
+            else:
+                needs_refresh = True
+    index.write_bytes(data + hashlib.new(hash_name(layout.commit), data).digest())
+    if needs_refresh:
         git("update-index", "-q", "--ignore-submodules", "--refresh")
+
+
+def _entries(index: bytearray, id_bytes: int) -> Iterator[tuple[int, str]]:
+    """Yield the offset and the path of each entry, as `gitformat-index` describes them for version 2."""
+    if not index.startswith(_INDEX_START):
+        raise GitError("the index has another version than 2")
+    at = 12
+    for _ in range(int.from_bytes(index[8:at])):
+        end = index.index(0, name_at := at + 42 + id_bytes)
+        yield at, os.fsdecode(bytes(index[name_at:end]))
+        at += (end - at) // 8 * 8 + 8
+
+
+def _times(status: os.stat_result) -> tuple[int, ...]:
+    return divmod(status.st_ctime_ns, _SECOND_NS) + divmod(status.st_mtime_ns, _SECOND_NS)
 
 
 def _sweep(top: Path, layout: Layout, since_ns: int, *, warm: bool) -> None:

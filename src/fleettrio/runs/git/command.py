@@ -3,10 +3,12 @@
 import contextlib
 import dataclasses
 import errno
+import functools
 import os
+import re
 import subprocess
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, NamedTuple
 
@@ -25,6 +27,9 @@ _SETTINGS = (
 _NO_HOME = {"HOME": os.devnull, "XDG_CONFIG_HOME": os.devnull}
 """Hides the user's ignore and attributes files, and before git 2.32 also their configuration."""
 _HOST_FAULTS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EROFS, errno.ENOMEM, errno.EMFILE)
+_CONSTANT = re.compile(r"(diff-tree -z --raw( -[\w=-]+)*|ls-tree -z|rev-parse)( [0-9a-f]{40,}(\^\{tree\})?)+")
+"""Commands whose output never changes, since they only read objects by their ids. A recursive listing is too large."""
+_REMEMBERED = 32
 
 
 class GitError(FleetTrioError):
@@ -50,6 +55,12 @@ def terminated(items: Iterable[str]) -> str:
     return "".join(f"{item}\0" for item in items)
 
 
+class _Process(subprocess.Popen[bytes]):
+    def wait(self, timeout: float | None = None) -> int:
+        """Wait without the timeout, for which Python may poll. git closes its output only as it exits."""
+        return super().wait()
+
+
 @dataclasses.dataclass(frozen=True)
 class Git:
     """Runs commands in `cwd`. Each inherits `locks`, so a command that outlives the runner still holds them."""
@@ -64,8 +75,13 @@ class Git:
         return Git(Path(env.get("GIT_WORK_TREE", self.cwd)), env, self.locks)
 
     def __call__(self, *command: str, data: str | IO[bytes] = "", codes: tuple[int, ...] = (0,)) -> str:
-        """Return a command's output."""
-        return os.fsdecode(self.run(*command, data=data, codes=codes).stdout).removesuffix("\n")
+        """Return a command's output. Each instance remembers the latest outputs that cannot change."""
+        run = self._remembering if not data and _CONSTANT.fullmatch(" ".join(command)) else self.run
+        return os.fsdecode(run(*command, data=data, codes=codes).stdout).removesuffix("\n")
+
+    @functools.cached_property
+    def _remembering(self) -> Callable[..., subprocess.CompletedProcess[bytes]]:
+        return functools.lru_cache(_REMEMBERED)(self.run)
 
     def run(
         self, *command: str, data: str | IO[bytes] = "", codes: tuple[int, ...] = (0,)
@@ -124,7 +140,7 @@ class Git:
     ) -> Iterator[subprocess.Popen[bytes]]:
         argv = ["git", *GIT_OPTIONS, *(word for setting in _SETTINGS for word in ("-c", setting)), *command]
         env = {**git_environment(str(self.cwd)), **_NO_HOME, **self.env}
-        with subprocess.Popen(
+        with _Process(
             argv, stdin=given, stdout=subprocess.PIPE, stderr=errors, cwd=self.cwd, env=env, pass_fds=self.locks
         ) as process:
             try:

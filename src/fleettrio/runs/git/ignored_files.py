@@ -170,8 +170,10 @@ class IgnoredFiles:
     def save(
         self, git: Git, since_ns: int, repositories: Collection[str], *, n: int, parent: str, has_changes: bool
     ) -> dict[str, str]:
-        """Commit the files of task `n` on top of `parent`, and return the commits by label. This replaces the index."""
-        git("read-tree", parent)
+        """Commit the files of task `n` on top of `parent`, and return the commits by label.
+
+        The index must hold `parent`, and is replaced.
+        """
         written = _Written(git, since_ns, repositories)
         names: list[str] = []
         built: list[str] = []

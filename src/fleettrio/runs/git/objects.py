@@ -14,7 +14,7 @@ from fleettrio._util.files import make_folder, sync_folder, write_atomic
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.git.command import Git, lines
 
-__all__ = ("BRANCH", "ORIGIN_HEAD", "USER_ATTRIBUTES", "Objects", "write_durably")
+__all__ = ("BRANCH", "ORIGIN_HEAD", "USER_ATTRIBUTES", "Objects", "hash_name", "write_durably")
 
 BRANCH = "refs/heads/fleettrio-task"
 """The branch on which an attempt starts."""
@@ -46,6 +46,12 @@ required =
 Empty values override the user's, but `git lfs install --local` can still replace them.
 """
 _CLOCK_STEP_S = 2
+_SHA1_DIGITS = 40
+
+
+def hash_name(commit: str) -> str:
+    """Return the hash function of a commit's repository."""
+    return "sha1" if len(commit) == _SHA1_DIGITS else "sha256"
 
 
 def write_durably(path: Path, data: bytes) -> None:

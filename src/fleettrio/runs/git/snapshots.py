@@ -16,14 +16,14 @@ import msgspec
 
 from fleettrio.attachments.omissions import name_list
 from fleettrio.attachments.scratch_repository import SUBMODULE
-from fleettrio.runs.git.command import Change, Git, terminated
+from fleettrio.runs.git.command import Change, Git
 from fleettrio.runs.git.git_folders import linked_worktrees
 from fleettrio.runs.git.history import History
 from fleettrio.runs.git.leaks import Leaks, find_leaks
 from fleettrio.runs.git.listing import Listing, submodules_of
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.secrets import PRIVATE, load_secrets
-from fleettrio.runs.git.worktree_files import digest, mode_of, stage, with_scratch_index
+from fleettrio.runs.git.worktree_files import digest, mode_of, set_entries, stage, with_scratch_index
 
 __all__ = ("LastSnapshot", "Snapshot", "Snapshotter", "Start")
 
@@ -150,7 +150,7 @@ class Snapshotter:
         tree = self._git("write-tree")
         commit = self._commit(tree, parents, message)
 
-        changes = self._git.changes("diff-tree", self._start.tree, tree, "--")
+        changes = self._objects.git.changes("diff-tree", self._start.tree, commit)
         leaks = self._leaks(commit)
         self._report(_FILTERED, leaks.filters)
         self._report(_INCLUDED, leaks.paths.difference(leaks.filters))
@@ -222,8 +222,7 @@ class Snapshotter:
         self._undo(changes)
 
     def _undo(self, changes: list[Change]) -> None:
-        if entries := terminated(f"{one.old_mode} {one.old}\t{one.path}" for one in changes):
-            self._git("update-index", "-z", "--index-info", data=entries)
+        set_entries(self._git, ((one.old_mode, one.old, one.path) for one in changes))
 
     def _without_empty_history(self, commit: str) -> str:
         """Return the result of work that changes no file. Commits that cancel out become side work."""
@@ -241,7 +240,7 @@ class Snapshotter:
             self._problems.append(problem.format(name_list([self._secrets.mask(name) for name in names])))
 
     def _commit(self, tree: str, parents: list[str], message: str) -> str:
-        if len(parents) == 1 and self._git("rev-parse", f"{parents[0]}^{{tree}}") == tree:
+        if len(parents) == 1 and self._objects.git("rev-parse", f"{parents[0]}^{{tree}}") == tree:
             return parents[0]
         return self._objects.commit(tree, parents, message)
 
@@ -259,8 +258,7 @@ class Snapshotter:
         staged, resolved = ([], []) if is_untouched else self._history.staged(origin)
         # Only the agent's index shows `git rm --cached`, `git add --force` and a submodule's new commit.
         if copied := [one for one in staged if one.status == "D" or one.mode == SUBMODULE]:
-            entries = (f"{one.mode} {one.new}\t{one.path}" for one in copied)
-            git("update-index", "-z", "--index-info", data=terminated(entries))
+            set_entries(git, ((one.mode, one.new, one.path) for one in copied))
             origin = git("write-tree")
             for change in copied:
                 prepared.pop(change.path, None)

@@ -20,6 +20,7 @@ __all__ = (
     "is_too_long",
     "mode_of",
     "permit",
+    "set_entries",
     "stage",
     "with_scratch_index",
     "written_since",
@@ -114,6 +115,12 @@ def digest(top: Path, name: str) -> str:
         return f"{mode & stat.S_IXUSR} {hashlib.file_digest(file, 'sha256').hexdigest()[:32]}"
 
 
+def set_entries(git: Git, entries: Iterable[tuple[str, str, str]]) -> None:
+    """Give paths of the index a mode and an object id, which precede each. Mode 0 removes a path."""
+    if data := terminated(f"{mode} {name}\t{path}" for mode, name, path in entries):
+        git("update-index", "-z", "--index-info", data=data)
+
+
 def stage(git: Git, paths: Iterable[str]) -> set[str]:
     """Update the index from the worktree for these paths, and return those that cannot be stored."""
     paths = set(paths)
@@ -135,6 +142,6 @@ def _add(git: Git, files: list[str]) -> set[str]:
             return _add(git, files[:half]) | _add(git, files[half:])
         if stat.S_ISREG(mode := mode_of(git.cwd, files[0])):
             blob = git("hash-object", "-w", "--no-filters", "--", files[0])
-            git("update-index", "-z", "--index-info", data=f"{mode:o} {blob}\t{files[0]}\0")
+            set_entries(git, [(f"{mode:o}", blob, files[0])])
         return set(files)
     return {name for name in files if os.fsencode(f"Ignoring path {name}\n") in errors}
