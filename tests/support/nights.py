@@ -37,6 +37,7 @@ class Night:
         options = {"settle": False, "verify": False, "skip_permissions": bool(missing_boundary())} | options
         plan = options.pop("plan", "")
         text = options.pop("text", "Do it.")
+        is_stateless = options.pop("stateless", False)
         further = {options.get("verifier")} - {None, *profiles}
         self.prompts = []
         self.permits = []
@@ -102,7 +103,7 @@ class Night:
             repo.folder,
             request,
             [
-                RunProfile(name, True, False, is_headless=True, only_verifies=name in further)
+                RunProfile(name, True, False, is_stateless, is_headless=True, only_verifies=name in further)
                 for name in (*profiles, *further)
             ],
             "box",

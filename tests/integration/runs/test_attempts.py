@@ -3,10 +3,12 @@
 import json
 import time
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 
 from fleettrio.errors import FAILED
+from fleettrio.runs.git import command
 from fleettrio.runs.host import edits, packing, views
 from fleettrio.runs.model.records import now_ms
 from fleettrio.runs.runner import attempts, availability
@@ -40,6 +42,17 @@ def test_an_outage_uses_no_time_and_an_agent_of_the_same_profile_is_no_help(nigh
     run.availability.report(run.slots[1].name, is_idle=True)
     run.work()
     assert (run.task().state, len(run.prompts)) == ("unchecked", 1)
+
+
+@pytest.mark.parametrize(("stateless", "limit"), [(False, 28), (True, 26)])
+def test_a_further_task_takes_few_git_processes(night, monkeypatch, stateless, limit):
+    run = night(("touch a", DONE), ("touch b", DONE), tasks=2, check="true", stateless=stateless)
+    while run.task(1).state != "passed":
+        run.slots[0].advance(run.availability)
+    monkeypatch.setattr(command, "_Process", started := mock.Mock(wraps=command._Process))
+    run.work()
+    assert run.task(2).state == "passed"
+    assert 0 < started.call_count <= limit
 
 
 def test_a_reboot_uses_no_attempt(night, monkeypatch):

@@ -210,6 +210,12 @@ class TestTheCommitIsTheWholeResult:
         assert (task.state, task.files, task.reason == "unclean") == (state, files, state == "failed")
         assert bool(task.kept) == (state == "failed")
 
+    def test_a_stateless_agent_is_started_again_to_repair_late_work(self, night):
+        run = night("touch a", "mv broken b", check="! test -e broken", stateless=True)
+        run.on_end = ["touch broken"]
+        run.work()
+        assert (run.task().state, run.store.task(1).files, len(run.permits)) == ("passed", ["a", "b"], 2)
+
     def test_secrets_are_masked_in_what_the_review_shows(self, night):
         secret = "Xk9#mQ2$vL7@pR4!wZ"
         answer = Progress(answer=f"It is {secret}.", denied=[secret], questions=[secret])

@@ -328,8 +328,9 @@ class Slot:
     def _end(self, task: Task, availability: Availability) -> None:
         attempt = task.attempt
         checkout = self.worktree.checkout
-        if states.may_have_late_work(attempt) and self._takes_late_work(task, has_agent=True):
-            return
+        remembers = self.profile not in self._run.stateless  # or else a new agent can correct late work just as well
+        if remembers and self._has_late_work(task):
+            return self._take_late_work(task, has_agent=True)
         self.agent.end()
         if attempt.boot:
             collect(self._store, task, checkout.mask)
@@ -339,12 +340,12 @@ class Slot:
         last_commit = attempt.commit
         if attempt.boot and checkout.path.exists():  # before the boot, the worktree may still be another task's
             last = checkout.snapshot(task.title)
-            if states.may_have_late_work(attempt) and self._takes_late_work(task, last, has_agent=False):
-                return
+            if self._has_late_work(task, last):
+                return self._take_late_work(task, has_agent=not (remembers or self._try_start()))
             last_commit = last.commit
             work |= {"unfinished": last.commit, **last.side, **checkout.save_ignored(task.n, last.commit)}
         states.revise(task, last_commit, lacked_space=self._lacked_space)
-        self._close(task, work, availability)
+        return self._close(task, work, availability)
 
     def _close(self, task: Task, work: dict[str, str], availability: Availability) -> None:
         """Store the attempt's result, and its other commits by label."""
@@ -385,14 +386,14 @@ class Slot:
             availability.ended(self.profile, outcome, has_failed=has_failed)
         availability.report(self.name)
 
-    def _takes_late_work(self, task: Task, snapshot: Snapshot | None = None, *, has_agent: bool) -> bool:
-        """Return to the snapshot if the files are no longer those of the answer."""
-        if not self.worktree.checkout.path.exists():  # a restore has no checkouts
+    def _has_late_work(self, task: Task, snapshot: Snapshot | None = None) -> bool:
+        """Return whether the files are no longer those of the answer, and can still become part of the result."""
+        if not (states.may_have_late_work(task.attempt) and self.worktree.checkout.path.exists()):  # a restore has none
             return False
         self._store.spare_reserve()
         snapshot = snapshot or self.worktree.checkout.snapshot(task.title)
-        if snapshot.commit == task.attempt.commit and not snapshot.unclean:
-            return False
+        return snapshot.commit != task.attempt.commit or bool(snapshot.unclean)
+
+    def _take_late_work(self, task: Task, *, has_agent: bool) -> None:
         with self._store.editing(task.n) as stored:
             states.take_late_work(stored, has_agent=has_agent)
-        return True
