@@ -2,6 +2,7 @@
 
 import contextlib
 import fnmatch
+import functools
 import io
 import os
 import re
@@ -20,6 +21,7 @@ from fleettrio.attachments.projects.packs import CHECK_OBJECTS
 from fleettrio.attachments.scratch_repository import UNFILTER, ScratchRepository
 from fleettrio.runs.git.checkout import Checkout, begin_merge
 from fleettrio.runs.git.command import Git, GitError, lines, terminated
+from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.objects import ORIGIN_HEAD, Objects
 from fleettrio.runs.git.rules import apply_rules, refuse_drivers
 from fleettrio.runs.git.worktree_files import delete, files_below
@@ -41,6 +43,11 @@ class Repository:
         self._folder = folder
         self.objects = Objects(folder / "repo.git")
         self._git = self.objects.git
+        # Each combining and settlement asks again about the earlier tasks. The answers for commit ids never change.
+        self.changed_files = functools.cache(functools.partial(changed_files, self._git))
+        self.contains = functools.cache(self._git.contains)
+        self.merge = functools.cache(self._merge)
+        self._merged = functools.cache(self._merge_trees)
 
     def create(self, source: Path, request: RunRequest) -> None:
         """Create it from the worktree `source`, which has the base and is not needed afterwards."""
@@ -97,20 +104,20 @@ class Repository:
             data = data[: max(0, limit - len(CUT))] + CUT.encode()[:limit]
         return data.decode(errors="ignore")
 
-    def merge(self, ours: str, theirs: str, message: str) -> str | None:
+    def _merge(self, ours: str, theirs: str, message: str) -> str | None:
         """Return a commit that has both, or None if they conflict."""
-        if self._git.contains(ours, theirs):
+        if self.contains(ours, theirs):
             return ours
         tree = self.merged_tree(ours, theirs)
         return self.objects.commit(tree, [ours, theirs], message) if tree else None
 
     def merged_tree(self, ours: str, theirs: str) -> str:
         """Return the tree of a merge, or "" if there is a conflict."""
-        return self._merge_trees(ours, theirs)[0]
+        return self._merged(ours, theirs)[0]
 
     def conflicts(self, ours: str, theirs: str) -> list[str]:
         """Return the files that conflict in a merge."""
-        _, conflicts = self._merge_trees(ours, theirs)
+        _, conflicts = self._merged(ours, theirs)
         return sorted(map(escaped, conflicts))
 
     def pack(self, commits: Iterable[str], have: Iterable[str], file: IO[bytes], limit: int, *, thin: bool) -> None:
