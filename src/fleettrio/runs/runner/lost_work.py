@@ -3,7 +3,7 @@
 from collections.abc import Collection, Sequence
 
 from fleettrio._util.answers import shorten
-from fleettrio.runs.audit.remains import remains
+from fleettrio.runs.audit.remains import prefetch, remains
 from fleettrio.runs.audit.resolution import discarded
 from fleettrio.runs.audit.trees import Blobs, blobs_of
 from fleettrio.runs.git.command import Git
@@ -33,11 +33,13 @@ def lost_in_merge(store: RunStore, git: Git, task: Task, commit: str) -> str:
     changed = set(changed_files(git, start, commit))
     sides: list[tuple[str, Result]] = [(each.title, each) for each in map(store.task, numbers)]
     sides += [(task.title, task.earlier[-1])] if task.is_settling else []
+    sides = [(title, side) for title, side in sides if _may_be_gone(side, changed)]
     with blobs_of(git) as blobs:
+        prefetch(blobs, [(side.origin, side.commit) for _, side in sides if not is_cut(side.files)], commit)
         losses = [
             f"All changes of the task {title!r}."
             for title, side in sides
-            if _may_be_gone(side, changed) and not _remains(blobs, side, commit) and _remains(blobs, side, start)
+            if not _remains(blobs, side, commit) and _remains(blobs, side, start)
         ]
         if task.unresolved and task.resolved:
             sides_lost = discarded(blobs, task.unresolved, task.resolved, commit)
