@@ -238,6 +238,18 @@ def test_unchanged_files_follow_the_attributes_of_each_commit(run):
         assert (run.path / "src/b").read_bytes() == contents
 
 
+def test_a_merge_rewrites_other_files_only_if_it_changes_the_attributes(run):
+    plain, crlf = (run.attempt(f"echo two > a; {line}").commit for line in (":", "echo 'a eol=crlf' >> .gitattributes"))
+    run.checkout.reset(run.base)
+    written = (run.path / "src/b").stat().st_ctime_ns
+    run.checkout.reset(run.base, plain)
+    assert (run.path / "src/b").stat().st_ctime_ns == written
+    run.checkout.reset(run.base, crlf)
+    assert (run.path / "a").read_bytes() == b"two\r\n"
+    run.checkout.reset(plain)
+    assert (run.path / "a").read_bytes() == b"two\n"
+
+
 def test_modified_names_the_tracked_files_whose_contents_differ(run):
     run.checkout.reset(run.base)
     sh(run.path, "touch log new; echo x > .env")

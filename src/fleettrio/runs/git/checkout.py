@@ -328,7 +328,9 @@ class Checkout:
             if mode_of(self.path, name):
                 delete(self.path / name)
         layout = layout_of(self._objects, start.commit)
-        start.attributes = layout.attributes | ({"": start.merge} if start.merge else {})
+        merged = (one.path for commit in start.merge.split() for one in git.changes("diff-tree", start.commit, commit))
+        merges_attributes = any(path.endswith(".gitattributes") for path in merged)
+        start.attributes = layout.attributes | ({"": start.merge} if merges_attributes else {})
         check_out(git, layout, previous.reset_ns if previous.attributes == start.attributes else 0, warm=warm)
         if renews:
             renew(git, layout, began_ns)
