@@ -1,11 +1,15 @@
 """Tasks that conflict, or break the check together, are merged by an agent."""
 
+import os
+
 import pytest
 
 from fleettrio.errors import FAILED
+from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import edits, views
 from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
+from fleettrio.runs.runner.workspace import Workspace
 from tests.support.nights import DONE, Night
 from tests.support.run_repository import sh
 
@@ -38,6 +42,37 @@ def test_ten_tasks_that_append_to_one_file_are_all_combined_and_a_drop_keeps_the
     edits.drop(run.store, 7)
     assert log_of(run) == ([n for n in range(11) if n != 7], 0)
     assert len(run.prompts) == 22
+
+
+def test_settlements_repeat_no_merge_and_keep_the_checkouts_until_the_last_check(night, monkeypatch):
+    lines = [f"echo {n} >> log" if n % 2 else f"touch {n}" for n in range(1, 10)]
+    run = night(*lines, *[KEEP_BOTH] * 4, tasks=9, base="echo 0 > log", check="true")
+    merges, checks = [], []
+    merged_tree, verify = Repository._merge_trees, Workspace.verify
+
+    def check(workspace, commit, *arguments, **options):
+        verdict = verify(workspace, commit, *arguments, **options)
+        checks.append((commit, len(os.listdir(run.store.folder / "checkouts"))))
+        return verdict
+
+    monkeypatch.setattr(Repository, "_merge_trees", lambda *given: merges.append(given) or merged_tree(*given))
+    monkeypatch.setattr(Workspace, "verify", check)
+    assert log_of(run) == ([0, 1, 3, 5, 7, 9], 0)
+    tip = run.store.run().combined.commit
+    assert (
+        len(merges) <= 2 * 9 + 3 * 4
+    )  # all tasks at first and at last, and for each settlement its start and two more
+    assert ([count for _, count in checks[-9:]], checks[-1][0]) == ([3] * 8 + [1], tip)
+    titles = sh(run.store.folder / "repo.git", f"git log --first-parent -9 --format=%s {tip}").splitlines()
+    assert titles == [f"Task {n}" for n in reversed(range(9))]
+
+
+def test_the_later_task_is_blamed_if_a_settled_one_breaks_the_check_with_it(night):
+    lines = ("echo 1 > log", "echo 2 | tee log a", "touch b", "echo 4 > log")
+    check = "test -e glue || ! test -e a -a -e b"
+    run = night(*lines, KEEP_BOTH, "touch glue", KEEP_BOTH, tasks=4, check=check)
+    assert log_of(run) == ([1, 2, 4], 0)
+    assert [task.settled_for for task in run.store.tasks()] == [[], ["conflict"], ["breaks-check"], ["conflict"]]
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ from fleettrio.runs.runner.agents import AgentError
 from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.base_check import BaseCheck
-from fleettrio.runs.runner.combining import combine
+from fleettrio.runs.runner.combining import Combiner
 from fleettrio.runs.runner.concluding import conclude
 from fleettrio.runs.runner.settling import describe_conflicts, queue_settlement, withdraw_left_out
 from fleettrio.runs.runner.trials import try_agents
@@ -53,6 +53,7 @@ class Runner:
         self._repository = Repository(store.folder)
         self._workspace = Workspace(paths, store, self._repository, "all", self._run.check_profile)
         self._trial = Workspace(paths, store, self._repository, "trial", self._run.check_profile)
+        self._combiner = Combiner(store, self._repository, self._workspace)
         self._slots = [Slot(paths, token, store, self._repository, agent) for agent in self._run.agents]
         self._is_done = threading.Event()
         self._concluded_revision = -1
@@ -166,7 +167,7 @@ class Runner:
             if obstacle and (is_due or run.state == "stalled"):
                 self._store.enter("stalled", obstacle.reason, obstacle.detail)
                 if run.combined_revision != run.revision and obstacle.reason != "disk-full":
-                    combine(self._store, self._repository, self._workspace, is_last=False)
+                    self._combiner.combine(is_last=False)
                 waited_s += (time.monotonic() - agreed_at) * (unfinished[0] > MAX_TASKS)
                 if waited_s > VERIFIER_WAIT_S:
                     end_verification(self._store, obstacle.reason)
@@ -187,6 +188,8 @@ class Runner:
         run = self._store.run()
         if run.reason not in ("runner-error", "disk-full"):  # a fault that recurs is one stall
             self._store.enter("running", "combining")
+        if run.revision != self._concluded_revision and self._settles_from_draft():
+            return False
         self._clean_up()
         if run.revision != self._concluded_revision:  # a verifier changes no result
             if not self._combine():
@@ -200,10 +203,16 @@ class Runner:
                 run.enter("finished")
         return True
 
+    def _settles_from_draft(self) -> bool:
+        """Try to queue a settlement while the checkouts remain, since it would have to create them again."""
+        with contextlib.suppress(OSError, FleetTrioError):  # as on a full disk, which the clean-up may cure
+            return self._combiner.draft() and queue_settlement(self._store)
+        return False
+
     def _combine(self) -> bool:
         """Return False if that must be repeated, as after a settlement."""
         try:
-            combine(self._store, self._repository, self._workspace, is_last=True)
+            self._combiner.combine(is_last=True)
         except OSError as error:
             if (obstacle := self._obstacle(error)).reason == "disk-full":
                 self._store.enter("stalled", obstacle.reason, obstacle.detail)

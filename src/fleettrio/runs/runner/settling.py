@@ -6,23 +6,33 @@ from fleettrio.runs.host.consequences import changing_tasks, shed
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model import follow_ups
-from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED
+from fleettrio.runs.model.graph import Graph, Node
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Run
 
-__all__ = ("describe_conflicts", "queue_settlement", "withdraw_left_out")
+__all__ = ("describe_conflicts", "due_settlements", "may_settle", "queue_settlement", "withdraw_left_out")
+
+
+def may_settle(run: Run, node: Node, reason: str | None) -> bool:
+    """Return whether a task gets a settlement if it is left out for this reason."""
+    is_open = reason in follow_ups.LEFT_OUT and reason not in node.settled_for
+    return is_open and run.extra.settle and not (run.is_stopped or node.is_erased)
+
+
+def due_settlements(run: Run, graph: Graph) -> list[Node]:
+    """Return the left-out tasks that await a settlement, the next one first."""
+    due = [node for node in graph if may_settle(run, node, node.combined) and graph.can_combine(node)]
+    contained = {n for node in due for n in node.contains}  # settling a task also brings in those
+    return sorted(due, key=lambda node: (bool(node.sent), node.n in contained))
 
 
 def queue_settlement(store: RunStore) -> bool:
     """Queue one task that the last combining has left out, and return False if none is due."""
     with changing_tasks(store) as run:
-        if not run.extra.settle or run.is_stopped or run.combined_revision != run.revision:
-            return False
         graph = store.graph()
-        left_out = (node for node in graph if node.combined in follow_ups.LEFT_OUT and graph.can_combine(node))
-        due = [node for node in left_out if node.combined not in node.settled_for and not node.is_erased]
-        if not due or store.numbers(*UNFINISHED):
+        due = due_settlements(run, graph)
+        if not due or run.combined_revision != run.revision or store.numbers(*UNFINISHED):
             return False
-        contained = {n for node in due for n in node.contains}  # settling a task also brings in those
-        with store.editing(min(due, key=lambda node: (bool(node.sent), node.n in contained)).n) as task:
+        with store.editing(due[0].n) as task:
             follow_ups.begin_settlement(task, graph)
     return True
 
