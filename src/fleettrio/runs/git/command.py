@@ -22,7 +22,7 @@ _LIMIT_S = 1_800
 _SETTINGS = (
     *("core.fsync=objects", "core.fsyncMethod=fsync", "core.fsyncObjectFiles=true"),  # the last is for git before 2.36
     *("core.bigFileThreshold=32m", "core.quotePath=false", "core.safecrlf=false"),
-    *("gc.auto=0", "maintenance.auto=false"),
+    *("gc.auto=0", "maintenance.auto=false", "index.version=2"),  # `cleaning.renew` edits the index
 )
 _NO_HOME = {"HOME": os.devnull, "XDG_CONFIG_HOME": os.devnull}
 """Hides the user's ignore and attributes files, and before git 2.32 also their configuration."""
