@@ -165,7 +165,9 @@ class Checker:
         assert not facts.has_passed or facts.given & self.ever["lost"], f"task {n} is repeated after it has passed"
         facts.work = turn
         if facts.has_follow_up:
-            facts.given |= authors(turn.found) - self.behind(n)
+            # One that became a task belongs to its step, and was given the work of that step's successors.
+            own = self.behind(n) if n in self.planned_tasks else {n}.union(*map(self.behind, facts.after))
+            facts.given |= authors(turn.found) - own
 
     # --- what must hold after each transaction
 
