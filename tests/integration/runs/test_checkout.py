@@ -146,11 +146,11 @@ def test_the_model_can_repair_unclean_work(run, case, repair):
     assert run.has("WORK", snapshot.commit)
 
 
-@pytest.mark.parametrize("undo", ["git reset -q --hard HEAD~", "git revert --no-edit HEAD"])
-def test_commits_that_were_undone_are_kept(run, undo):
-    snapshot = attempt_without_trace(run, f"{WORK}; {undo}")
-    assert (snapshot.commit, snapshot.unclean) == (run.base, "")
-    assert run.has("WORK", *snapshot.side.values())
+def test_commits_that_were_undone_are_kept(run):
+    for undo in "git reset -q --hard HEAD~", "git revert --no-edit HEAD":
+        snapshot = attempt_without_trace(run, f"{WORK}; {undo}")
+        assert (snapshot.commit, snapshot.unclean) == (run.base, "")
+        assert run.has("WORK", *snapshot.side.values())
 
 
 def test_a_repeated_snapshot_sees_each_later_change(run):
@@ -165,10 +165,10 @@ def test_the_agent_has_the_projects_names_and_keeps_its_commits(run):
     assert run.git(f"log --format=%an:%s {run.base}..{snapshot.commit}").split("\n") == ["Ann:The task", "Ann:own"]
 
 
-@pytest.mark.parametrize(("title", "subject"), [("--amend $(x) é", None), ("# 1", None), ("a\0\x1b", r"a\x00\x1b")])
-def test_a_title_stays_text(run, title, subject):
-    run.attempt("echo two > a")
-    assert run.git(f"log -1 --format=%s {run.checkout.snapshot(title).commit}") == (subject or title)
+def test_a_title_stays_text(run):
+    for title, subject in ("--amend $(x) é", None), ("# 1", None), ("a\0\x1b", r"a\x00\x1b"):
+        run.attempt("echo two > a")
+        assert run.git(f"log -1 --format=%s {run.checkout.snapshot(title).commit}") == (subject or title)
 
 
 def test_no_program_that_an_agent_configured_runs(run, tmp_path):
@@ -200,17 +200,17 @@ def test_a_warm_reset_keeps_only_ignored_files_and_the_times_of_untouched_ones(r
     assert (run.path / ".gitignore").stat().st_mtime_ns == written
 
 
-@pytest.mark.parametrize("hashing", ["sha1", "sha256"])
-def test_renewed_files_are_unchanged_for_git_until_they_are_edited(tmp_path, hashing):
-    names = "touch 1 12 123 1234 12345 123456 1234567 12345678 ü; ln -s a link; git add -A"  # each length of padding
-    run = RunRepository(tmp_path / "run", make_source(tmp_path / "source", names, hashing))
-    run.attempt("")
-    written = (run.path / "a").stat().st_mtime_ns
-    run.checkout.reset(run.base, renews=True)
-    assert (run.path / "a").stat().st_mtime_ns != written
-    assert sh(run.path, "git fsck --no-dangling >&2; git diff-files --name-only") == ""
-    sh(run.path, "echo two > a")
-    assert run.checkout.modified() == ["a"]
+def test_renewed_files_are_unchanged_for_git_until_they_are_edited(tmp_path):
+    for hashing in "sha1", "sha256":
+        names = "touch 1 12 123 1234 12345 123456 1234567 12345678 ü; ln -s a link; git add -A"  # all paddings
+        run = RunRepository(tmp_path / f"run-{hashing}", make_source(tmp_path / hashing, names, hashing))
+        run.attempt("")
+        written = (run.path / "a").stat().st_mtime_ns
+        run.checkout.reset(run.base, renews=True)
+        assert (run.path / "a").stat().st_mtime_ns != written
+        assert sh(run.path, "git fsck --no-dangling >&2; git diff-files --name-only") == ""
+        sh(run.path, "echo two > a")
+        assert run.checkout.modified() == ["a"]
 
 
 def test_a_renewal_hides_no_change_that_the_reset_has_overlooked(run, monkeypatch):

@@ -1,6 +1,5 @@
 """A task is merged only if HEAD has its change now, and in its place."""
 
-import subprocess
 from unittest.mock import Mock
 
 import pytest
@@ -9,7 +8,6 @@ from fleettrio.attachments.projects.packs import opened
 from fleettrio.runs.git import command
 from fleettrio.runs.laptop.merged import standings
 from fleettrio.schema.runs import Combined, Part, RunResults, RunSummary
-from tests.support.patching import patch_in_module
 from tests.support.repositories import Repo
 from tests.support.run_repository import sh
 
@@ -117,7 +115,7 @@ def test_later_commits_and_a_repeated_question_add_no_comparisons(tmp_path, monk
     base = repo.head
     sh(repo.folder, f"{HELPERS} git config user.name A; git config user.email a@b.test; guard list; save")
     results = results_of(base, repo.head, [Part(n=1, key="", state="succeeded", origin=base, commit=repo.head)])
-    patch_in_module(monkeypatch, command, subprocess, Popen=(started := Mock(wraps=subprocess.Popen)))
+    monkeypatch.setattr(command, "_Process", started := Mock(wraps=command._Process))
     counts = []
     for commits in 1, 10:
         sh(repo.folder, f"{HELPERS} for n in $(seq {commits}); do sed -i 's/^@.*/&x/' views; save; done")
