@@ -17,10 +17,12 @@ OPENING_S = 0.15
 class Question:
     """Like Claude Code 2.1.358, it animates its logo, and ignores answers and resets its selection while it opens."""
 
-    def __init__(self, lag_s, *, is_preselected=True):
+    def __init__(self, lag_s, *, is_preselected=True, hint=""):
         self.lag_s = lag_s
         self.is_preselected = is_preselected
         """In 2.1.359, no answer is selected until an arrow key is pressed."""
+        self.hint = hint
+        """In 2.1.361, the footer ends with the arrow keys."""
         self.keys = []
         self.open_at = trio.current_time() + OPENING_S
 
@@ -41,7 +43,7 @@ class Question:
         is_yes, answers = self.replay(trio.current_time())
         no, yes = " ❯" if is_yes else "❯ " if self.is_preselected else "↑↓"
         text = f" Trust this folder?\n {no} No, exit\n {yes} Yes, I trust this folder\n"
-        text += f" {'↑/↓ to choose' if no == '↑' else 'enter to confirm'} · esc to cancel"
+        text += f" {'↑/↓ to choose' if no == '↑' else 'enter to confirm'} · esc to cancel{self.hint}"
         return View(AgentState.BLOCKED, None, f"logo {trio.current_time()}\n{'' if answers else text}")
 
     async def send_key(self, key="Enter"):
@@ -52,8 +54,8 @@ class Question:
 @pytest.mark.parametrize("lag_s", [0.01, 0.08, 0.3, 1.8])
 @pytest.mark.parametrize("allow", [True, False])
 async def test_question_is_answered_once(autojump_clock, lag_s, allow):
-    for is_preselected in (True, False):
-        question = Question(lag_s, is_preselected=is_preselected)
+    for is_preselected, hint in (True, ""), (False, ""), (True, " · ↑/↓ to choose"):
+        question = Question(lag_s, is_preselected=is_preselected, hint=hint)
         await answer(question, question.send_key, load_harness("claude"), allow=allow)
         assert question.replay(math.inf)[1] == [allow]
 
