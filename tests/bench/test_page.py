@@ -36,7 +36,7 @@ def record(folder: Path, name: str, *rows: Row, commit: str = "abc", load: str =
 
 
 def test_every_benchmark_has_a_place_on_the_page() -> None:
-    assert BENCHMARKS.keys() == {"commands", "repository", "tasks", "baseline", "latency", "ssh", *OTHERS}
+    assert BENCHMARKS.keys() == {"commands", "repository", "tasks", "baseline", "latency", "growth", "ssh", *OTHERS}
     assert TABLES["others"](recorded()).count("../benchmarks/results/") == len(OTHERS)
 
 
