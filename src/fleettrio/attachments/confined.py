@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import IO
 
 from fleettrio._util.nofollow import NotRegularFile, open_folders, open_regular
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.git_secrets import worktree_secret
-from fleettrio.attachments.likely_secrets import OVERLAP, by_content, own_tokens, secret_error
+from fleettrio._util.transfers import FileError
 from fleettrio.attachments.reading import Source, check_regular, read_error
 from fleettrio.config.paths import Paths
+from fleettrio.git.likely_secrets import OVERLAP, by_content, own_tokens, secret_error
+from fleettrio.git.secret_files import worktree_secret
 
 __all__ = ("Confinement",)
 

@@ -19,16 +19,16 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from fleettrio._util.git import find_worktree_root
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.git_secrets import secret_in_history
-from fleettrio.attachments.likely_secrets import secret_error
-from fleettrio.attachments.omissions import Omitted, describe, read_omissions, write_omissions
-from fleettrio.attachments.packing import NO_LIMIT, Limit, pack_objects
-from fleettrio.attachments.scope import project_scope
-from fleettrio.attachments.scratch_repository import UNFILTER, UNSHALLOW, ScratchRepository
-from fleettrio.attachments.snapshot import Snapshot, omissions_of, take_snapshot
+from fleettrio._util.transfers import FileError
 from fleettrio.errors import FAILED
+from fleettrio.git.likely_secrets import secret_error
+from fleettrio.git.omissions import Omitted, describe, read_omissions, write_omissions
+from fleettrio.git.packing import NO_LIMIT, Limit, pack_objects
+from fleettrio.git.safety import find_worktree_root
+from fleettrio.git.scope import project_scope
+from fleettrio.git.scratch_repository import UNFILTER, UNSHALLOW, ScratchRepository
+from fleettrio.git.secret_files import secret_in_history
+from fleettrio.git.snapshot import Snapshot, omissions_of, take_snapshot
 from fleettrio.schema import AgentView
 from fleettrio.wire.causal import is_object_id
 from fleettrio.wire.files import OMISSIONS
@@ -121,7 +121,7 @@ def build_handover(
     """Write the bundle and the diff for the worktree that contains `directory` to the folder `into`. Blocks.
 
     The base is the merge base of HEAD with the revision `base`, or else with the recipients' `announced` commits.
-    `attachments.scope` decides which uncommitted files are included. With `confined` (see `ScratchRepository`), a
+    `git.scope` decides which uncommitted files are included. With `confined` (see `ScratchRepository`), a
     committed likely secret is an error. Raises `FileError`.
     """
     into = into.resolve()

@@ -8,15 +8,15 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from fleettrio import schema
+from fleettrio._util.transfers import Call, Progress, no_progress
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.base import Call, Progress, no_progress
 from fleettrio.attachments.handover import announced_commits, build_handover
-from fleettrio.attachments.likely_secrets import own_tokens
-from fleettrio.attachments.packing import NO_LIMIT
 from fleettrio.attachments.reading import Source, check_count, open_files, upload
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import load_config
 from fleettrio.errors import FleetTrioError
+from fleettrio.git.likely_secrets import own_tokens
+from fleettrio.git.packing import NO_LIMIT
 from fleettrio.schema.files import Attachment
 from fleettrio.wire.file_names import listed_names, saved_names
 

@@ -6,7 +6,7 @@ import stat
 from collections.abc import Iterator, Sequence
 from typing import IO
 
-from fleettrio.attachments.base import Call, FileError, Progress, no_progress
+from fleettrio._util.transfers import Call, FileError, Progress, no_progress
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.schema.files import PIECE_BYTES, Attachment, Upload
 from fleettrio.wire.files import MAX_FILES

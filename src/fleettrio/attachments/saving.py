@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from fleettrio.attachments.base import Call, FileError, Progress, no_progress
+from fleettrio._util.transfers import Call, FileError, Progress, no_progress
 from fleettrio.errors import FAILED
 from fleettrio.schema.files import Download, FileList, FilesOf, FileView
 from fleettrio.wire.file_names import is_safe_name

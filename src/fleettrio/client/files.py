@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypedDict
 
 from fleettrio import schema
-from fleettrio.attachments.base import Call, FileError
+from fleettrio._util.transfers import Call, FileError
 from fleettrio.client.effects import Operation
 from fleettrio.client.errors import CallFailed
 from fleettrio.client.pool import Pool

@@ -19,15 +19,15 @@ from typing import IO, Any
 import msgspec
 
 from fleettrio._util.locations import connect_client
-from fleettrio.attachments.base import Call, FileError
+from fleettrio._util.transfers import Call, FileError
 from fleettrio.attachments.confined import Confinement
 from fleettrio.attachments.handover import handover_instructions
 from fleettrio.attachments.outgoing import GitWork, upload_all
-from fleettrio.attachments.projects.fetching import fetch_work
-from fleettrio.attachments.projects.sending import send_project
 from fleettrio.attachments.reading import check_count
 from fleettrio.attachments.saving import save
 from fleettrio.config.paths import resolve_paths, resolve_socket
+from fleettrio.git.projects.fetching import fetch_work
+from fleettrio.git.projects.sending import send_project
 from fleettrio.integrations.harnesses.programs import DOWNLOAD_PREFIX, TOKEN_VARIABLE
 from fleettrio.schema import METHODS, Mcp
 from fleettrio.schema.files import Attachment, FileList

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from fleettrio._util.git import version_problem
 from fleettrio._util.own_copy import COMMANDS, DATA, LINKS
 from fleettrio.config.store_support import OLDEST_SQLITE, filesystem_problem
+from fleettrio.git.safety import version_problem
 from fleettrio.panes.terminal import OLDEST_TMUX
 from fleettrio.ssh.platforms import PYTHON, Platform, has_stable_name, numbers
 from fleettrio.ssh.probe_scripts import HOME_VARIABLES, Facts, programs_script, system_script

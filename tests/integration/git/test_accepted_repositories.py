@@ -5,16 +5,16 @@ import subprocess
 
 import pytest
 
-from fleettrio._util.git import OTHER_OWNER, find_worktree_root
-from fleettrio.attachments.base import FileError
+from fleettrio._util.transfers import FileError
 from fleettrio.attachments.handover import build_handover
-from fleettrio.attachments.projects.fetching import fetch_work
 from fleettrio.daemon.git import repository
 from fleettrio.daemon.git.command import GitError, run_git
 from fleettrio.daemon.git.repository import compare_worktree, take_snapshot
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.worktree import make_worktree
 from fleettrio.daemon.launch.worktree_removal import remove_worktree
+from fleettrio.git.projects.fetching import fetch_work
+from fleettrio.git.safety import OTHER_OWNER, find_worktree_root
 from fleettrio.schema.teams import Members
 from tests.support.repositories import Repo
 

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from fleettrio._util.git import find_worktree_root
 from fleettrio.core.model.drift import Drift, Relation, drift
 from fleettrio.daemon.git import repository
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.files import MAX_BYTES, FingerprintError, read_file
 from fleettrio.daemon.git.repository import compare_worktree, inspect_worktree, mentioned_paths, take_snapshot
+from fleettrio.git.safety import find_worktree_root
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import MAX_PATHS, Causal
 from tests.support.repositories import MESSAGE_TIME, Repo

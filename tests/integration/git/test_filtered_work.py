@@ -2,7 +2,7 @@
 
 import pytest
 
-from fleettrio.attachments.omissions import read_omissions
+from fleettrio.git.omissions import read_omissions
 from tests.support.git_work import SECRET, age, encrypted_repository, hand_over
 from tests.support.repositories import Repo
 

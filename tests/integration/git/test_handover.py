@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.attachments.base import FileError
+from fleettrio._util.transfers import FileError
 from fleettrio.attachments.handover import announced_commits, build_handover, handover_instructions
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.schema import AgentView
 from tests.support.repositories import Repo
 

@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from fleettrio.attachments.base import FileError
+from fleettrio._util.transfers import FileError
 from fleettrio.attachments.confined import Confinement
 from fleettrio.config.paths import resolve_paths
 from fleettrio.schema.files import PIECE_BYTES

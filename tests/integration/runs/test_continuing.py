@@ -2,7 +2,7 @@
 
 import pytest
 
-from fleettrio.attachments.projects.packs import opened
+from fleettrio.git.projects.packs import opened
 from fleettrio.runs.host import results, starting, upkeep
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.laptop.continuing import continuation, refresh

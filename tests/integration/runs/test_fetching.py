@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 import pytest
 
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.projects.packs import opened
+from fleettrio._util.transfers import FileError
 from fleettrio.errors import FAILED
+from fleettrio.git.projects.packs import opened
 from fleettrio.runs.laptop.fetching import fetch_run
 from fleettrio.schema.base import Done
 from fleettrio.schema.files import Downloaded

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from fleettrio.attachments.projects.packs import opened
+from fleettrio.git.projects.packs import opened
 from fleettrio.runs.git import command
 from fleettrio.runs.laptop.merged import standings
 from fleettrio.schema.runs import Combined, Part, RunResults, RunSummary

@@ -5,8 +5,8 @@ import os
 import msgspec
 import pytest
 
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.projects.packs import opened
+from fleettrio._util.transfers import FileError
+from fleettrio.git.projects.packs import opened
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.laptop.git_rules import branches_to_send, rules_of
 from fleettrio.runs.laptop.included_files import select

@@ -2,8 +2,8 @@
 
 import pytest
 
-from fleettrio.attachments.projects.branches import place_all
-from fleettrio.attachments.projects.packs import opened
+from fleettrio.git.projects.branches import place_all
+from fleettrio.git.projects.packs import opened
 from fleettrio.runs.laptop.fetching import FETCHED
 from fleettrio.runs.laptop.pruning import prune_branches
 from tests.support.repositories import Repo

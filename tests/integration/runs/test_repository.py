@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from fleettrio.attachments.base import FileError
+from fleettrio._util.transfers import FileError
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.repository import Repository
 from tests.support.run_repository import RunRepository, make_source, sh

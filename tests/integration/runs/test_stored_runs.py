@@ -10,7 +10,6 @@ import pytest
 import trio
 
 from fleettrio._util.processes import is_running
-from fleettrio.attachments.projects.packs import opened
 from fleettrio.cli.runs import starting
 from fleettrio.daemon.api.attention import methods
 from fleettrio.daemon.api.runs import runners
@@ -19,6 +18,7 @@ from fleettrio.daemon.launch.profiles import Profiles
 from fleettrio.deploy.services import logout
 from fleettrio.deploy.services.systemd import Systemd
 from fleettrio.errors import FAILED, NO_BROKER, USAGE
+from fleettrio.git.projects.packs import opened
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.runs.laptop.finding import KnownRun, remember

@@ -5,7 +5,7 @@ import shutil
 import msgspec
 import pytest
 
-from fleettrio.attachments.projects.packs import opened
+from fleettrio.git.projects.packs import opened
 from fleettrio.runs.host import edits, starting
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.laptop.source import source_of

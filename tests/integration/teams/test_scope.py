@@ -4,10 +4,10 @@ import os
 
 import pytest
 
-from fleettrio.attachments.base import FileError
+from fleettrio._util.transfers import FileError
 from fleettrio.attachments.handover import build_handover
-from fleettrio.attachments.projects.sending import send_project
 from fleettrio.errors import FAILED, USAGE
+from fleettrio.git.projects.sending import send_project
 from fleettrio.schema import Spawn
 from tests.support.e2e.teams import spawn_here, worktree_of
 from tests.support.git_work import PRIVATE_KEY, hand_over

@@ -5,9 +5,9 @@ import subprocess
 import pytest
 
 from fleettrio._util.processes import status_of
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.projects.sending import send_project
+from fleettrio._util.transfers import FileError
 from fleettrio.errors import FAILED, USAGE
+from fleettrio.git.projects.sending import send_project
 from fleettrio.schema import Spawn
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, call, send

@@ -6,7 +6,7 @@ import tracemalloc
 
 import pytest
 
-from fleettrio.attachments.base import FileError
+from fleettrio._util.transfers import FileError
 from fleettrio.attachments.reading import Source, open_files, upload
 from fleettrio.schema.files import PIECE_BYTES, Uploaded
 from fleettrio.wire.files import MAX_FILES

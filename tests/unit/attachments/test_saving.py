@@ -5,7 +5,7 @@ import resource
 
 import pytest
 
-from fleettrio.attachments.base import FileError
+from fleettrio._util.transfers import FileError
 from fleettrio.attachments.saving import save
 from tests.support.cli.canned import downloads, file_list
 

@@ -15,13 +15,13 @@ from typing import NamedTuple
 
 import psutil
 
-from fleettrio._util.git import git_environment
 from fleettrio.bench.benchmarks.many_agents import rss_mib
 from fleettrio.bench.context import Context
 from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.bench.results import Row, at_most, ratio_at_least, row
 from fleettrio.bench.samples import Samples
 from fleettrio.demo.repository import Repository
+from fleettrio.git.safety import git_environment
 from fleettrio.schema.runs import ListRuns, OneTask
 from fleettrio.testing.agents import headless
 from fleettrio.testing.fleet import Fleet

@@ -2,13 +2,13 @@
 
 import click
 
-from fleettrio.attachments.projects.fetching import describe_fetched, fetch_failed, fetch_work
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_error, print_json
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.common.transfer import progress_bar
 from fleettrio.errors import FAILED
+from fleettrio.git.projects.fetching import describe_fetched, fetch_failed, fetch_work
 from fleettrio.schema.projects import FetchReport
 from fleettrio.transports.text.sanitise import one_line
 

@@ -148,7 +148,7 @@ def resolve_cwd(cwd: str, *, is_local: bool) -> str:
 
 def _send_project(client: Client, request: Spawn) -> TeamReport:
     """Send this worktree to the host, and make it the start of `request`."""
-    from fleettrio.attachments.projects.sending import send_project  # not at start-up: only this option needs it
+    from fleettrio.git.projects.sending import send_project  # not at start-up: only this option needs it
 
     def show(line: str) -> None:
         note(one_line(line, 2_000))

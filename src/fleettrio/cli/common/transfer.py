@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from fleettrio.attachments.base import Progress, no_progress
+from fleettrio._util.transfers import Progress, no_progress
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import note
 from fleettrio.client.errors import CallFailed, ConnectionLost

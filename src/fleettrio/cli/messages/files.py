@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from fleettrio._util.sizes import format_size
-from fleettrio.attachments.base import FileError
+from fleettrio._util.transfers import FileError
 from fleettrio.attachments.handover import handover_instructions
 from fleettrio.attachments.saving import list_files, save
 from fleettrio.cli.common.connect import connect

@@ -3,9 +3,9 @@
 import secrets
 from typing import Literal
 
-from fleettrio.attachments.projects.pieces import persist
 from fleettrio.cli.common.output import note
 from fleettrio.cli.runs.session import Session
+from fleettrio.git.projects.pieces import persist
 from fleettrio.schema.base import Done
 from fleettrio.schema.runs import ChangeTask, RunSummary
 

@@ -2,12 +2,12 @@
 
 import contextlib
 
-from fleettrio._util.git import find_worktree_root
-from fleettrio.attachments.projects.packs import opened
-from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.output import note, warn
 from fleettrio.cli.runs.reading import print_tasks
+from fleettrio.git.projects.packs import opened
+from fleettrio.git.safety import find_worktree_root
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.host.continuing import remaining
 from fleettrio.runs.laptop.continuing import continuation, refresh
 from fleettrio.runs.laptop.finding import known_runs

@@ -3,16 +3,16 @@
 import contextlib
 import functools
 
-from fleettrio._util.git import find_worktree_root
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.omissions import name_list
-from fleettrio.attachments.projects.packs import first_commit, opened
-from fleettrio.attachments.projects.pieces import persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import FileError
 from fleettrio.cli.common.output import note, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.runs.session import Session
 from fleettrio.client.connection import CallFailed, Client
+from fleettrio.git.omissions import name_list
+from fleettrio.git.projects.packs import first_commit, opened
+from fleettrio.git.projects.pieces import persist
+from fleettrio.git.safety import find_worktree_root
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.finding import forget, known_runs
 from fleettrio.runs.laptop.progress import progress_since, report_merged
 from fleettrio.runs.laptop.pruning import prune_branches

@@ -11,10 +11,7 @@ from collections.abc import Collection, Sequence
 import click
 import msgspec
 
-from fleettrio.attachments.base import Progress
-from fleettrio.attachments.projects.packs import opened
-from fleettrio.attachments.projects.pieces import is_transient, persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import Progress
 from fleettrio.cli.common.options import json_option, not_blank
 from fleettrio.cli.common.output import WIDTH, note, print_json, warn
 from fleettrio.cli.common.pager import is_interactive, page
@@ -28,6 +25,9 @@ from fleettrio.cli.runs.task_report import print_task
 from fleettrio.cli.runs.view import as_document
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED, NO_BROKER
+from fleettrio.git.projects.packs import opened
+from fleettrio.git.projects.pieces import is_transient, persist
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.branch_updates import Position, position_of, send_head
 from fleettrio.runs.laptop.diffs import diff_of
 from fleettrio.runs.laptop.fetching import Review, fetch_run, read_run, read_without_fetching

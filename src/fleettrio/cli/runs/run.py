@@ -9,7 +9,6 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from fleettrio.attachments.projects.packs import opened
 from fleettrio.cli.agents.spawn import resolve_cwd
 from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.group import SectionedCommand
@@ -24,6 +23,7 @@ from fleettrio.cli.runs.session import Session
 from fleettrio.cli.runs.starting import report, start
 from fleettrio.cli.runs.view import as_document
 from fleettrio.deploy.downloads.tmux import ensure_tmux
+from fleettrio.git.projects.packs import opened
 from fleettrio.runs.laptop.plan_file import Place, place_of, run_name
 from fleettrio.runs.laptop.run_plan import RunPlan
 from fleettrio.runs.laptop.sending import send_run

@@ -9,8 +9,6 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.attachments.projects.pieces import is_transient
-from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.cli.agents.start import ensure_daemon
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.operator import require_operator
@@ -19,6 +17,8 @@ from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonMissing
 from fleettrio.client.link import RECONNECT_S
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import ConfigError
+from fleettrio.git.projects.pieces import is_transient
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.identity.host import load_fleet
 from fleettrio.runs.laptop.finding import find_run, matching_runs
 from fleettrio.runs.laptop.saved_reviews import SavedReview, load_review

@@ -7,8 +7,6 @@ from collections.abc import Iterator
 
 import click
 
-from fleettrio.attachments.projects.pieces import persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.cli.agents.peek_view import quote
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.interrupts import deferred_interrupt
@@ -16,6 +14,8 @@ from fleettrio.cli.common.output import advise, warn
 from fleettrio.cli.runs.questions import Questions
 from fleettrio.cli.runs.session import Session
 from fleettrio.errors import FleetTrioError
+from fleettrio.git.projects.pieces import persist
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.fetching import read_run
 from fleettrio.runs.laptop.finding import forget
 from fleettrio.runs.laptop.results import fetch_results

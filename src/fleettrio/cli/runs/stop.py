@@ -3,14 +3,14 @@
 import contextlib
 import time
 
-from fleettrio._util.git import find_worktree_root
-from fleettrio.attachments.projects.packs import opened
-from fleettrio.attachments.projects.pieces import persist
 from fleettrio.cli.agents.control import exit_code, print_result
 from fleettrio.cli.common.output import print_json
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.runs.session import Session
 from fleettrio.client.errors import CallFailed
+from fleettrio.git.projects.packs import opened
+from fleettrio.git.projects.pieces import persist
+from fleettrio.git.safety import find_worktree_root
 from fleettrio.runs.wording.status import status_of
 from fleettrio.schema.runs import OneRun, RunSummary
 from fleettrio.schema.teams import TeamReport, TeamResult

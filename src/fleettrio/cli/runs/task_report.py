@@ -3,10 +3,10 @@
 import click
 
 from fleettrio._util.sizes import format_size
-from fleettrio.attachments.omissions import name_list
 from fleettrio.cli.common.display import clean_unframed, one_line
 from fleettrio.cli.common.output import echo, format_time
 from fleettrio.cli.runs.view import conversation_of, print_quoted
+from fleettrio.git.omissions import name_list
 from fleettrio.runs.laptop.diffs import origin_of
 from fleettrio.runs.wording.remarks import conflict_of, diff_size, doubts_of, matters_of
 from fleettrio.runs.wording.status import counted, task_list

@@ -10,7 +10,7 @@ import subprocess
 
 import trio
 
-from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused, without_programs
+from fleettrio.git.safety import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused, without_programs
 
 __all__ = ("GitError", "git_output", "run_git")
 

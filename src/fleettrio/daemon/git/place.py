@@ -3,9 +3,9 @@
 import os
 from pathlib import Path
 
-from fleettrio._util.git import find_worktree_root
 from fleettrio.daemon.git.files import FingerprintError, read_regular_file
 from fleettrio.daemon.git.unsaved import read_link
+from fleettrio.git.safety import find_worktree_root
 from fleettrio.wire.selectors import PROJECT_CHARS
 
 __all__ = ("project_and_branch",)

@@ -20,13 +20,13 @@ from functools import partial
 import msgspec
 import trio
 
-from fleettrio._util.git import find_worktree_root
 from fleettrio.core.model.drift import Change, FileState, Relation, TreeState, WorktreeSnapshot
 from fleettrio.daemon.git.command import GitError, git_output, run_git
 from fleettrio.daemon.git.files import FingerprintError, read_file
 from fleettrio.daemon.git.head import Head, read_head
 from fleettrio.daemon.git.roots import ROOT_COMMITS
 from fleettrio.daemon.git.tracked import answers_for
+from fleettrio.git.safety import find_worktree_root
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import MAX_BRANCH, MAX_CAUSAL, MAX_PATHS, Causal, is_branch, is_object_id, is_tree_path
 

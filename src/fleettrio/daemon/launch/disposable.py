@@ -9,15 +9,15 @@ from pathlib import Path
 
 import trio
 
-from fleettrio._util.git import CACHE_MARKS, CACHES
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.projects.packs import opened
-from fleettrio.attachments.projects.side_work import side_work
-from fleettrio.attachments.scope import Scope
-from fleettrio.attachments.snapshot import take_snapshot
+from fleettrio._util.transfers import FileError
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import CHANGED, IGNORED, Checkout
 from fleettrio.daemon.launch.worktree_records import base_of
+from fleettrio.git.projects.packs import opened
+from fleettrio.git.projects.side_work import side_work
+from fleettrio.git.safety import CACHE_MARKS, CACHES
+from fleettrio.git.scope import Scope
+from fleettrio.git.snapshot import take_snapshot
 
 __all__ = ("UNFETCHED", "without_disposable")
 

@@ -15,14 +15,14 @@ from pathlib import Path
 import trio
 
 from fleettrio._util.files import read_regular, remove_tree
-from fleettrio._util.git import git_version, version_problem
 from fleettrio._util.sizes import format_size
-from fleettrio.attachments.omissions import name_list
-from fleettrio.attachments.projects.names import SENT
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import Checkout, read_link
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.worktree import disable_programs, run_git
+from fleettrio.git.omissions import name_list
+from fleettrio.git.projects.names import SENT
+from fleettrio.git.safety import git_version, version_problem
 from fleettrio.schema.spawns import Orphan
 from fleettrio.wire.causal import is_object_id
 from fleettrio.wire.selectors import PROJECT_CHARS

@@ -23,10 +23,10 @@ import msgspec
 import trio
 
 from fleettrio._util.environment import without_secrets
-from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, find_worktree_root, is_owner_refused, without_programs
 from fleettrio.daemon.git.unsaved import linked_git_dir
 from fleettrio.daemon.launch import worktree_records as records
 from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.git.safety import GIT_OPTIONS, OTHER_OWNER, find_worktree_root, is_owner_refused, without_programs
 from fleettrio.schema.spawns import BRANCH_PREFIX
 from fleettrio.wire.bodies import StartPoint
 from fleettrio.wire.causal import is_tree_path

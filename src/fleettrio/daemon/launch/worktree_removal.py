@@ -18,8 +18,7 @@ import trio
 
 from fleettrio._util.files import remove_tree
 from fleettrio._util.processes import environment_of, working_in
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.projects.packs import opened
+from fleettrio._util.transfers import FileError
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import CHANGED, IGNORED, Checkout, read_link, unsaved_work
 from fleettrio.daemon.launch import worktree_records as records
@@ -27,6 +26,7 @@ from fleettrio.daemon.launch.disposable import UNFETCHED, without_disposable
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.projects import note_returned
 from fleettrio.daemon.launch.worktree import LIMIT_S, find_worktree
+from fleettrio.git.projects.packs import opened
 from fleettrio.schema.spawns import BRANCH_PREFIX
 
 __all__ = ("REMOVED", "remove_worktree", "repair_worktree")

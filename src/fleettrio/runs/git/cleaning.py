@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from fleettrio.attachments.scratch_repository import SUBMODULE
+from fleettrio.git.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Git, GitError
 from fleettrio.runs.git.objects import Objects, hash_name
 from fleettrio.runs.git.worktree_files import delete

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, NamedTuple
 
-from fleettrio._util.git import GIT_OPTIONS, git_environment
 from fleettrio._util.usertext import escaped
 from fleettrio.errors import FleetTrioError
+from fleettrio.git.safety import GIT_OPTIONS, git_environment
 
 __all__ = ("Change", "Git", "GitError", "lines", "terminated")
 

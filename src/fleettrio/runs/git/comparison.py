@@ -3,7 +3,7 @@
 import msgspec
 
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.scratch_repository import SUBMODULE
+from fleettrio.git.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Git, lines
 from fleettrio.schema.runs import Changes
 

@@ -6,8 +6,8 @@ import stat
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from fleettrio.attachments.likely_secrets import may_encrypt
-from fleettrio.attachments.scratch_repository import SUBMODULE
+from fleettrio.git.likely_secrets import may_encrypt
+from fleettrio.git.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Git, lines, terminated
 from fleettrio.runs.git.secrets import Secrets
 

@@ -7,7 +7,7 @@ import stat
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from fleettrio.attachments.scratch_repository import SUBMODULE
+from fleettrio.git.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Git
 from fleettrio.runs.git.nested_repositories import NestedRepository
 from fleettrio.runs.git.worktree_files import changed_files, is_too_long, mode_of, permit

@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import IO
 
 from fleettrio._util.files import locked, make_folder, sync_files, sync_folder, write_atomic
-from fleettrio._util.git import CACHES, version_problem
+from fleettrio._util.transfers import FileError
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.packing import Limit
-from fleettrio.attachments.projects.packs import CHECK_OBJECTS
-from fleettrio.attachments.scratch_repository import UNFILTER, ScratchRepository
+from fleettrio.git.packing import Limit
+from fleettrio.git.projects.packs import CHECK_OBJECTS
+from fleettrio.git.safety import CACHES, version_problem
+from fleettrio.git.scratch_repository import UNFILTER, ScratchRepository
 from fleettrio.runs.git.checkout import Checkout, begin_merge
 from fleettrio.runs.git.command import Git, GitError, lines, terminated
 from fleettrio.runs.git.comparison import changed_files

@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterable
 
 from fleettrio._util.files import make_folder
+from fleettrio._util.transfers import FileError
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.base import FileError
 from fleettrio.runs.git.command import Git
 from fleettrio.runs.git.objects import USER_ATTRIBUTES, Objects
 from fleettrio.schema.runs import GitRules

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from urllib.parse import unquote
 
-from fleettrio.attachments.likely_secrets import SHORTEST, is_secret
+from fleettrio.git.likely_secrets import SHORTEST, is_secret
 
 __all__ = ("secret_values", "values_of_files", "values_of_variable")
 

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio._util.files import locked
-from fleettrio.attachments.likely_secrets import LONG, occurrences
-from fleettrio.attachments.scratch_repository import SUBMODULE
 from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError
+from fleettrio.git.likely_secrets import LONG, occurrences
+from fleettrio.git.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Git, lines
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.secret_values import values_of_files, values_of_variable

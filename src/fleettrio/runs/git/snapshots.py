@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from fleettrio.attachments.omissions import name_list
-from fleettrio.attachments.scratch_repository import SUBMODULE
+from fleettrio.git.omissions import name_list
+from fleettrio.git.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Change, Git
 from fleettrio.runs.git.git_folders import linked_worktrees
 from fleettrio.runs.git.history import History

@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from fleettrio._util.transfers import Call, Progress
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.base import Call, Progress
-from fleettrio.attachments.packing import Limit
-from fleettrio.attachments.projects.packs import present, write_pack
-from fleettrio.attachments.projects.pieces import persist
-from fleettrio.attachments.projects.sending import upload
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.packing import Limit
+from fleettrio.git.projects.packs import present, write_pack
+from fleettrio.git.projects.pieces import persist
+from fleettrio.git.projects.sending import upload
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.merged import git_of, is_on_own_branch
 from fleettrio.runs.laptop.progress import progress_since
 from fleettrio.runs.model.records import RunError

@@ -4,10 +4,10 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from fleettrio.attachments.base import Call
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import Call
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import USAGE
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.host.continuing import remaining
 from fleettrio.runs.host.edits import NEW_RUN
 from fleettrio.runs.laptop.finding import KnownRun, forget, known_runs

@@ -3,9 +3,9 @@
 import contextlib
 import tempfile
 
-from fleettrio.attachments.base import Call, FileError
-from fleettrio.attachments.projects.pieces import persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import Call, FileError
+from fleettrio.git.projects.pieces import persist
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.git.repository import CUT
 from fleettrio.schema.runs import OneTask, RunSummary, RunTask, TaskDiff
 from fleettrio.wire.causal import is_object_id

@@ -15,12 +15,12 @@ from typing import NamedTuple
 import msgspec
 
 from fleettrio._util.files import locked
-from fleettrio.attachments.base import Call, FileError, Progress, no_progress
-from fleettrio.attachments.projects.branches import SAVED, list_refs, place_all, update_refs, withdraw
-from fleettrio.attachments.projects.packs import import_pack, present, sample_history
-from fleettrio.attachments.projects.pieces import in_pieces, persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import Call, FileError, Progress, no_progress
 from fleettrio.errors import FAILED, FleetTrioError
+from fleettrio.git.projects.branches import SAVED, list_refs, place_all, update_refs, withdraw
+from fleettrio.git.projects.packs import import_pack, present, sample_history
+from fleettrio.git.projects.pieces import in_pieces, persist
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.overwrites import hold_overwriting
 from fleettrio.runs.laptop.results import fetch_results, local_name
 from fleettrio.runs.laptop.saved_reviews import save_review

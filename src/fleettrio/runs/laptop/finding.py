@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from fleettrio._util.files import locked, write_atomic
-from fleettrio.attachments.base import Call, FileError
-from fleettrio.attachments.omissions import name_list
-from fleettrio.attachments.projects.packs import first_commit
-from fleettrio.attachments.projects.pieces import is_transient, persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import Call, FileError
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED
+from fleettrio.git.omissions import name_list
+from fleettrio.git.projects.packs import first_commit
+from fleettrio.git.projects.pieces import is_transient, persist
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.host.views import UNREADABLE
 from fleettrio.runs.laptop.saved_reviews import discard_review
 from fleettrio.runs.model.records import now_ms

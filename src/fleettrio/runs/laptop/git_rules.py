@@ -5,9 +5,9 @@ import os
 import re
 from pathlib import Path
 
-from fleettrio.attachments.projects.branches import list_refs
-from fleettrio.attachments.projects.names import default_branch
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.projects.branches import list_refs
+from fleettrio.git.projects.names import default_branch
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.git.rules import ATTRIBUTES_SEPARATOR, is_accepted
 from fleettrio.schema.runs import GitRules
 

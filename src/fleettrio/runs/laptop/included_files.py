@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.scratch_repository import ScratchRepository
 
 __all__ = ("INCLUDE", "Selection", "select")
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.audit.names import LOCK
 from fleettrio.runs.audit.trees import blobs_of
 from fleettrio.runs.git.command import Change, Git, GitError

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from fleettrio._util.files import make_folder, sync_files
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.scratch_repository import SUBMODULE, ScratchRepository
+from fleettrio.git.scratch_repository import SUBMODULE, ScratchRepository
 from fleettrio.runs.git.worktree_files import files_below
 from fleettrio.runs.host.views import bounded
 from fleettrio.runs.laptop.diffs import origin_of

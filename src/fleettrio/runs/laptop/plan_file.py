@@ -7,10 +7,10 @@ import unicodedata
 from pathlib import Path
 from typing import NamedTuple
 
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.projects.packs import opened
-from fleettrio.attachments.projects.sending import folder_in
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import FileError
+from fleettrio.git.projects.packs import opened
+from fleettrio.git.projects.sending import folder_in
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.runs.laptop.source import file_id, file_of
 from fleettrio.schema.runs import RunResults

@@ -5,8 +5,8 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable
 from typing import Literal, NamedTuple
 
-from fleettrio.attachments.base import Call
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import Call
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.merged import Standing, is_on_own_branch, standings
 from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.runs.laptop.source import file_of

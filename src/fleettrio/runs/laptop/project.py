@@ -7,13 +7,13 @@ from pathlib import Path, PurePosixPath
 
 import msgspec
 
-from fleettrio._util.git import version_problem
 from fleettrio._util.sizes import format_size
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.omissions import describe, name_list
-from fleettrio.attachments.projects.branches import resolve
-from fleettrio.attachments.scratch_repository import ScratchRepository
-from fleettrio.attachments.snapshot import Snapshot, omissions_of
+from fleettrio._util.transfers import FileError
+from fleettrio.git.omissions import describe, name_list
+from fleettrio.git.projects.branches import resolve
+from fleettrio.git.safety import version_problem
+from fleettrio.git.scratch_repository import ScratchRepository
+from fleettrio.git.snapshot import Snapshot, omissions_of
 from fleettrio.runs.laptop.git_rules import rules_of
 from fleettrio.runs.laptop.included_files import INCLUDE, select
 from fleettrio.schema.runs import MAX_REQUEST_BYTES, RunRequest

@@ -9,8 +9,8 @@ import re
 from collections import defaultdict
 from typing import NamedTuple
 
-from fleettrio.attachments.projects.branches import in_use, list_refs, update_refs
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.projects.branches import in_use, list_refs, update_refs
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.fetching import FETCHED
 from fleettrio.runs.laptop.merged import has_work_of, is_on_own_branch, standings
 from fleettrio.runs.laptop.results import load_results

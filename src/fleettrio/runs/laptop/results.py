@@ -8,9 +8,9 @@ from pathlib import Path
 import msgspec
 
 from fleettrio._util.files import list_names, make_folder, write_atomic
-from fleettrio.attachments.base import Call, FileError
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import Call, FileError
 from fleettrio.errors import FAILED
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.schema.runs import RunResults, ShowRun
 
 __all__ = ("fetch_results", "load_results", "local_name", "recorded_results")

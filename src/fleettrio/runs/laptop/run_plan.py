@@ -6,8 +6,8 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.attachments.projects.sending import folder_in
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.projects.sending import folder_in
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.runs.laptop.source import source_of
 from fleettrio.runs.reading.task_file import TaskFile

@@ -8,9 +8,9 @@ from pathlib import Path
 import msgspec
 
 from fleettrio._util.files import make_folder, write_atomic
-from fleettrio.attachments.base import Call
-from fleettrio.attachments.projects.pieces import persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import Call
+from fleettrio.git.projects.pieces import persist
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.model.records import RunError
 from fleettrio.schema.runs import OneTask, RunView, TaskDetail, TaskDiff
 

@@ -5,13 +5,13 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio._util.sizes import format_size
-from fleettrio.attachments.base import Call, Progress, no_progress
-from fleettrio.attachments.projects.names import tags_of
-from fleettrio.attachments.projects.packs import write_pack
-from fleettrio.attachments.projects.pieces import persist
-from fleettrio.attachments.projects.sending import limit_of, offer_project, upload
-from fleettrio.attachments.scope import project_scope
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import Call, Progress, no_progress
+from fleettrio.git.projects.names import tags_of
+from fleettrio.git.projects.packs import write_pack
+from fleettrio.git.projects.pieces import persist
+from fleettrio.git.projects.sending import limit_of, offer_project, upload
+from fleettrio.git.scope import project_scope
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.host.starting import check_committed
 from fleettrio.runs.laptop.continuing import continuation, namesakes, refresh
 from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember

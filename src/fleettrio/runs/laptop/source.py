@@ -7,7 +7,7 @@ import secrets
 from pathlib import Path
 
 from fleettrio._util.files import locked, write_atomic
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.scratch_repository import ScratchRepository
 
 __all__ = ("file_id", "file_of", "source_of")
 

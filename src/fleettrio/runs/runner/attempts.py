@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterator
 from fleettrio._util.answers import shorten
 from fleettrio._util.processes import boot_id
 from fleettrio._util.sizes import format_size
-from fleettrio.attachments.omissions import name_list
 from fleettrio.config.boundary import require_boundary
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
+from fleettrio.git.omissions import name_list
 from fleettrio.integrations.harnesses.confinement import settings_digests
 from fleettrio.runs.audit.new_tests import split_off_tests
 from fleettrio.runs.git.checkout import Snapshot

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from fleettrio._util.sizes import format_size
-from fleettrio.attachments.omissions import name_list
+from fleettrio.git.omissions import name_list
 from fleettrio.runs.wording.status import counted, ranges, task_list
 from fleettrio.runs.wording.verification import describe_verification
 from fleettrio.schema.runs import MAX_TASKS, RunTask

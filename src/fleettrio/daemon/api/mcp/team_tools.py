@@ -4,13 +4,13 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.attachments.omissions import name_list
-from fleettrio.attachments.projects.fetching import describe_fetched, fetch_failed
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import all_failed, report
 from fleettrio.daemon.api.mcp.waiting import wait_for
+from fleettrio.git.omissions import name_list
+from fleettrio.git.projects.fetching import describe_fetched, fetch_failed
 from fleettrio.ids import short_id
 from fleettrio.integrations.mcp_files import Job
 from fleettrio.schema import ControlResult, Spawn

@@ -11,11 +11,11 @@ from typing import Annotated
 import msgspec
 import trio
 
-from fleettrio.attachments.omissions import name_list
 from fleettrio.daemon.api.server.host_calls import HostCalls, Origin
 from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.daemon.git.command import GitError, run_git
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.git.omissions import name_list
 from fleettrio.ids import Gid, HostId
 from fleettrio.schema.base import Commit
 

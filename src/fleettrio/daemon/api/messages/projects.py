@@ -13,7 +13,6 @@ from collections.abc import Sequence
 import msgspec
 
 from fleettrio import schema
-from fleettrio.attachments.omissions import name_list
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.drift import WorktreeSnapshot
@@ -24,6 +23,7 @@ from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.repository import inspect_worktree
 from fleettrio.errors import USAGE
+from fleettrio.git.omissions import name_list
 from fleettrio.ids import Gid
 from fleettrio.wire.gids import is_name
 from fleettrio.wire.selectors import parse_selector, split_project, with_project

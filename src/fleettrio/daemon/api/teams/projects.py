@@ -5,8 +5,6 @@ from pathlib import Path
 
 import trio
 
-from fleettrio.attachments.projects.names import create_names
-from fleettrio.attachments.projects.packs import import_pack, opened, present
 from fleettrio.core.agents.spawn_client import requester
 from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.envelopes import human_of
@@ -23,6 +21,8 @@ from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.errors import FAILED, USAGE
+from fleettrio.git.projects.names import create_names
+from fleettrio.git.projects.packs import import_pack, opened, present
 from fleettrio.schema import Done
 from fleettrio.schema.projects import ImportProject, NameCommits, Named, Offered, OfferProject, UploadProject
 from fleettrio.wire.kinds import Kind

@@ -10,14 +10,6 @@ import trio
 
 from fleettrio._util.sizes import format_size
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.likely_secrets import by_name
-from fleettrio.attachments.omissions import describe, name_list
-from fleettrio.attachments.packing import Limit
-from fleettrio.attachments.projects.packs import opened, present, write_pack
-from fleettrio.attachments.projects.side_work import SideWork, side_work
-from fleettrio.attachments.scope import Scope, project_scope
-from fleettrio.attachments.scratch_repository import ScratchRepository
-from fleettrio.attachments.snapshot import commit_tree, omissions_of, take_snapshot
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.host_calls import HostCalls, Origin
@@ -31,6 +23,14 @@ from fleettrio.daemon.launch.worktree_records import base_of, record_fetched
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner, describe_removal
 from fleettrio.errors import FAILED, USAGE
+from fleettrio.git.likely_secrets import by_name
+from fleettrio.git.omissions import describe, name_list
+from fleettrio.git.packing import Limit
+from fleettrio.git.projects.packs import opened, present, write_pack
+from fleettrio.git.projects.side_work import SideWork, side_work
+from fleettrio.git.scope import Scope, project_scope
+from fleettrio.git.scratch_repository import ScratchRepository
+from fleettrio.git.snapshot import commit_tree, omissions_of, take_snapshot
 from fleettrio.ids import Gid
 from fleettrio.schema import Done
 from fleettrio.schema.files import Downloaded

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.attachments.base import Call, Progress
+from fleettrio._util.transfers import Call, Progress
 from fleettrio.errors import NO_BROKER, FleetTrioError
 
 __all__ = ("in_pieces", "is_transient", "persist")

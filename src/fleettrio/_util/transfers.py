@@ -1,4 +1,4 @@
-"""The error and the callback types of the package."""
+"""The error and the callback types of moving files and packs through the daemon."""
 
 from collections.abc import Callable
 from typing import Any

@@ -7,9 +7,9 @@ files are still uncommitted. The command then picks only the agent's commits.
 import shlex
 
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.projects.branches import Placed, is_snapshot, unmerged
-from fleettrio.attachments.projects.packs import present
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.projects.branches import Placed, is_snapshot, unmerged
+from fleettrio.git.projects.packs import present
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.schema.projects import Fetched, Packed
 
 __all__ = ("summarise",)

@@ -14,15 +14,15 @@ from contextlib import AbstractContextManager, nullcontext
 
 import msgspec
 
+from fleettrio._util.transfers import Call, FileError, Progress, no_progress
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.base import Call, FileError, Progress, no_progress
-from fleettrio.attachments.omissions import name_list
-from fleettrio.attachments.projects.branches import SAVED, place, resolve
-from fleettrio.attachments.projects.packs import git_errors, import_pack, opened, sample_history
-from fleettrio.attachments.projects.pieces import in_pieces, persist
-from fleettrio.attachments.projects.summary import summarise
-from fleettrio.attachments.scratch_repository import UNSHALLOW, ScratchRepository
 from fleettrio.errors import FAILED, FleetTrioError
+from fleettrio.git.omissions import name_list
+from fleettrio.git.projects.branches import SAVED, place, resolve
+from fleettrio.git.projects.packs import git_errors, import_pack, opened, sample_history
+from fleettrio.git.projects.pieces import in_pieces, persist
+from fleettrio.git.projects.summary import summarise
+from fleettrio.git.scratch_repository import UNSHALLOW, ScratchRepository
 from fleettrio.schema.files import Downloaded
 from fleettrio.schema.projects import DownloadWork, Fetched, Packed, PackWork, WorkFetched
 from fleettrio.schema.teams import Member, Members, Team

@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import FileError
+from fleettrio.git.scratch_repository import ScratchRepository
 
 __all__ = ("Scope", "project_scope")
 

@@ -7,8 +7,8 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from fleettrio.attachments.projects.packs import present
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.projects.packs import present
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.schema.spawns import BRANCH_PREFIX
 
 __all__ = ("SideWork", "side_work")

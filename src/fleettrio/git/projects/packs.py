@@ -9,11 +9,11 @@ import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from fleettrio._util.git import find_worktree_root
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.packing import Limit, pack_objects
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio._util.transfers import FileError
 from fleettrio.errors import FAILED
+from fleettrio.git.packing import Limit, pack_objects
+from fleettrio.git.safety import find_worktree_root
+from fleettrio.git.scratch_repository import ScratchRepository
 
 __all__ = (
     "CHECK_OBJECTS",

@@ -8,10 +8,10 @@ import tempfile
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path, PurePath
 
-from fleettrio._util.git import find_worktree_root
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.likely_secrets import PLAINTEXT, by_content, by_name, by_place, may_encrypt
-from fleettrio.attachments.scratch_repository import Change, ScratchRepository
+from fleettrio._util.transfers import FileError
+from fleettrio.git.likely_secrets import PLAINTEXT, by_content, by_name, by_place, may_encrypt
+from fleettrio.git.safety import find_worktree_root
+from fleettrio.git.scratch_repository import Change, ScratchRepository
 
 __all__ = (
     "filters_of",

@@ -15,11 +15,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, NamedTuple
 
-from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused, without_programs
 from fleettrio._util.nofollow import open_folders, open_regular
+from fleettrio._util.transfers import FileError
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.base import FileError
 from fleettrio.errors import FAILED
+from fleettrio.git.safety import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused, without_programs
 
 __all__ = ("SUBMODULE", "UNFILTER", "UNSHALLOW", "Change", "ScratchRepository")
 

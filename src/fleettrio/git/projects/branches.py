@@ -15,8 +15,8 @@ import tempfile
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from fleettrio.attachments.scratch_repository import ScratchRepository
-from fleettrio.attachments.snapshot import SUBJECT
+from fleettrio.git.scratch_repository import ScratchRepository
+from fleettrio.git.snapshot import SUBJECT
 
 __all__ = (
     "SAVED",

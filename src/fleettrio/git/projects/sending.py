@@ -7,21 +7,21 @@ from typing import NamedTuple
 
 import msgspec
 
-from fleettrio._util.git import CACHES
 from fleettrio._util.sizes import format_size
-from fleettrio.attachments.base import Call, FileError, Progress, no_progress
-from fleettrio.attachments.git_secrets import secret_in_history
-from fleettrio.attachments.likely_secrets import own_tokens, secret_error
-from fleettrio.attachments.omissions import describe, name_list
-from fleettrio.attachments.packing import Limit
-from fleettrio.attachments.projects.names import default_branch, is_sendable, tags_of
-from fleettrio.attachments.projects.packs import first_commit, opened, sample_history, write_pack
-from fleettrio.attachments.projects.pieces import in_pieces, persist
-from fleettrio.attachments.scope import project_scope
-from fleettrio.attachments.scratch_repository import UNSHALLOW, ScratchRepository
-from fleettrio.attachments.snapshot import Snapshot, omissions_of, take_snapshot
+from fleettrio._util.transfers import Call, FileError, Progress, no_progress
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
+from fleettrio.git.likely_secrets import own_tokens, secret_error
+from fleettrio.git.omissions import describe, name_list
+from fleettrio.git.packing import Limit
+from fleettrio.git.projects.names import default_branch, is_sendable, tags_of
+from fleettrio.git.projects.packs import first_commit, opened, sample_history, write_pack
+from fleettrio.git.projects.pieces import in_pieces, persist
+from fleettrio.git.safety import CACHES
+from fleettrio.git.scope import project_scope
+from fleettrio.git.scratch_repository import UNSHALLOW, ScratchRepository
+from fleettrio.git.secret_files import secret_in_history
+from fleettrio.git.snapshot import Snapshot, omissions_of, take_snapshot
 from fleettrio.schema.projects import MAX_NAMES, ImportProject, NameCommits, Named, Offered, OfferProject, UploadProject
 from fleettrio.schema.spawns import Spawn, StartPoint
 

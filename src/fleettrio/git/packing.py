@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import IO, NamedTuple
 
 from fleettrio._util.sizes import format_size
+from fleettrio._util.transfers import FileError
 from fleettrio._util.usertext import escaped
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.scratch_repository import ScratchRepository
 
 __all__ = ("NO_LIMIT", "Limit", "check_untracked", "pack_objects")
 

@@ -9,9 +9,9 @@ import re
 import tempfile
 from collections.abc import Mapping
 
-from fleettrio.attachments.projects.branches import folders_of, in_use, list_refs, resolve, update_refs
-from fleettrio.attachments.projects.packs import present
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.git.projects.branches import folders_of, in_use, list_refs, resolve, update_refs
+from fleettrio.git.projects.packs import present
+from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.schema.projects import NameCommits
 from fleettrio.schema.spawns import BRANCH_PREFIX
 

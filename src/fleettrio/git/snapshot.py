@@ -9,14 +9,14 @@ from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from fleettrio._util.git import find_worktree_root
-from fleettrio.attachments.base import FileError
-from fleettrio.attachments.git_secrets import filters_of, moved_plaintext, secret_changes, worktree_filters
-from fleettrio.attachments.likely_secrets import by_place
-from fleettrio.attachments.omissions import Omitted, name_list
-from fleettrio.attachments.packing import NO_LIMIT, Limit, check_untracked
-from fleettrio.attachments.scope import Scope
-from fleettrio.attachments.scratch_repository import SUBMODULE, Change, ScratchRepository
+from fleettrio._util.transfers import FileError
+from fleettrio.git.likely_secrets import by_place
+from fleettrio.git.omissions import Omitted, name_list
+from fleettrio.git.packing import NO_LIMIT, Limit, check_untracked
+from fleettrio.git.safety import find_worktree_root
+from fleettrio.git.scope import Scope
+from fleettrio.git.scratch_repository import SUBMODULE, Change, ScratchRepository
+from fleettrio.git.secret_files import filters_of, moved_plaintext, secret_changes, worktree_filters
 
 __all__ = ("SUBJECT", "Snapshot", "commit_tree", "omissions_of", "take_snapshot")
 
