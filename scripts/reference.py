@@ -27,7 +27,7 @@ from fleettrio.client.operations import AttachOptions, BroadcastOptions, MapOpti
 from fleettrio.config.profiles import Profile
 from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.config.settings import SECTIONS
-from fleettrio.daemon.api.mcp.formatting import DEFAULT_BUDGET
+from fleettrio.daemon.mcp.formatting import DEFAULT_BUDGET
 from fleettrio.daemon.metrics import collector
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.schema import METHODS

@@ -9,7 +9,7 @@ from reference import render_pages
 
 from tests.bench import page as figures
 from tests.unit.core.tables import page as state_tables
-from tests.unit.daemon.api.mcp import bundled_tools
+from tests.unit.daemon.mcp import bundled_tools
 
 
 def main() -> None:

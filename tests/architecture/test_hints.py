@@ -13,7 +13,7 @@ from fleettrio.bridge.settings import Peer
 from fleettrio.config.profiles import Profile
 from fleettrio.config.regions import LinkSection
 from fleettrio.config.settings import SECTIONS
-from fleettrio.daemon.api.mcp.registry import TOOLS
+from fleettrio.daemon.mcp.registry import TOOLS
 from fleettrio.errors import OPERATOR_COMMANDS
 from tests.architecture.sources import PACKAGE, ROOT, imported, nodes, package
 

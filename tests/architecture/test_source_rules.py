@@ -13,21 +13,21 @@ NURSERY_OWNERS = {
     "acp/adapter.py",
     "acp/approvals.py",
     "daemon/main.py",
-    "daemon/runtime/session.py",
-    "daemon/api/agents/steering.py",
-    "daemon/api/teams/members.py",
-    "daemon/api/teams/places.py",
-    "daemon/api/attention/managed.py",
-    "daemon/api/hooks/questions.py",
-    "daemon/api/runs/runners.py",
-    "daemon/api/server/listener.py",
+    "daemon/fleet/session.py",
+    "daemon/methods/agents/steering.py",
+    "daemon/methods/teams/members.py",
+    "daemon/methods/teams/places.py",
+    "daemon/methods/attention/managed.py",
+    "daemon/hooks/questions.py",
+    "daemon/methods/runs/runners.py",
+    "daemon/socket/listener.py",
     "daemon/broker/stepped_loop.py",
-    "daemon/runtime/relay/service.py",
-    "daemon/runtime/relay/sessions.py",
-    "daemon/runtime/ssh/attempt.py",
-    "daemon/runtime/ssh/keeper.py",
-    "daemon/runtime/tasks/first_run.py",
-    "daemon/runtime/tasks/steering.py",
+    "daemon/regions/service.py",
+    "daemon/regions/sessions.py",
+    "daemon/fleet/ssh/attempt.py",
+    "daemon/fleet/ssh/keeper.py",
+    "daemon/agents/first_run.py",
+    "daemon/agents/steering.py",
     "ssh/far_end.py",
     "ssh/tunnel.py",
 }
@@ -36,10 +36,10 @@ TOOLS = ("bench/", "demo/", "testing/")
 BOUNDARIES = {
     "client/blocking.py": "one thread of a worker: the thread that called `serve` raises its error",
     "client/worker.py": "one call of a worker's handler: a failure is logged and fails the task",
-    "daemon/api/server/connection.py": "one request: a failure is logged and returned to the caller",
+    "daemon/socket/connection.py": "one request: a failure is logged and returned to the caller",
     "daemon/broker/amqp.py": "aborting one connection: a failure is logged and the others still close",
-    "daemon/runtime/tasks/consume.py": "one delivery: a failure is logged and the message is refused",
-    "daemon/runtime/tasks/isolation.py": "the work for one agent: a failure is logged and affects only that agent",
+    "daemon/fleet/consume.py": "one delivery: a failure is logged and the message is refused",
+    "daemon/runtime/isolation.py": "the work for one agent: a failure is logged and affects only that agent",
     "runs/runner/main.py": "one step of a task: a failure is logged, and after a few tries fails only that task",
 }
 """The modules that may have one catch-all handler, and the unit of work that it isolates."""
@@ -78,7 +78,7 @@ def test_catch_all_handlers_exist_only_at_isolation_boundaries() -> None:
         and (node.type is None or (isinstance(node.type, ast.Name) and node.type.id in {"Exception", "BaseException"}))
         and not any(isinstance(inside, ast.Raise) for inside in ast.walk(node))
     ]
-    assert [place.partition(":")[0] for place in broad] == list(BOUNDARIES)
+    assert [place.partition(":")[0] for place in broad] == sorted(BOUNDARIES)
 
 
 def is_bounded(call: ast.Call, constants: dict[str, object]) -> bool:
@@ -114,11 +114,8 @@ def foreign_assignments(tree):
 
 
 def test_no_component_assigns_to_attributes_of_another():
-    modules = {
-        name: tree
-        for name, tree in package().items()
-        if name.startswith(("core/", "daemon/runtime/", "daemon/main.py"))
-    }
+    components = r"core/|daemon/(agents|bridge|fleet|main|notify|regions|runtime|turns|upkeep)\b"
+    modules = {name: tree for name, tree in package().items() if re.match(components, name)}
     assert [(name, target) for name, tree in modules.items() for target in foreign_assignments(tree)] == []
 
 

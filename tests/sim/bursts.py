@@ -3,7 +3,7 @@
 from unittest import mock
 
 from fleettrio.core.fleet import bundling
-from fleettrio.daemon.runtime.tasks import inboxes
+from fleettrio.daemon.fleet import inboxes
 from tests.sim.feature import Feature
 from tests.sim.membership.run import KeyChanges
 from tests.sim.messages import Forgery, Messages

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
-from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
+from fleettrio.daemon.agents.bodies import load_for_delivery
 from tests.sim.disk import is_store_failure
 from tests.sim.history import Party, message_number
 

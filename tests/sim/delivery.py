@@ -1,11 +1,11 @@
-"""A step-by-step version of the loop in `fleettrio.daemon.runtime.tasks.deliver`."""
+"""A step-by-step version of the loop in `fleettrio.daemon.agents.deliver`."""
 
 from typing import TYPE_CHECKING
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.rows import Entity
+from fleettrio.daemon.agents.deliver import reserve, write
 from fleettrio.daemon.runtime.executor import DeliveryAction
-from fleettrio.daemon.runtime.tasks.deliver import reserve, write
 from fleettrio.transports.base import Reserved
 from tests.sim.agent import Agent
 

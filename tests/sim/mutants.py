@@ -68,19 +68,19 @@ from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
 from fleettrio.core.tasks.workers import Workers
-from fleettrio.daemon.api.messages import work
 from fleettrio.daemon.broker import bundles
-from fleettrio.daemon.routing import routes
-from fleettrio.daemon.routing.fleet_sync import FleetFileSync
-from fleettrio.daemon.routing.links import Links as RelayLinks
-from fleettrio.daemon.routing.receiver import Receiver
-from fleettrio.daemon.routing.sender import Sender as RelaySender
-from fleettrio.daemon.runtime import distribution
+from fleettrio.daemon.fleet import distribution
+from fleettrio.daemon.fleet.consume import Consumer
+from fleettrio.daemon.methods.messages import work
+from fleettrio.daemon.regions.routing import routes
+from fleettrio.daemon.regions.routing.fleet_sync import FleetFileSync
+from fleettrio.daemon.regions.routing.links import Links as RelayLinks
+from fleettrio.daemon.regions.routing.receiver import Receiver
+from fleettrio.daemon.regions.routing.sender import Sender as RelaySender
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.runtime.tasks import turn_evidence
-from fleettrio.daemon.runtime.tasks.consume import Consumer
 from fleettrio.daemon.store import erasing
 from fleettrio.daemon.store.files import blobs
+from fleettrio.daemon.turns import evidence as turn_evidence
 from fleettrio.integrations.harnesses.claude.dialect import Claude
 from fleettrio.wire import fleetfile, sealing
 from fleettrio.wire.fleet import Fleet

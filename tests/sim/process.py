@@ -11,10 +11,10 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.daemon.clock import StallDetector
+from fleettrio.daemon.fleet.realm import CoordinatorRealm
 from fleettrio.daemon.runtime.calls import PendingCalls
 from fleettrio.daemon.runtime.executor import Executor, StoreRequest
-from fleettrio.daemon.runtime.realm import CoordinatorRealm
-from fleettrio.daemon.runtime.tasks.store_reads import read
+from fleettrio.daemon.runtime.store_reads import read
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Gid, Now, Seconds
 from fleettrio.wire.sealing import Opener

@@ -24,12 +24,12 @@ from fleettrio.core.model.topology import (
     shared_queues,
 )
 from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, RawDelivery
-from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
+from fleettrio.daemon.fleet.consume import MAX_BATCH as MAX_CONSUME_BATCH
+from fleettrio.daemon.fleet.consume import PAUSE_S, Consumer
+from fleettrio.daemon.fleet.inboxes import Inboxes
+from fleettrio.daemon.fleet.publish import publish_batch, report_confirms, report_unwritten
+from fleettrio.daemon.fleet.realm import CoordinatorRealm, Realm
 from fleettrio.daemon.runtime.session_ports import InboxRequest, LanePorts, SessionPorts
-from fleettrio.daemon.runtime.tasks.consume import MAX_BATCH as MAX_CONSUME_BATCH
-from fleettrio.daemon.runtime.tasks.consume import PAUSE_S, Consumer
-from fleettrio.daemon.runtime.tasks.inboxes import Inboxes
-from fleettrio.daemon.runtime.tasks.publish import publish_batch, report_confirms, report_unwritten
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.wire.signing import MAX_BATCH, Signer, Verifier
 from tests.sim.network import NetworkPath
@@ -196,7 +196,7 @@ class Sessions:
             await self._end_session(self.current, "closed")
 
     async def _end_session(self, session: _Session, reason: str) -> None:
-        """End the session in the same order as `fleettrio.daemon.runtime.session`.
+        """End the session in the same order as `fleettrio.daemon.fleet.session`.
 
         Report unwritten publishes, then the results already received, the close, and the results caused by the close.
         """

@@ -56,7 +56,7 @@ class _Program:
 
 
 class _LaunchingProcess(Process):
-    """A step-by-step version of `fleettrio.daemon.runtime.tasks.launch`."""
+    """A step-by-step version of `fleettrio.daemon.agents.spawning`."""
 
     def __init__(self, host, number, **ports):
         super().__init__(host, number, launches=Port(self, self._on_action), **ports)

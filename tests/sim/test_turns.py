@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.core.tasks import tracker
 from fleettrio.core.tasks.open_tasks import OpenTasks
-from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
+from fleettrio.daemon.hooks.turn_tracker import TurnTracker
 from tests.sim.turns import FAULTS, Simulation
 
 MUTANTS = {

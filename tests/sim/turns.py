@@ -11,7 +11,7 @@ from collections import Counter
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
-from fleettrio.daemon.api.hooks.turn_tracker import ENDS, TurnTracker
+from fleettrio.daemon.hooks.turn_tracker import ENDS, TurnTracker
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from tests.support.core.builders import pair
 

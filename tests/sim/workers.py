@@ -11,7 +11,7 @@ import itertools
 from fleettrio.core.inbound.pull import LEASE_S
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import Fail, RecordInbox, RecordSent
-from fleettrio.daemon.api.messages.work import WorkMethods
+from fleettrio.daemon.methods.messages.work import WorkMethods
 from fleettrio.schema.work import Result
 from tests.sim.checker import TERMINAL
 from tests.sim.history import Party, message_number

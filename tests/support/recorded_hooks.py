@@ -3,13 +3,13 @@
 import contextlib
 import json
 
-from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.hooks.delivery import HookDeliverer
-from fleettrio.daemon.api.hooks.handler import HookMethods
-from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher
-from fleettrio.daemon.api.server.listener import Connection
-from fleettrio.daemon.api.server.sessions import Sessions
-from fleettrio.daemon.api.views.digest import Digests
+from fleettrio.daemon.hooks.delivery import HookDeliverer
+from fleettrio.daemon.hooks.handler import HookMethods
+from fleettrio.daemon.hooks.transcript import TranscriptWatcher
+from fleettrio.daemon.socket.auth.callers import Caller
+from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.sessions import Sessions
+from fleettrio.daemon.views.digest import Digests
 from fleettrio.schema import Hook
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent

@@ -14,15 +14,15 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, InboxRow, SentRow
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
+from fleettrio.daemon.agents.deliver import run_deliver
+from fleettrio.daemon.agents.drift import DRIFT_CAPACITY, run_drift_checks
+from fleettrio.daemon.bridge.task import BridgeTask
 from fleettrio.daemon.clock import SystemClock
-from fleettrio.daemon.runtime.bridge.task import BridgeTask
+from fleettrio.daemon.fleet.session import Session
+from fleettrio.daemon.fleet.supervisor import run_supervisor
 from fleettrio.daemon.runtime.executor import Executor, StoreRequest
-from fleettrio.daemon.runtime.session import Session
-from fleettrio.daemon.runtime.supervisor import run_supervisor
-from fleettrio.daemon.runtime.tasks.deliver import run_deliver
-from fleettrio.daemon.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks
-from fleettrio.daemon.runtime.tasks.store_reads import run_reads
-from fleettrio.daemon.runtime.tasks.sweep import run_sweep
+from fleettrio.daemon.runtime.store_reads import run_reads
+from fleettrio.daemon.runtime.sweep import run_sweep
 from fleettrio.daemon.store.handoff import Ticket
 from fleettrio.daemon.store.statements import Transaction
 from fleettrio.daemon.store.store import Store, open_store

@@ -60,7 +60,7 @@ def test_imports_keep_nothing_that_differs_between_forks():
     unfixed = {name for name in variables if name and not fork_server.FIXED_AT_START.fullmatch(name)}
     assert unfixed == {"FLEETTRIO_FAILPOINT"}  # which a fork reads again
     others = {(module, name) for module, name, variable in calls if module.startswith("fleettrio") and not variable}
-    assert others <= {("fleettrio.daemon.api.hooks.calls", "urandom")}  # the id of a placeholder connection
+    assert others <= {("fleettrio.daemon.hooks.calls", "urandom")}  # the id of a placeholder connection
 
 
 @pytest.mark.parametrize(

@@ -17,8 +17,8 @@ from fleettrio.core.model.rows import Entity, PeerEntity
 from fleettrio.core.model.settings import InboxLimits, RestoredState, Settings
 from fleettrio.daemon.clock import SystemClock
 from fleettrio.daemon.runtime.executor import Executor, StoreRequest
-from fleettrio.daemon.runtime.tasks.store_reads import run_reads
-from fleettrio.daemon.runtime.tasks.sweep import run_sweep
+from fleettrio.daemon.runtime.store_reads import run_reads
+from fleettrio.daemon.runtime.sweep import run_sweep
 from fleettrio.daemon.store.store import Store, open_store
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs
 from fleettrio.wire.fleet import FleetHost, HostKey, solo_fleet

@@ -13,7 +13,7 @@ import gc, os, signal, sys, weakref
 from trio._core import _run
 from fleettrio.core.inbound import loop_guard
 from fleettrio.core.model import timers
-from fleettrio.daemon.api.activity import traffic
+from fleettrio.daemon.methods.activity import traffic
 
 assert _run.DEADLINE_HEAP_MIN_PRUNE_THRESHOLD and timers._STALE_ALLOWED and loop_guard.MIN_SWEEP and traffic.MAX_SAMPLES
 _run.DEADLINE_HEAP_MIN_PRUNE_THRESHOLD = timers._STALE_ALLOWED = loop_guard.MIN_SWEEP = 8

@@ -43,57 +43,57 @@ from fleettrio.core.outbound import resting
 from fleettrio.core.receipts.refused_copies import stored_copies
 from fleettrio.core.state import clock_guard
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
-from fleettrio.daemon.api.activity.traffic import TrafficLog
-from fleettrio.daemon.api.admin.enrolment import Enrolment
-from fleettrio.daemon.api.admin.environment_checks import environment_problems
-from fleettrio.daemon.api.admin.hosts import TrustReloader
-from fleettrio.daemon.api.admin.relay import RelayAdmin
-from fleettrio.daemon.api.app import run_local_socket
-from fleettrio.daemon.api.hooks.delivery import HookDeliverer
-from fleettrio.daemon.api.hooks.handler import HookMethods
-from fleettrio.daemon.api.hooks.spool import Spool
-from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher, run_transcript_watcher
-from fleettrio.daemon.api.messages.spooled_replies import SpooledReplies
-from fleettrio.daemon.api.server.sessions import Sessions
-from fleettrio.daemon.api.views.digest import Digests
+from fleettrio.daemon.agents.activity_watch import watch_activity
+from fleettrio.daemon.agents.agent_watch import watch_program, watch_session_files
+from fleettrio.daemon.agents.drift import DRIFT_CAPACITY, run_drift_checks, run_root_walks
+from fleettrio.daemon.agents.launch.inheritance import Inheritance
+from fleettrio.daemon.agents.launch.launcher import Launcher
+from fleettrio.daemon.agents.launch.profiles import Profiles
+from fleettrio.daemon.agents.launch.records import LaunchRecords
+from fleettrio.daemon.agents.relaunch import ExitTracker, relaunch_at_start
+from fleettrio.daemon.agents.spawning import LaunchRunner
+from fleettrio.daemon.agents.steering import run_steering
+from fleettrio.daemon.agents.supervisor import AgentTask
+from fleettrio.daemon.app import run_local_socket
+from fleettrio.daemon.bridge.task import BridgeTask
 from fleettrio.daemon.clock import StallDetector, SystemClock, stall_limit
-from fleettrio.daemon.launch.inheritance import Inheritance
-from fleettrio.daemon.launch.launcher import Launcher
-from fleettrio.daemon.launch.profiles import Profiles
-from fleettrio.daemon.launch.records import LaunchRecords
+from fleettrio.daemon.doctor.environment import environment_problems
+from fleettrio.daemon.fleet.adoption import adopt_identity, remove_former_inboxes
+from fleettrio.daemon.fleet.realm import CoordinatorRealm, Realm
+from fleettrio.daemon.fleet.rotation import KeyRotator
+from fleettrio.daemon.fleet.session import Session
+from fleettrio.daemon.fleet.ssh.keeper import SshLinks
+from fleettrio.daemon.fleet.ssh.reporting import report_links
+from fleettrio.daemon.fleet.supervisor import run_supervisor
+from fleettrio.daemon.fleet.trust import TrustReloader
+from fleettrio.daemon.hooks.delivery import HookDeliverer
+from fleettrio.daemon.hooks.handler import HookMethods
+from fleettrio.daemon.hooks.spool import Spool
+from fleettrio.daemon.hooks.transcript import TranscriptWatcher, run_transcript_watcher
+from fleettrio.daemon.methods.activity.traffic import TrafficLog
+from fleettrio.daemon.methods.admin.enrolment import Enrolment
+from fleettrio.daemon.methods.messages.spooled_replies import SpooledReplies
 from fleettrio.daemon.metrics.collector import Collector
 from fleettrio.daemon.metrics.endpoint import Endpoint, open_listeners
-from fleettrio.daemon.runtime.adoption import adopt_identity, remove_former_inboxes
-from fleettrio.daemon.runtime.bridge.task import BridgeTask
+from fleettrio.daemon.notify import NOTIFY_CAPACITY, Notifier, run_notify
+from fleettrio.daemon.regions.admin import RelayAdmin
+from fleettrio.daemon.regions.service import RelayService
 from fleettrio.daemon.runtime.executor import Executor, StoreRequest
 from fleettrio.daemon.runtime.files.handles import Handles
 from fleettrio.daemon.runtime.files.task import FileTask
-from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
-from fleettrio.daemon.runtime.relaunch import ExitTracker, relaunch_at_start
-from fleettrio.daemon.runtime.relay.service import RelayService
-from fleettrio.daemon.runtime.rotation import KeyRotator
-from fleettrio.daemon.runtime.session import Session
-from fleettrio.daemon.runtime.ssh.keeper import SshLinks
-from fleettrio.daemon.runtime.ssh.reporting import report_links
-from fleettrio.daemon.runtime.supervisor import run_supervisor
-from fleettrio.daemon.runtime.tasks.activity_watch import watch_activity
-from fleettrio.daemon.runtime.tasks.agent import AgentTask
-from fleettrio.daemon.runtime.tasks.agent_watch import watch_program, watch_session_files
-from fleettrio.daemon.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks, run_root_walks
-from fleettrio.daemon.runtime.tasks.indexing import run_indexing
-from fleettrio.daemon.runtime.tasks.isolation import isolated
-from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
-from fleettrio.daemon.runtime.tasks.notify import NOTIFY_CAPACITY, Notifier, run_notify
-from fleettrio.daemon.runtime.tasks.pruning import run_pruning
-from fleettrio.daemon.runtime.tasks.scrubbing import run_scrubbing
-from fleettrio.daemon.runtime.tasks.stall_watch import watch_stalls
-from fleettrio.daemon.runtime.tasks.steering import run_steering
-from fleettrio.daemon.runtime.tasks.store_reads import run_reads
-from fleettrio.daemon.runtime.tasks.sweep import run_sweep
-from fleettrio.daemon.runtime.tasks.turn_reports import report_received
+from fleettrio.daemon.runtime.isolation import isolated
+from fleettrio.daemon.runtime.stall_watch import watch_stalls
+from fleettrio.daemon.runtime.store_reads import run_reads
+from fleettrio.daemon.runtime.sweep import run_sweep
+from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.store.files.blobs import Blobs
 from fleettrio.daemon.store.snapshot import StoreContents
 from fleettrio.daemon.store.store import Store, open_store
+from fleettrio.daemon.turns.reports import report_received
+from fleettrio.daemon.upkeep.indexing import run_indexing
+from fleettrio.daemon.upkeep.pruning import run_pruning
+from fleettrio.daemon.upkeep.scrubbing import run_scrubbing
+from fleettrio.daemon.views.digest import Digests
 from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.identity.keys import read_operator_token

@@ -32,7 +32,7 @@ class JoinProgress(msgspec.Struct, frozen=True):
     password: str = ""
     fleet_file: bytes = b""
     former_gids: tuple[Gid, ...] = ()
-    """The agents of the machine that this one replaces (`daemon.runtime.adoption`)."""
+    """The agents of the machine that this one replaces (`daemon.fleet.adoption`)."""
 
 
 def read_progress(paths: Paths) -> JoinProgress | None:

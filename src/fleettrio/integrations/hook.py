@@ -13,7 +13,7 @@ Invariants:
    its largest fields or shorten the final output.
 3. `wait` runs until the daemon has a message that wakes the agent, and survives daemon restarts. It exits when its
    parent does. An intermediate shell may outlive the harness, so it also exits when its standard error has no reader.
-4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
+4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`hooks.spool`).
    That is impossible with `FLEETTRIO_SOCKET`. The daemon cannot read the transcript then either, so the hook parses
    the event that ends a turn, and sends the transcript's end with it, after the earlier lines that may be prompts.
 5. With `FLEETTRIO_HOOK_DECIDES` set, the daemon may ask the hook to wait for the decision on a permission request. The

@@ -1,4 +1,4 @@
-"""The files in which `fleettrio reply` leaves a reply that cannot reach the daemon (`api.messages.spooled_replies`).
+"""The files in which `reply` leaves a reply that cannot reach the daemon (`methods.messages.spooled_replies`).
 
 The folder is in the state folder, which sandboxes hide:
 

@@ -42,7 +42,7 @@ exec "$build/bin/python" -P -m {module} "$@"
 """
 _TRIAL = """
 import os, sys
-import fleettrio.cli.main, fleettrio.daemon.main, fleettrio.daemon.api.mcp.server, fleettrio.ssh.far_end
+import fleettrio.cli.main, fleettrio.daemon.main, fleettrio.daemon.mcp.server, fleettrio.ssh.far_end
 from fleettrio import _accel
 from fleettrio._util.build_id import build_id
 if build_id() != sys.argv[1]:

@@ -28,7 +28,7 @@ from fleettrio._util.processes import suspend
 from fleettrio.client.connection import Client, ConnectionLost, DaemonMissing
 from fleettrio.config.boundary import ABI_VARIABLE, missing_boundary
 from fleettrio.config.paths import resolve_paths
-from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.daemon.agents.launch.launcher import server_name
 from fleettrio.identity.private_files import make_private_folder, write_private
 from fleettrio.schema import AgentView, Empty, Status
 from fleettrio.testing.waiting import BOUND_S, HostTrouble, wait_until

@@ -9,7 +9,7 @@ from typing import Any
 import tomlkit
 
 from fleettrio._util.wallclock import WallClock
-from fleettrio.daemon.routing.topology import LINK_PERMISSIONS, relay_permissions_of
+from fleettrio.daemon.regions.routing.topology import LINK_PERMISSIONS, relay_permissions_of
 from fleettrio.identity.host import import_fleet
 from fleettrio.identity.keys import make_host_key, public_key
 from fleettrio.identity.owner import add_host

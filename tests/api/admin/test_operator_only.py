@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from fleettrio.client.connection import CallFailed
-from fleettrio.daemon.api.runs.readers import READING
+from fleettrio.daemon.methods.runs.readers import READING
 from fleettrio.schema import METHODS
 from tests.support.e2e.calls import attach, call
 from tests.support.in_process import InProcessFleet

@@ -1,6 +1,6 @@
 import pytest
 
-from fleettrio.daemon.api.attention import methods
+from fleettrio.daemon.methods.attention import methods
 from tests.support.e2e.attention import NOTIFYING, manage
 from tests.support.e2e.calls import take
 from tests.support.in_process import InProcessFleet

@@ -3,7 +3,7 @@
 import pytest
 
 from fleettrio.core.notify import activity, stalls
-from fleettrio.daemon.runtime.tasks import activity_watch
+from fleettrio.daemon.agents import activity_watch
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.attention import notified, run_command, wait_item, wait_none
 from tests.support.e2e.calls import attach, send

@@ -6,7 +6,7 @@ import types
 
 import pytest
 
-from fleettrio.daemon.api.mcp.formatting import POLL_AGAIN
+from fleettrio.daemon.mcp.formatting import POLL_AGAIN
 from fleettrio.transports.text.frame import unframe
 from tests.support.e2e.calls import call, send, take
 from tests.support.e2e.mcp_clients import raw_mcp_client

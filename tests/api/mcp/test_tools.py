@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import trio
 
-from fleettrio.daemon.api.mcp.formatting import POLL_AGAIN
+from fleettrio.daemon.mcp.formatting import POLL_AGAIN
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe

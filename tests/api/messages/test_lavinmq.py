@@ -6,7 +6,7 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import PauseInbox
 from fleettrio.core.model.topology import MSG, REPORTED_DEAD_LETTERS, inbox_name
 from fleettrio.daemon.broker.declare import DISK_FIX
-from fleettrio.daemon.runtime.tasks import inboxes
+from fleettrio.daemon.fleet import inboxes
 from fleettrio.testing.broker_model.broker import ModelBroker
 from fleettrio.testing.broker_model.message import Message
 from fleettrio.testing.broker_model.session import MemoryBroker

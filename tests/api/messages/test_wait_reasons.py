@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import fleettrio
-from fleettrio.daemon.api.messages.watch import CHECK_S
+from fleettrio.daemon.methods.messages.watch import CHECK_S
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.transports.text.frame import MARK, unframe

@@ -8,8 +8,8 @@ import pytest
 from fleettrio.cli.common.wait import worst_exit
 from fleettrio.client.errors import CallFailed
 from fleettrio.core.fleet import roster
-from fleettrio.daemon.api import app
-from fleettrio.daemon.api.agents.delegates import Delegates
+from fleettrio.daemon import app
+from fleettrio.daemon.methods.agents.delegates import Delegates
 from fleettrio.testing.settling import settle, wait_reachable
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, call, send, take, wait_state

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.daemon.api.admin.doctor import RESTART
+from fleettrio.daemon.doctor.checks import RESTART
 from fleettrio.daemon.store.errors import SPACE_FIX
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet

@@ -13,7 +13,7 @@ import sys
 
 import pytest
 
-from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.daemon.agents.launch.launcher import server_name
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach
 from tests.support.e2e.user_terminal import FLEETTRIO, Workstation

@@ -163,7 +163,7 @@ def test_a_command_gets_the_environment_and_directory_of_its_latest_attach(stati
 def test_an_unexpected_error_fails_only_that_spawn(station):
     station.host.configure(more=f'[[profile]]\nname = "p"\ncommand = ["cat"]\ncwd = "{station.work}"')
     (station.bin / "sitecustomize.py").write_text(
-        "from fleettrio.daemon.launch.launcher import Launcher\n"
+        "from fleettrio.daemon.agents.launch.launcher import Launcher\n"
         "Launcher.launch = Launcher.end = lambda *a, **k: 1 / 0\n"
     )
     station.host.up({"PYTHONPATH": f"{station.bin}:{station.host.env['PYTHONPATH']}"})

@@ -11,7 +11,7 @@ import pytest
 import tomlkit
 
 from fleettrio._util.processes import environment_of
-from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.daemon.agents.launch.launcher import server_name
 from fleettrio.testing.hosts import COMMAND, Host, clean_environment
 from fleettrio.testing.waiting import wait_until
 from tests.integration.launch.conftest import git

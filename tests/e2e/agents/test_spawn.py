@@ -17,8 +17,8 @@ import trio
 
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import CONTROL, InboxQueue, Queue, inbox_queue
+from fleettrio.daemon.agents.launch.launcher import server_name
 from fleettrio.daemon.broker.amqp import open_adapter, open_session
-from fleettrio.daemon.launch.launcher import server_name
 from fleettrio.ids import Gid, HostId
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet

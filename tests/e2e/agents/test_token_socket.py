@@ -19,7 +19,7 @@ from fleettrio._util.locations import SocketAddress
 from fleettrio.cli.common.token_socket import AVAILABLE
 from fleettrio.cli.main import cli, run
 from fleettrio.client.connection import CallFailed, Client
-from fleettrio.daemon.api.server.token_socket import ALLOWED
+from fleettrio.daemon.socket.token_socket import ALLOWED
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.integrations.hook import TAIL_BYTES

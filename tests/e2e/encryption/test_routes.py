@@ -7,7 +7,7 @@ import sqlite3
 
 import pytest
 
-from fleettrio.daemon.routing.topology import RELAY
+from fleettrio.daemon.regions.routing.topology import RELAY
 from fleettrio.testing.bridge import carry_files, connect, couriers, root_of
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.rendezvous import RendezvousProcess

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.daemon.api.mcp.arguments import SendArgs
+from fleettrio.daemon.mcp.arguments import SendArgs
 from tests.e2e.network import two_machines
 from tests.e2e.tutorial import run_page
 

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from fleettrio._util.processes import is_running
-from fleettrio.daemon.api.runs.runners import KEEP_MS
+from fleettrio.daemon.methods.runs.runners import KEEP_MS
 from fleettrio.errors import FAILED
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.testing.fleet import Fleet

@@ -8,7 +8,7 @@ import trio
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import EXCHANGES
 from fleettrio.daemon.broker.amqp import open_adapter, open_session
-from fleettrio.daemon.runtime import join_request
+from fleettrio.daemon.fleet import join_request
 from fleettrio.wire.enrolment import JoinRequest
 from fleettrio.wire.invitation import Invitation, JoinRefused
 

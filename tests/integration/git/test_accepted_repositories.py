@@ -7,12 +7,12 @@ import pytest
 
 from fleettrio._util.transfers import FileError
 from fleettrio.attachments.handover import build_handover
+from fleettrio.daemon.agents.launch.errors import LaunchError
+from fleettrio.daemon.agents.launch.worktree import make_worktree
+from fleettrio.daemon.agents.launch.worktree_removal import remove_worktree
 from fleettrio.daemon.git import repository
 from fleettrio.daemon.git.command import GitError, run_git
 from fleettrio.daemon.git.repository import compare_worktree, take_snapshot
-from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.worktree import make_worktree
-from fleettrio.daemon.launch.worktree_removal import remove_worktree
 from fleettrio.git.projects.fetching import fetch_work
 from fleettrio.git.safety import OTHER_OWNER, find_worktree_root
 from fleettrio.schema.teams import Members

@@ -12,7 +12,7 @@ import pytest
 
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.profiles import Profile
-from fleettrio.daemon.launch.launcher import Launcher, LaunchSpec
+from fleettrio.daemon.agents.launch.launcher import Launcher, LaunchSpec
 from fleettrio.ids import Gid
 
 __all__ = ("LaunchHost", "git", "host")

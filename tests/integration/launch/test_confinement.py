@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.core.model.delegates import Permit
-from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.daemon.agents.launch.errors import LaunchError
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.claude import launch as claude
 from fleettrio.integrations.harnesses.confinement import confined

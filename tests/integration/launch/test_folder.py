@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.launcher import resolve_cwd
+from fleettrio.daemon.agents.launch.errors import LaunchError
+from fleettrio.daemon.agents.launch.launcher import resolve_cwd
 
 
 def test_directory_under_a_root_resolves_to_its_real_path(tmp_path: Path) -> None:

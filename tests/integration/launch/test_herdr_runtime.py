@@ -5,9 +5,9 @@ from collections.abc import Iterator
 import msgspec
 import pytest
 
-from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.herdr import HerdrRuntime
-from fleettrio.daemon.launch.launcher import Launcher
+from fleettrio.daemon.agents.launch.errors import LaunchError
+from fleettrio.daemon.agents.launch.herdr import HerdrRuntime
+from fleettrio.daemon.agents.launch.launcher import Launcher
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.herdr_server import HerdrServer
 from tests.integration.launch.conftest import LaunchHost

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.daemon.agents.launch.errors import LaunchError
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.testing.agents.room import until
 

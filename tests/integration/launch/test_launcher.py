@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from fleettrio.config.profiles import Profile
-from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.launcher import Launched, LaunchSpec
+from fleettrio.daemon.agents.launch.errors import LaunchError
+from fleettrio.daemon.agents.launch.launcher import Launched, LaunchSpec
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.agents.room import until
 from fleettrio.testing.ports import held_port
@@ -184,7 +184,7 @@ def launch_and_die(host: LaunchHost, spec: LaunchSpec) -> list[str]:
     program = (
         "import os, sys, trio\n"
         "from fleettrio.config.paths import resolve_paths\n"
-        "from fleettrio.daemon.launch.launcher import Launcher, LaunchSpec\n"
+        "from fleettrio.daemon.agents.launch.launcher import Launcher, LaunchSpec\n"
         "from fleettrio.config.profiles import Profile\n"
         "launcher = Launcher(resolve_paths(os.environ), os.environ)\n"
         "profile = Profile(name='worker', command=('sleep', '600'), cwd=sys.argv[2], roots=(sys.argv[2],))\n"

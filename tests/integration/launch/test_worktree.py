@@ -9,11 +9,11 @@ import pytest
 import trio
 
 from fleettrio._util.processes import environment_of
+from fleettrio.daemon.agents.launch.errors import LaunchError
+from fleettrio.daemon.agents.launch.worktree import make_worktree
+from fleettrio.daemon.agents.launch.worktree_removal import REMOVED, remove_worktree
 from fleettrio.daemon.git.repository import compare_worktree, take_snapshot
 from fleettrio.daemon.git.unsaved import CHANGED
-from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.worktree import make_worktree
-from fleettrio.daemon.launch.worktree_removal import REMOVED, remove_worktree
 from fleettrio.testing.agents.room import until
 from fleettrio.wire.causal import Causal
 from tests.integration.launch.conftest import AUTHOR, COMMITTER, LaunchHost, git
@@ -171,7 +171,7 @@ async def test_commits_stay_reachable(host: LaunchHost, before: str, after: str,
 async def test_worktree_is_kept_while_the_agents_command_runs_in_it(
     host: LaunchHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fleettrio.daemon.launch.worktree_removal.EXIT_LIMIT_S", 0)
+    monkeypatch.setattr("fleettrio.daemon.agents.launch.worktree_removal.EXIT_LIMIT_S", 0)
     _, path = await worktree_of(host)
     command = await trio.lowlevel.open_process(
         ["/bin/cat"], stdin=subprocess.PIPE, cwd=path, env={"FLEETTRIO_MSG_ID": "1"}
@@ -270,7 +270,7 @@ async def test_read_only_folders_are_removed_without_roots_rights(host: LaunchHo
     sh(path, "mkdir -p cache/mod ../../outside; echo > cache/mod/a; ln -s ../../../outside cache; chmod -R a-w cache")
     (host.work / "outside").chmod(0o500)
     script = (
-        "import pathlib, sys, trio; from fleettrio.daemon.launch.worktree_removal import remove_worktree;"
+        "import pathlib, sys, trio; from fleettrio.daemon.agents.launch.worktree_removal import remove_worktree;"
         "print(trio.run(lambda: remove_worktree(pathlib.Path(sys.argv[1]), discard_ignored=True)))"
     )
     unprivileged = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] * (os.geteuid() == 0)

@@ -10,7 +10,7 @@ import trio
 
 from fleettrio.cli.common.panes import NewPane
 from fleettrio.config.paths import resolve_paths
-from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.daemon.agents.launch.launcher import server_name
 from fleettrio.deploy.downloads.child import Reporter
 from fleettrio.deploy.downloads.tmux import ensure_tmux
 from fleettrio.panes.tmux_program import tmux_program, with_known_terminal

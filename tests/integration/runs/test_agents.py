@@ -18,10 +18,10 @@ from fleettrio._util.processes import is_running, working_in
 from fleettrio.client.errors import CallFailed
 from fleettrio.core.model.events import StoreFailed, StoreRecovered
 from fleettrio.core.notify.attention import NotificationLimit
-from fleettrio.daemon.api import app
-from fleettrio.daemon.api.agents.delegates import Delegates
-from fleettrio.daemon.api.messages.wait import WaitMethods
-from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
+from fleettrio.daemon import app
+from fleettrio.daemon.agents.spawning import LaunchRunner
+from fleettrio.daemon.methods.agents.delegates import Delegates
+from fleettrio.daemon.methods.messages.wait import WaitMethods
 from fleettrio.daemon.store.rollback import CommitCounter
 from fleettrio.integrations.harnesses.allowed import DECIDE
 from fleettrio.runs.runner import agents

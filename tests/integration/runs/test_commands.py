@@ -10,7 +10,7 @@ from fleettrio._util.processes import status_of
 from fleettrio._util.shell_commands import Result, Wrapper, end_commands, run_command
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import load_config
-from fleettrio.daemon.launch.sandbox import agent_command
+from fleettrio.daemon.agents.launch.sandbox import agent_command
 from fleettrio.errors import ConfigError
 from fleettrio.runs.runner.workspace import Workspace
 from fleettrio.testing.waiting import wait_until

@@ -11,10 +11,10 @@ import trio
 
 from fleettrio._util.processes import is_running
 from fleettrio.cli.runs import starting
-from fleettrio.daemon.api.attention import methods
-from fleettrio.daemon.api.runs import runners
-from fleettrio.daemon.api.runs.idle_sleep import kept_awake
-from fleettrio.daemon.launch.profiles import Profiles
+from fleettrio.daemon.agents.launch.profiles import Profiles
+from fleettrio.daemon.methods.attention import methods
+from fleettrio.daemon.methods.runs import runners
+from fleettrio.daemon.methods.runs.idle_sleep import kept_awake
 from fleettrio.deploy.services import logout
 from fleettrio.deploy.services.systemd import Systemd
 from fleettrio.errors import FAILED, NO_BROKER, USAGE

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.daemon.launch.worktree_removal import REMOVED
+from fleettrio.daemon.agents.launch.worktree_removal import REMOVED
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import call

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from fleettrio.daemon.runtime.tasks import peek
+from fleettrio.daemon.agents import peek
 from fleettrio.testing.agents.room import until
 from fleettrio.testing.herdr_server import HerdrServer
 from fleettrio.testing.opencode_server import OpencodeServer

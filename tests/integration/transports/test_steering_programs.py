@@ -7,7 +7,7 @@ import sys
 import pytest
 import trio
 
-from fleettrio.daemon.runtime.tasks.peek import LINE_CHARS, MAX_OUTPUT_BYTES, last_lines
+from fleettrio.daemon.agents.peek import LINE_CHARS, MAX_OUTPUT_BYTES, last_lines
 from fleettrio.panes import processes
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.agents.room import BOUND_S, until

@@ -10,9 +10,9 @@ from unittest import mock
 
 from fleettrio.config.settings import RETENTION_DAYS, FilesSection
 from fleettrio.core.files import sending
+from fleettrio.daemon.fleet import inboxes
 from fleettrio.daemon.runtime.files import perform
 from fleettrio.daemon.runtime.files.task import PRUNE_EVERY_S
-from fleettrio.daemon.runtime.tasks import inboxes
 from fleettrio.daemon.store.files import blobs, partial
 from fleettrio.errors import StoreError
 from fleettrio.wire import files

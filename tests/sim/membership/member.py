@@ -5,10 +5,10 @@ import contextlib
 import trio
 
 from fleettrio.config.settings import load_config
-from fleettrio.daemon.api.admin.hosts import TrustReloader
-from fleettrio.daemon.runtime.adoption import adopt_series
-from fleettrio.daemon.runtime.rotation import KeyRotator
-from fleettrio.daemon.runtime.tasks.consume import MAX_BATCH, Consumer
+from fleettrio.daemon.fleet.adoption import adopt_series
+from fleettrio.daemon.fleet.consume import MAX_BATCH, Consumer
+from fleettrio.daemon.fleet.rotation import KeyRotator
+from fleettrio.daemon.fleet.trust import TrustReloader
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_identity
 from fleettrio.identity.keys import Rotation, read_host_key, write_host_key, write_rotation
@@ -62,7 +62,7 @@ class MemberProcess(Process):
 
 
 class _MemberSessions(Sessions):
-    """Adds the tasks of `daemon.runtime.distribution` and `daemon.runtime.rotation` to each session."""
+    """Adds the tasks of `daemon.fleet.distribution` and `daemon.fleet.rotation` to each session."""
 
     async def _open(self, session, control, *, is_last_try):
         if self.current is session and not session.path.is_cut and not is_last_try:

@@ -6,9 +6,9 @@ import msgspec
 
 from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.core.model.topology import fleet_file_key
-from fleettrio.daemon.routing import model
-from fleettrio.daemon.routing.status import describe_relay
-from fleettrio.daemon.routing.topology import RELAY
+from fleettrio.daemon.regions.routing import model
+from fleettrio.daemon.regions.routing.status import describe_relay
+from fleettrio.daemon.regions.routing.topology import RELAY
 from fleettrio.wire.fleetfile import read_fleet
 from fleettrio.wire.relay import Hop
 from tests.sim.broker import Broker

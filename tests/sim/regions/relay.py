@@ -1,6 +1,6 @@
 """A simulated relay process: the real state machine on model brokers, over connections that delay and fail.
 
-This is a step-by-step version of `fleettrio.daemon.runtime.relay`.
+This is a step-by-step version of `fleettrio.daemon.regions`.
 """
 
 import dataclasses
@@ -10,11 +10,11 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import EXCHANGES
 from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawDelivery
-from fleettrio.daemon.routing import model, topology
-from fleettrio.daemon.routing.context import Context
-from fleettrio.daemon.routing.links import wanted_connections
-from fleettrio.daemon.routing.relay import Relay
-from fleettrio.daemon.routing.sender import PREFETCH
+from fleettrio.daemon.regions.routing import model, topology
+from fleettrio.daemon.regions.routing.context import Context
+from fleettrio.daemon.regions.routing.links import wanted_connections
+from fleettrio.daemon.regions.routing.relay import Relay
+from fleettrio.daemon.regions.routing.sender import PREFETCH
 from fleettrio.ids import Tag
 from fleettrio.testing.broker_model.broker import ModelConnection
 from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned

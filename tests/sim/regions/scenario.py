@@ -5,8 +5,8 @@ import inspect
 
 import trio
 
-from fleettrio.daemon.routing.model import Connection
-from fleettrio.daemon.routing.status import describe_route
+from fleettrio.daemon.regions.routing.model import Connection
+from fleettrio.daemon.regions.routing.status import describe_route
 from tests.sim.regions.member import Member
 from tests.sim.regions.network import DISCOVERY_S, Network, Region
 from tests.sim.run import run_world, start_workload

@@ -3,9 +3,9 @@
 import pytest
 
 from fleettrio.core.model.tiers import Lane
-from fleettrio.daemon.routing.fleet_sync import HOLD_S
-from fleettrio.daemon.routing.model import Connection
-from fleettrio.daemon.routing.status import describe_relay
+from fleettrio.daemon.regions.routing.fleet_sync import HOLD_S
+from fleettrio.daemon.regions.routing.model import Connection
+from fleettrio.daemon.regions.routing.status import describe_relay
 from fleettrio.wire.fleetfile import read_fleet, sign_fleet
 from fleettrio.wire.relay import FleetSync
 from tests.sim.regions.member import signed

@@ -9,7 +9,7 @@ from fleettrio.config.regions import LinkSection
 from fleettrio.core.model.requests import ForgetRequested
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, MSG
-from fleettrio.daemon.routing.status import describe_route
+from fleettrio.daemon.regions.routing.status import describe_route
 from fleettrio.testing.broker_model.message import Message
 from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.fleetfile import read_fleet

@@ -5,8 +5,8 @@ import itertools
 
 from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.core.model.events import AgentSeen, SessionSeen
-from fleettrio.daemon.api.hooks.turn_tracker import ENDS
-from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
+from fleettrio.daemon.hooks.turn_tracker import ENDS
+from fleettrio.daemon.turns.end import turn_ended
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady
 from fleettrio.transports.steering import SteeringError
@@ -157,7 +157,7 @@ class SteeredAgent(Agent):
         self._world.after(self._rng.uniform(0.5, 6.0) if is_late else 0.001, arrive)
 
     async def _apply(self, process, turn, event, at, ids):
-        """Report an event in the order of `fleettrio.daemon.api.hooks.handler`."""
+        """Report an event in the order of `fleettrio.daemon.hooks.handler`."""
         gid, executor, is_end = self.party.gid, process.executor, event.kind in ENDS
         step = process.tracker(gid).observe(event, at, ids)
         self.record_end_known(process, self.turns[: self.turns.index(turn) + is_end])

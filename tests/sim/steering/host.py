@@ -8,8 +8,8 @@ import msgspec
 from fleettrio.config.settings import load_config
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.rows import InboxState
-from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
-from fleettrio.daemon.runtime.tasks import steering
+from fleettrio.daemon.agents import steering
+from fleettrio.daemon.hooks.turn_tracker import TurnTracker
 from fleettrio.schema.steering import DialogView
 from fleettrio.transports.steering import SteeringError
 from tests.sim.host import Host

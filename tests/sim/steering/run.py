@@ -101,7 +101,7 @@ def _random_grants(stage, grants):
 
 
 class _Workload:
-    """Requests as `fleettrio.daemon.api.agents.steering` makes them, but without its own check for an operator."""
+    """Requests as `fleettrio.daemon.methods.agents.steering` makes them, but without its own check for an operator."""
 
     def __init__(self, stage, checker, grants):
         self._grants = grants

@@ -22,11 +22,11 @@ from fleettrio.core.model.events import (
     WorkStarted,
 )
 from fleettrio.core.model.requests import HookDeliveryRequested
-from fleettrio.daemon.api.hooks.calls import LAG_S
-from fleettrio.daemon.api.hooks.turn_tracker import ENDS
-from fleettrio.daemon.runtime.tasks import turn_evidence
-from fleettrio.daemon.runtime.tasks.framing import framed
-from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
+from fleettrio.daemon.agents.framing import framed
+from fleettrio.daemon.hooks.calls import LAG_S
+from fleettrio.daemon.hooks.turn_tracker import ENDS
+from fleettrio.daemon.turns import evidence as turn_evidence
+from fleettrio.daemon.turns.end import turn_ended
 from fleettrio.ids import short_id
 from fleettrio.integrations.harnesses.claude.dialect import Claude
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
@@ -198,7 +198,7 @@ class Client:
         await self.flush(process)
 
     async def _apply_hook(self, process, report):
-        """Report an event in the order of `fleettrio.daemon.api.hooks.handler`."""
+        """Report an event in the order of `fleettrio.daemon.hooks.handler`."""
         gid, executor, turn = self._gid, process.executor, report.turn
         if report.kind is None:
             await executor.handle(*(WorkEnded(gid, work) for work in report.work.ended))

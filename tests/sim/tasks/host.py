@@ -3,9 +3,9 @@
 import msgspec
 
 from fleettrio.core.model.rows import Conversation
-from fleettrio.daemon.api.hooks.background import BackgroundWork
-from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
-from fleettrio.daemon.runtime.tasks import steering
+from fleettrio.daemon.agents import steering
+from fleettrio.daemon.hooks.background import BackgroundWork
+from fleettrio.daemon.hooks.turn_tracker import TurnTracker
 from tests.sim.host import Host
 from tests.sim.process import Process
 from tests.sim.sessions import Port

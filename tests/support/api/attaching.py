@@ -10,10 +10,10 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.config.paths import Paths
-from fleettrio.daemon.api.agents.attach import AttachMethods
-from fleettrio.daemon.api.auth.callers import Caller, CallerRules, Process, TokenUse
-from fleettrio.daemon.api.auth.processes import read_process
-from fleettrio.daemon.api.server.listener import CallError, Connection
+from fleettrio.daemon.methods.agents.attach import AttachMethods
+from fleettrio.daemon.socket.auth.callers import Caller, CallerRules, Process, TokenUse
+from fleettrio.daemon.socket.auth.processes import read_process
+from fleettrio.daemon.socket.listener import CallError, Connection
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.environments import Environments

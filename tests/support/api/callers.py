@@ -2,10 +2,10 @@
 
 import trio
 
-from fleettrio.daemon.api.agents.spawn import SpawnMethods
-from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.server.host_calls import HostCalls
-from fleettrio.daemon.api.server.listener import Connection
+from fleettrio.daemon.methods.agents.spawn import SpawnMethods
+from fleettrio.daemon.socket.auth.callers import Caller
+from fleettrio.daemon.socket.host_calls import HostCalls
+from fleettrio.daemon.socket.listener import Connection
 from tests.support.runtime_host import RuntimeHost
 
 CONNECTION = Connection(pid=1, uid=0)

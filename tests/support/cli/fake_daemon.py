@@ -22,8 +22,8 @@ import trio
 from fleettrio import schema
 from fleettrio.cli.main import run
 from fleettrio.config.paths import resolve_paths
-from fleettrio.daemon.api.auth.callers import Caller, CallerRules, Process
-from fleettrio.daemon.api.server.listener import Connection, serve
+from fleettrio.daemon.socket.auth.callers import Caller, CallerRules, Process
+from fleettrio.daemon.socket.listener import Connection, serve
 from tests.support.cli.canned import status
 
 Answer = Any

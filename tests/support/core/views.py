@@ -1,7 +1,7 @@
 """Rows of a message, and the view that its sender has of it."""
 
 from fleettrio.core.model.rows import InboxRow, SentRow
-from fleettrio.daemon.api.views.messages import sent_view
+from fleettrio.daemon.views.messages import sent_view
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, pair
 

@@ -9,8 +9,8 @@ import pytest
 from fleettrio import schema
 from fleettrio.cli.common.output import print_error
 from fleettrio.config.paths import resolve_paths
-from fleettrio.daemon.api.mcp.context import Refusal
-from fleettrio.daemon.api.server.jsonrpc import CallError
+from fleettrio.daemon.mcp.context import Refusal
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import for_agent
 from fleettrio.ssh.links import Link, save_link
 from fleettrio.transports.tools import Interface

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from fleettrio.config.decoding import describe_error
-from fleettrio.daemon.api.server.jsonrpc import BadRequest, parse_params, parse_request
+from fleettrio.daemon.socket.jsonrpc import BadRequest, parse_params, parse_request
 
 
 @pytest.mark.parametrize(

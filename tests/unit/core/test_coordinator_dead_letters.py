@@ -7,7 +7,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests
 from fleettrio.core.model.rows import Report
 from fleettrio.core.receipts.dead_letters import build_report
-from fleettrio.daemon.api.attention.items import unknown_items
+from fleettrio.daemon.methods.attention.items import unknown_items
 from fleettrio.errors import UNKNOWN
 from fleettrio.ids import Leaf, MsgId, WallMs
 from fleettrio.wire.bodies import Failed

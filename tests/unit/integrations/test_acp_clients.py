@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from fleettrio.daemon.api.mcp.registry import tools_for
+from fleettrio.daemon.mcp.registry import tools_for
 from fleettrio.integrations.acp.clients import extra_arguments, is_fleet_tool
 
 ARGUMENTS = {"id": "12345678", "text": "hi"}

@@ -14,8 +14,8 @@ import pytest
 
 from fleettrio._util import processes
 from fleettrio.core.model.rows import Entity
-from fleettrio.daemon.api.auth.callers import CallerRules, lineage
-from fleettrio.daemon.api.auth.processes import read_process
+from fleettrio.daemon.socket.auth.callers import CallerRules, lineage
+from fleettrio.daemon.socket.auth.processes import read_process
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.client_program import client_environment

@@ -26,8 +26,8 @@ from fleettrio.bench.samples import Samples
 from fleettrio.core.model.events import PublishSettled, SessionOpened
 from fleettrio.daemon.broker.fast_path import FastPath
 from fleettrio.daemon.broker.port import BrokerSession, PublishResult, RawPublish
+from fleettrio.daemon.fleet.publish import PublishQueue, run_publish
 from fleettrio.daemon.runtime.session_ports import InboxRequest, LanePorts, SessionPorts
-from fleettrio.daemon.runtime.tasks.publish import PublishQueue, run_publish
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.ids import Seconds
 from fleettrio.testing.stopping import run_until_stopped

@@ -22,7 +22,7 @@ _MIN_SHARE = 0.004
 _FRAME = re.compile(r"(?P<name>.*) \((?P<file>[^()]*?)(?::(?P<line>\d+))?\)")
 _ROOTS = re.compile(r".*/(?:site-packages|dist-packages|lib/python3\.\d+|src)/")
 _LIBRARIES = ("trio", "asyncio", "aiormq", "aio_pika", "pamqp")
-_COLOURS = {"core": "#f6a86b", "store": "#8fb7e0", "broker": "#a5d49a", "wire": "#e8d36f", "api": "#c9a3dc"}
+_COLOURS = {"core": "#f6a86b", "store": "#8fb7e0", "broker": "#a5d49a", "wire": "#e8d36f", "methods": "#c9a3dc"}
 _FLEETTRIO_COLOUR, _LIBRARY_COLOUR = "#f3c9b1", "#d9d9d9"
 
 

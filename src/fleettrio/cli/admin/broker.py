@@ -41,7 +41,12 @@ from fleettrio.core.model.topology import (
     roster_queue,
     shared_queues,
 )
-from fleettrio.daemon.routing.topology import LINK_PERMISSIONS, RELAY_EXCHANGE, dead_letter_queue, relay_permissions_of
+from fleettrio.daemon.regions.routing.topology import (
+    LINK_PERMISSIONS,
+    RELAY_EXCHANGE,
+    dead_letter_queue,
+    relay_permissions_of,
+)
 from fleettrio.errors import (
     FAILED,
     NODE_DOWN_FIX,

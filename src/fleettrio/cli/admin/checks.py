@@ -22,8 +22,8 @@ from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.store_support import require_store_support
 from fleettrio.config.uris import parse_uri
-from fleettrio.daemon.api.admin.ssh_checks import unreadable_links
-from fleettrio.daemon.api.admin.store_checks import disk_problems, incident_problems, store_problem
+from fleettrio.daemon.doctor.ssh import unreadable_links
+from fleettrio.daemon.doctor.store import disk_problems, incident_problems, store_problem
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.integrity import check_store
 from fleettrio.errors import ConfigError, StoreError

@@ -106,7 +106,7 @@ def check() -> None:
 
     Lists every problem and exits with 3 if there are any.
     """
-    from fleettrio.daemon.api.admin.config_checks import file_problems, relay_trust_problems, setting_warnings
+    from fleettrio.daemon.config_checks import file_problems, relay_trust_problems, setting_warnings
     from fleettrio.identity.host import load_fleet
 
     checked = load_config(os.environ)
@@ -154,7 +154,7 @@ def path(which: str | None, as_json: bool) -> None:
 def broker_config_problems(config_: Config) -> list[str]:
     """List the connection settings that the daemon would reject, for every configured broker."""
     # Imported lazily because it loads Trio, which the other commands in this module do not need.
-    from fleettrio.daemon.api.admin.config_checks import connection_problems
+    from fleettrio.daemon.config_checks import connection_problems
 
     return [line for name, section in config_.broker_sections.items() for line in connection_problems(section, name)]
 

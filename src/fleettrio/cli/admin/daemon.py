@@ -25,7 +25,7 @@ from fleettrio.client.connection import Client
 from fleettrio.config.paths import Paths, make_run_dir, resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.config.store_support import require_store_support
-from fleettrio.daemon.launch.records import LaunchRecords
+from fleettrio.daemon.agents.launch.records import LaunchRecords
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
 from fleettrio.schema import KEPT_OFF, DoctorReport, Empty, Status

@@ -18,7 +18,7 @@ from fleettrio.cli.admin.setup import display_path
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import echo
 from fleettrio.config.paths import Paths
-from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.daemon.agents.launch.launcher import server_name
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.panes.tmux_program import tmux_program
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer

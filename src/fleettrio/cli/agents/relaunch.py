@@ -24,9 +24,9 @@ from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import load_config
-from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.records import LaunchRecord, LaunchRecords
-from fleettrio.daemon.launch.variables import MISSING, SETTINGS, Restored, Variables
+from fleettrio.daemon.agents.launch.errors import LaunchError
+from fleettrio.daemon.agents.launch.records import LaunchRecord, LaunchRecords
+from fleettrio.daemon.agents.launch.variables import MISSING, SETTINGS, Restored, Variables
 from fleettrio.errors import FAILED, ConfigError, FleetTrioError
 from fleettrio.integrations.acp.command import ACP
 from fleettrio.integrations.harnesses import HARNESSES, integration_of

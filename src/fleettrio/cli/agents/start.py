@@ -25,8 +25,8 @@ from fleettrio.cli.common.output import note, print_json, warn, warn_ignored
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
-from fleettrio.daemon.launch.records import LaunchRecord, LaunchRecords
-from fleettrio.daemon.launch.variables import Variables
+from fleettrio.daemon.agents.launch.records import LaunchRecord, LaunchRecords
+from fleettrio.daemon.agents.launch.variables import Variables
 from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.integrations.harnesses.launch import Launch, is_utility

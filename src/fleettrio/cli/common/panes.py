@@ -18,7 +18,7 @@ from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.output import note, warn
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
-from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.daemon.agents.launch.launcher import server_name
 from fleettrio.deploy.downloads.tmux import ensure_tmux
 from fleettrio.errors import FleetTrioError
 from fleettrio.panes.processes import process_of

@@ -1,4 +1,4 @@
-"""`fleettrio host rotate`: replace this host's signing key. The daemon does the work (`runtime.rotation`)."""
+"""`fleettrio host rotate`: replace this host's signing key. The daemon does the work (`fleet.rotation`)."""
 
 import datetime as dt
 import os

@@ -219,7 +219,7 @@ def _enrol(
     """Ask the owner to add this host, and return its acceptance. A refusal leaves the home as it was."""
     import trio  # with the AMQP libraries, too slow to import for `--help`
 
-    from fleettrio.daemon.runtime.join_request import request_join
+    from fleettrio.daemon.fleet.join_request import request_join
 
     request = JoinRequest(
         invitation=invitation.id,

@@ -117,7 +117,7 @@ class HeartbeatSender:
         """Bring timers forward by the time the machine was suspended, and end the session.
 
         The broker may have given our queues to another consumer during the stall. In-flight deliveries are therefore
-        not committed (`runtime.tasks.consume`); the next session redelivers those that are still ours.
+        not committed (`fleet.consume`); the next session redelivers those that are still ours.
         """
         self._timers.bring_forward(event.slept)
         self._link.woke()

@@ -5,7 +5,7 @@ duplicate, which is acknowledged and dropped. The same id with another hash is r
 message is a pool task that `replaces` the recorded copy, which has ended without an answer. Each copy names its
 predecessor, so a delayed one cannot replace a later one.
 
-The check runs twice. The consumer (`runtime.tasks.consume`) reads the stored rows for a batch and passes `known_leaf`
+The check runs twice. The consumer (`fleet.consume`) reads the stored rows for a batch and passes `known_leaf`
 of each to the signature verifier. The core then checks the ledger in memory, which also holds the messages that arrived
 after that read, including those earlier in the same batch.
 """

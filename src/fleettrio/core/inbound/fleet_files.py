@@ -1,7 +1,7 @@
 """Carry the fleet file to another region.
 
 Relays forward only signed messages, so the file travels as the body of a FLEET_FILE message to one host. That host
-publishes it on its own broker, where every host of the region receives it (`runtime.distribution`).
+publishes it on its own broker, where every host of the region receives it (`fleet.distribution`).
 """
 
 from fleettrio.core.fleet.link import BrokerLink, ForControl

@@ -2,7 +2,7 @@
 
 Rules:
 1. *Activity* is the start of a task, a model's output, or a tool's start or end. The daemon samples it at intervals
-   (`daemon.runtime.tasks.activity_watch`), so that no message or hook costs a write.
+   (`daemon.agents.activity_watch`), so that no message or hook costs a write.
 2. A short turn that only responds to this gateway's reminder is not activity.
 3. An agent with a task is *inactive* after `INACTIVE_MS` without any. The time starts again after a wait that has a
    known cause: an obstacle, a pause, or the reply of another agent.

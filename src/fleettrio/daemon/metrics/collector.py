@@ -26,16 +26,16 @@ from fleettrio.core.fleet.epochs import STALE_EPOCH
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.events import Backlog
 from fleettrio.core.model.outage import REASONS
-from fleettrio.daemon.api.admin.doctor import broker_status
-from fleettrio.daemon.api.admin.hosts import TrustReloader
-from fleettrio.daemon.api.views.outages import unavailable_view
-from fleettrio.daemon.api.views.reasons import REFUSALS
+from fleettrio.daemon.doctor.checks import broker_status
+from fleettrio.daemon.fleet.dead_letters import CAUSES
+from fleettrio.daemon.fleet.trust import TrustReloader
 from fleettrio.daemon.metrics.model import Histogram, Metric
+from fleettrio.daemon.regions.service import RelayService
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.outcomes import BUCKETS_MS, OTHER, Durations, OutcomeStats
-from fleettrio.daemon.runtime.relay.service import RelayService
-from fleettrio.daemon.runtime.tasks.dead_letters import CAUSES
 from fleettrio.daemon.store.store import Store
+from fleettrio.daemon.views.outages import unavailable_view
+from fleettrio.daemon.views.reasons import REFUSALS
 from fleettrio.ids import Now, WallMs
 from fleettrio.schema import KEPT_OFF
 from fleettrio.states import LINK_STATES

@@ -14,8 +14,8 @@ import h11
 import trio
 
 from fleettrio.config.metrics import MetricsSection
-from fleettrio.daemon.api.server.listener import accept
-from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.daemon.runtime.isolation import isolated
+from fleettrio.daemon.socket.listener import accept
 from fleettrio.errors import ConfigError
 
 __all__ = ("Endpoint", "open_listeners")

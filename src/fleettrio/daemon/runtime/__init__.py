@@ -1,1 +1,1 @@
-"""The I/O layer around the core: the action executor, broker sessions and their supervisor, and Trio tasks."""
+"""The executor, which feeds events to the core and carries out its actions, and the tasks that serve it."""

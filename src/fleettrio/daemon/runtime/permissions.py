@@ -1,6 +1,6 @@
 """The open permission requests of this host's agents. They are held in memory only.
 
-A request can be decided, and a question answered (`api.hooks.questions`), while its hook waits. Otherwise it is only
+A request can be decided, and a question answered (`hooks.questions`), while its hook waits. Otherwise it is only
 shown.
 
 Invariants:

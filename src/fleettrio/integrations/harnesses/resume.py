@@ -1,7 +1,7 @@
 """Describe how a harness continues a conversation, and select the settings with which `relaunch` starts it again.
 
 Only listed options are kept. Anything else might be an initial prompt, which must not run twice, or a secret, which
-must not be saved. `daemon.launch.variables` has the rules for variables.
+must not be saved. `daemon.agents.launch.variables` has the rules for variables.
 """
 
 import itertools

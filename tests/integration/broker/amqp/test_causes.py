@@ -16,7 +16,7 @@ from fleettrio._util import tcp
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.daemon.broker.amqp import open_session
 from fleettrio.daemon.broker.port import ConsumerLocked
-from fleettrio.daemon.runtime.close_cause import session_closed
+from fleettrio.daemon.fleet.close_cause import session_closed
 from fleettrio.errors import (
     CertificateRejected,
     HostNotFound,

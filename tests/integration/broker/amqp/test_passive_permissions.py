@@ -10,7 +10,7 @@ from fleettrio.core.model import topology
 from fleettrio.daemon.broker.amqp import open_session, open_topology_channel
 from fleettrio.daemon.broker.declare import ResourceState
 from fleettrio.daemon.broker.port import PublishStatus, QueueForbidden
-from fleettrio.daemon.routing import topology as relays
+from fleettrio.daemon.regions.routing import topology as relays
 from fleettrio.errors import TOPOLOGY_FIX, TopologyMissing
 from tests.integration.broker.amqp.inbox import INBOX, LIMIT_S, message, send
 from tests.support.strict_broker import RULES, strict_proxy

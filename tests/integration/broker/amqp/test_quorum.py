@@ -21,7 +21,7 @@ from fleettrio.core.model.topology import (
 from fleettrio.daemon.broker.amqp import open_session
 from fleettrio.daemon.broker.declare import QueueCounts, TopologyChannel
 from fleettrio.daemon.broker.port import ConsumerLocked, QueueMismatch
-from fleettrio.daemon.runtime.tasks.inboxes import Inboxes, _ensure_consumed
+from fleettrio.daemon.fleet.inboxes import Inboxes, _ensure_consumed
 from fleettrio.testing.proxy import Proxy
 from tests.integration.broker.amqp.inbox import INBOX, PREFETCH, consume, message, next_delivery, send, wait_for_count
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
-from fleettrio.daemon.routing.topology import DEAD
+from fleettrio.daemon.regions.routing.topology import DEAD
 from fleettrio.errors import TOPOLOGY_FIX
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import Gid, HostId

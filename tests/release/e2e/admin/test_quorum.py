@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 from fleettrio.core.model.topology import REPORTED_DEAD_LETTERS, inbox_name
-from fleettrio.daemon.api.admin.link_checks import MISMATCH_FIX
+from fleettrio.daemon.doctor.broker import MISMATCH_FIX
 from fleettrio.errors import FAILED
 from fleettrio.identity.private_files import write_private
 from fleettrio.schema import Send

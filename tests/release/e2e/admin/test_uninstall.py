@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from fleettrio.cli.admin.leftovers import print_installation
-from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.daemon.agents.launch.launcher import server_name
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until

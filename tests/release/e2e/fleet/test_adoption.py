@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.core.model.rows import Entity
-from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.daemon.agents.launch.launcher import server_name
 from fleettrio.daemon.store.integrity import check_store
 from fleettrio.testing.agents.room import StandIn
 from fleettrio.testing.fleet import Fleet

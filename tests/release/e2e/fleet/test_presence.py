@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
-from fleettrio.daemon.api.admin.doctor import CLONE_FIX
+from fleettrio.daemon.doctor.checks import CLONE_FIX
 from fleettrio.ids import Gid, HostId
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet

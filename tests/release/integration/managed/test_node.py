@@ -24,7 +24,7 @@ from fleettrio.cli.admin.managed_broker import broker_pid, set_up_broker, start_
 from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.topology import DEAD_LETTERS, DLX, Permissions, permissions_of
 from fleettrio.daemon.clock import SystemClock
-from fleettrio.daemon.routing.topology import LINK_PERMISSIONS, relay_permissions_of
+from fleettrio.daemon.regions.routing.topology import LINK_PERMISSIONS, relay_permissions_of
 from fleettrio.deploy.broker.admin import find_broker, password_hash
 from fleettrio.deploy.broker.certificates import RENEW_BEFORE, SERVER_LIFE
 from fleettrio.deploy.broker.database import ensure_logins_saved

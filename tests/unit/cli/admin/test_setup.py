@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pytest
 
 from fleettrio.config.paths import resolve_paths
-from fleettrio.daemon.api.mcp.registry import TOOLS
+from fleettrio.daemon.mcp.registry import TOOLS
 from fleettrio.integrations.edits.json_edit import read_json
 from fleettrio.integrations.edits.toml_edit import read_toml
 from fleettrio.integrations.harnesses import integration_of

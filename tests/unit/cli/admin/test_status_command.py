@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from fleettrio.daemon.api.attention.wording import worded
+from fleettrio.daemon.methods.attention.wording import worded
 from fleettrio.schema.attention import AttentionItem
 from tests.support.cli.canned import status
 

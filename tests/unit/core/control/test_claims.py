@@ -11,7 +11,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
-from fleettrio.daemon.api.views.status_text import inbox_status_text, sent_status_text
+from fleettrio.daemon.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.ids import Tag
 from fleettrio.wire.bodies import RpcBody, RpcCall
 from fleettrio.wire.envelope import Kind

@@ -9,7 +9,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import SentState
-from fleettrio.daemon.api.views.status_text import sent_status_text
+from fleettrio.daemon.views.status_text import sent_status_text
 from fleettrio.ids import TraceId
 from fleettrio.wire.bodies import PauseBody
 from fleettrio.wire.envelope import Kind

@@ -6,7 +6,7 @@ from fleettrio._util.versions import FLOOR
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import ScheduleRequested, SendRequested
-from fleettrio.daemon.api.views.members import pool_state
+from fleettrio.daemon.views.members import pool_state
 from fleettrio.wire.kinds import Kind
 from tests.support.core import spawning
 from tests.support.core.asks import send_question

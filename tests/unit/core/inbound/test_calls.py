@@ -6,7 +6,7 @@ from fleettrio.core.inbound import repeats
 from fleettrio.core.inbound.exchanges import MAX_UNASKED
 from fleettrio.core.inbound.loop_guard import LOOP, LoopGuard
 from fleettrio.core.model import requests as ask
-from fleettrio.daemon.api.views.holds import with_hold
+from fleettrio.daemon.views.holds import with_hold
 from fleettrio.wire.envelope import Envelope
 from tests.support.core.builders import TRACE, agent
 from tests.support.core.loops import agent_pair, attach, collect, deliver, ping_pong, reply_chain, row_at_depth

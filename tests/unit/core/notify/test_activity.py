@@ -5,7 +5,7 @@ import pytest
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.notify.activity import ActivityCheckDue, ActivitySampled
-from fleettrio.daemon.api.views.awaited import Awaited
+from fleettrio.daemon.views.awaited import Awaited
 from tests.support.core.builders import agent
 from tests.support.core.pools import ModelPool
 

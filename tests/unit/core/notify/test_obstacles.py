@@ -6,8 +6,8 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model.obstacle import obstacle_of
 from fleettrio.core.notify.stalls import STALL_S
 from fleettrio.core.outbound.pool import STALL_CHECK_S
-from fleettrio.daemon.api.views.awaited import Awaited
-from fleettrio.daemon.api.views.members import pool_state
+from fleettrio.daemon.views.awaited import Awaited
+from fleettrio.daemon.views.members import pool_state
 from tests.support.core.pools import ModelPool, kill
 
 CHANGES = {

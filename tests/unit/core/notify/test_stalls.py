@@ -9,7 +9,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.notify.stalls import STALL_S, StallCheckDue
 from fleettrio.core.outbound.pool import STALL_CHECK_S
-from fleettrio.daemon.api.admin.outage_checks import outage_warnings
+from fleettrio.daemon.doctor.outages import outage_warnings
 from tests.support.core.builders import agent
 from tests.support.core.pools import ModelPool, kill
 

@@ -6,8 +6,8 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.outage import Outage
 from fleettrio.core.outbound.late_replies import CHECK_S, MAX_HOLD_S
-from fleettrio.daemon.api.views.reruns import may_rerun
-from fleettrio.daemon.api.views.status_text import sent_status_text
+from fleettrio.daemon.views.reruns import may_rerun
+from fleettrio.daemon.views.status_text import sent_status_text
 from fleettrio.wire.bodies import INTERRUPT, SteerBody, SteeredBody
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import TRACE

@@ -5,8 +5,8 @@ import pytest
 from fleettrio.core.agents.connections import GRACE_S, RESTART_GRACE_S
 from fleettrio.core.model import requests as ask
 from fleettrio.core.outbound.resting import WORK_S
-from fleettrio.daemon.api.views.awaited import Awaited
-from fleettrio.daemon.api.views.members import pool_state
+from fleettrio.daemon.views.awaited import Awaited
+from fleettrio.daemon.views.members import pool_state
 from tests.support.core.builders import agent
 from tests.support.core.models import Model
 from tests.support.core.pools import ModelPool, crash, run

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from fleettrio.daemon.api.views.messages import sent_view
+from fleettrio.daemon.views.messages import sent_view
 from tests.support.core.builders import pair
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.actions import EndSession
-from fleettrio.daemon.api.views.messages import sent_view
+from fleettrio.daemon.views.messages import sent_view
 from tests.support.core.builders import pair
 
 

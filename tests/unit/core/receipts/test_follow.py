@@ -12,7 +12,7 @@ from fleettrio.core.outbound.resend import MAX_ATTEMPTS
 from fleettrio.core.state import open_requests
 from fleettrio.core.state.open_requests import FOLLOW_MS
 from fleettrio.core.state.outbox import FOLLOW_S
-from fleettrio.daemon.api.views.status_text import sent_status_text
+from fleettrio.daemon.views.status_text import sent_status_text
 from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.fleet import HostKey

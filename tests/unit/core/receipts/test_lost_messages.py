@@ -8,9 +8,9 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import is_awaited
 from fleettrio.core.receipts import refused_copies
-from fleettrio.daemon.api.attention.items import unknown_items
-from fleettrio.daemon.api.attention.wording import worded
-from fleettrio.daemon.api.views.reruns import may_rerun
+from fleettrio.daemon.methods.attention.items import unknown_items
+from fleettrio.daemon.methods.attention.wording import worded
+from fleettrio.daemon.views.reruns import may_rerun
 from fleettrio.errors import EXPIRED, FAILED, UNKNOWN
 from fleettrio.wire.signing import SKEW_MS
 from tests.support.core import spawning

@@ -9,7 +9,7 @@ from fleettrio.core.model.calls import Offered
 from fleettrio.core.model.events import Event, Loaded, LoadFailed
 from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.state.receipt_queue import MAX_RECEIPTS_PER_BATCH
-from fleettrio.daemon.api.views.status_text import sent_status_text
+from fleettrio.daemon.views.status_text import sent_status_text
 from fleettrio.ids import Leaf
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, World, pair, summarise

@@ -12,7 +12,7 @@ from fleettrio.core.receipts import refused_copies
 from fleettrio.core.receipts.reconcile import REFUSED_DELAY_S
 from fleettrio.core.receipts.refused_copies import RETRY_MARK
 from fleettrio.daemon.broker.port import RawDelivery
-from fleettrio.daemon.runtime.tasks.consume import Consumer
+from fleettrio.daemon.fleet.consume import Consumer
 from fleettrio.ids import BRIDGE_EPOCH, Tag
 from fleettrio.testing.broker_model.message import encode_table
 from fleettrio.wire.bodies import Question, QuestionItem

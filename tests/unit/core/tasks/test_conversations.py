@@ -17,7 +17,7 @@ from tests.support.core.pools import ModelPool
 
 
 class Worker(Model):
-    """A model whose transport starts new conversations as `daemon.runtime.tasks.renewal` does."""
+    """A model whose transport starts new conversations as `daemon.agents.renewal` does."""
 
     def __init__(self, world, host, name="worker", **changes):
         super().__init__(world, host, name, **{"conversation": Conversation.EMPTY, **changes})

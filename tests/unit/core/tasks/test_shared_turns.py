@@ -6,7 +6,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.tasks.tracker import SHARED_REPLY_HEADER
-from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
+from fleettrio.daemon.hooks.turn_tracker import TurnTracker
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.wire.bodies import SteerBody, SteeredBody
 from tests.support.core.builders import TRACE, World, agent, fleet_of, gid_of

@@ -132,7 +132,7 @@ from fleettrio.daemon import broker
 adapter = {"amqp", "library_compat", "standard_path", "stepped_loop", "streams"}
 for name in {module.name for module in pkgutil.iter_modules(broker.__path__)} - adapter:
     importlib.import_module(f"fleettrio.daemon.broker.{name}")
-import fleettrio.cli.admin.broker, fleettrio.daemon.runtime.supervisor, fleettrio.daemon.runtime.relay.service
+import fleettrio.cli.admin.broker, fleettrio.daemon.fleet.supervisor, fleettrio.daemon.regions.service
 assert not {"aio_pika", "aiormq", "pamqp"} & set(sys.modules)
 """
     subprocess.run([sys.executable, "-c", code], check=True)

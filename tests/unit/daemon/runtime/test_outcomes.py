@@ -3,9 +3,9 @@
 import pytest
 
 from fleettrio.core.model.events import StoreRecovered
-from fleettrio.daemon.api.views import reasons
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.runtime.outcomes import BUCKETS_MS, Durations, OutcomeStats
+from fleettrio.daemon.views import reasons
 from tests.support.core.builders import pair
 from tests.support.core.messages import failed, injected, outcome, send_task
 from tests.support.runtime_host import two_hosts, until

@@ -18,7 +18,6 @@ from fleettrio.core.model.actions import (
     RecordSent,
 )
 from fleettrio.core.model.rows import InboxState, SentState
-from fleettrio.daemon.runtime.tasks.indexing import run_indexing
 from fleettrio.daemon.store import open_store
 from fleettrio.daemon.store.backup import back_up, restore
 from fleettrio.daemon.store.history import archive, index, search
@@ -27,6 +26,7 @@ from fleettrio.daemon.store.integrity import check_store
 from fleettrio.daemon.store.rekey import HostIds, Rekeying
 from fleettrio.daemon.store.repair import repair
 from fleettrio.daemon.store.schema import BLOCK
+from fleettrio.daemon.upkeep.indexing import run_indexing
 from fleettrio.errors import StoreError
 from fleettrio.wire.files import AttachedFile, Content, encode_files
 from fleettrio.wire.gids import new_msg_id

@@ -3,7 +3,7 @@
 import pytest
 
 from fleettrio.core.model.outage import LOGIN, MAX_TEXT, Outage
-from fleettrio.daemon.runtime.tasks.turn_end import outage_seen
+from fleettrio.daemon.turns.end import outage_seen
 from fleettrio.transports.text.credentials import MASK, mask_credentials
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from fleettrio._util.observe import get_logger, set_up_log
 from fleettrio.core.model.actions import Nudge
-from fleettrio.daemon.runtime.tasks.deliver import nudge_text
+from fleettrio.daemon.agents.deliver import nudge_text
 from fleettrio.ids import Gid
 from fleettrio.transports.text.digest import DIGEST_LIMIT, DigestInfo, digest
 from fleettrio.transports.text.frame import MARK, FrameInfo, frame

@@ -1,0 +1,1 @@
+"""The daemon's checks for `doctor` and `status`. `checks` collects them."""

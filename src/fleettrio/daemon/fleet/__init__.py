@@ -1,0 +1,1 @@
+"""This host's part in its fleet: broker sessions, publishing and consuming, fleet files, keys and ssh links."""

@@ -1,0 +1,97 @@
+"""Compatibility tools (`--names compat`) for agents written for another message bus.
+
+Unlike the standard tools, these require an explicit acknowledgement with `inbox_ack`.
+"""
+
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from fleettrio.daemon.mcp.arguments import ExpiresS, Limit, Text, When
+from fleettrio.daemon.mcp.context import Call, Refusal, ToolResult
+from fleettrio.daemon.mcp.formatting import report, with_warnings
+from fleettrio.daemon.mcp.message_tools import fetch
+from fleettrio.limits import MAX_POLL_S
+from fleettrio.schema import InboxRows
+from fleettrio.transports.text.sanitise import one_line
+
+__all__ = (
+    "InboxAckArgs",
+    "InboxReadArgs",
+    "MsgSendArgs",
+    "SessionWakeArgs",
+    "inbox_ack",
+    "inbox_read",
+    "msg_send",
+    "session_wake",
+)
+
+_MAX_PREVIEWS = 3
+
+
+class MsgSendArgs(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Arguments of `msg_send`."""
+
+    to: str = ""
+    body: Text
+    kind: Literal["directive", "handoff", "warning", "reply", "ack"] = "directive"
+    reply_to: Annotated[str, Meta(description="for kind=reply: the message id")] = ""
+    when: When = "idle"
+    expires_s: ExpiresS = 0
+    claim: str = ""
+
+
+class InboxReadArgs(msgspec.Struct, forbid_unknown_fields=True):
+    """Arguments of `inbox_read`."""
+
+    wait_s: Annotated[float, Meta(ge=0, description=f"seconds; default 0, max {MAX_POLL_S:g}")] = 0
+    limit: Limit = 20
+
+
+class InboxAckArgs(msgspec.Struct, forbid_unknown_fields=True):
+    """Arguments of `inbox_ack`."""
+
+    cursor: Annotated[int, Meta(ge=0, description="from the last result; default: all")] = 0
+
+
+class SessionWakeArgs(msgspec.Struct, forbid_unknown_fields=True):
+    """Arguments of `session_wake`."""
+
+
+async def msg_send(call: Call, params: MsgSendArgs) -> ToolResult:
+    if params.kind == "ack":
+        raise Refusal("usage", "acknowledgements are not sent: they would wake the other agent", "use inbox_ack")
+    if params.kind == "reply":
+        result = await call.request("reply", re=params.reply_to or "@last", body=params.body.encode())
+        return report(call, result.messages)
+    result = await call.request(
+        "send",
+        to=[params.to] if params.to else [],
+        body=params.body.encode(),
+        intent=params.kind,
+        when=params.when,
+        expires_s=params.expires_s or None,
+        claim=params.claim,
+        cwd=call.cwd,
+    )
+    return with_warnings(report(call, result.messages), result.warnings)
+
+
+async def inbox_read(call: Call, params: InboxReadArgs) -> ToolResult:
+    return await fetch(call, sender="", limit=params.limit, wait_s=params.wait_s)
+
+
+async def inbox_ack(_call: Call, _params: InboxAckArgs) -> ToolResult:
+    """Report success. As for every tool, the acknowledgement happens before the handler runs."""
+    return ToolResult({"acked": True}, "Marked as read.")
+
+
+async def session_wake(call: Call, _params: SessionWakeArgs) -> ToolResult:
+    rows: InboxRows = await call.request("inbox", limit=_MAX_PREVIEWS)
+    first = [
+        {"id": view.short, "from": view.sender, "begins": one_line(view.preview, 80)}
+        for view in rows.messages[:_MAX_PREVIEWS]
+    ]
+    lines = [f"{rows.total} unread", *(f"{entry['id']} from {entry['from']}: {entry['begins']}" for entry in first)]
+    return ToolResult({"unread": rows.total, "first": first}, "\n".join(lines))

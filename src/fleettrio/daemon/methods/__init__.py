@@ -1,0 +1,1 @@
+"""The handlers of the socket methods, by feature. `daemon.app` assembles them."""

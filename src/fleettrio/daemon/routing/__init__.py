@@ -1,1 +1,0 @@
-"""The relay between regions, as a state machine without I/O. Start at `routing.relay`."""

@@ -1,0 +1,1 @@
+"""The store's background work: indexing, retention and erasure."""

@@ -1,0 +1,48 @@
+"""A tool names the arguments that have no effect, and keeps waiting for a message whose outcome is unknown."""
+
+import re
+import types
+
+import pytest
+
+from fleettrio import schema
+from fleettrio.daemon.mcp import message_tools
+from fleettrio.daemon.mcp.arguments import SendArgs
+from fleettrio.daemon.mcp.registry import TOOLS, find_tool
+from tests.support.cli.canned import MSG, TRACE, view
+
+
+@pytest.mark.parametrize(
+    ("name", "arguments", "ignored"),
+    [
+        ("fleet_send", {"text": "x", "coord": "b", "to": "w", "paths": ["a"]}, {"to", "paths"}),
+        ("fleet_send", {"text": "x", "coord": "b", "to": [], "when": "idle", "paths": [], "expires_s": 5}, set()),
+        ("fleet_send", {"text": "x", "to": "w", "wait_s": 30}, {"wait_s"}),
+        ("fleet_send", {"text": "x", "to": "w", "wait_s": 0}, set()),
+        ("fleet_send", {"text": "x", "to": "w", "wait": "answer", "wait_s": 30}, set()),
+        ("fleet_poll", {"re": ["1234"], "from": "w", "limit": 1}, {"from", "limit"}),
+        ("fleet_poll", {"from": "w", "limit": 1}, set()),
+        ("msg_send", {"body": "x", "kind": "reply", "when": "now"}, {"when"}),
+        ("msg_send", {"body": "x", "to": "w", "reply_to": "1234"}, {"reply_to"}),
+    ],
+)
+def test_warning_names_the_ignored_arguments(name, arguments, ignored):
+    tool = find_tool(name, "seed4")
+    assert set(re.findall(r"\w+", tool.warning(tool.read(arguments)).partition(" with")[0])[1:]) == ignored
+
+
+def test_rules_name_existing_arguments():
+    for tool in TOOLS:
+        assert {name for rule in tool.ignores for name in rule.names.split()} <= set(tool.schema["properties"])
+
+
+async def test_send_waits_when_the_first_state_is_unknown(monkeypatch):
+    async def request(*_, **__):
+        return schema.SendResult(TRACE, [view(state="outcome-unknown", exit_code=5)])
+
+    async def wait_for(_call, ids, *_):
+        return ids
+
+    monkeypatch.setattr(message_tools, "wait_for", wait_for)
+    call = types.SimpleNamespace(request=request, cwd="")
+    assert await message_tools.send(call, SendArgs(to="w", text="x", wait="delivered")) == [MSG]
