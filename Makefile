@@ -123,7 +123,7 @@ fuzz: dev ## fuzz the compiled decoders under AddressSanitizer, FUZZ_SECONDS eac
 	bash scripts/fuzz.sh $(FUZZ_SECONDS)
 
 gate: test-tools ## check counts against benchmarks/gates.toml; UPDATE=1 rewrites it; PLANT=call, default-task, fast, growth, heartbeat, hop, list, round-trip, seal, start-up, store or task must fail
-	$(BIN)/python -m fleettrio.bench.gate $(if $(PLANT),--plant $(PLANT)) $(if $(UPDATE),--update)
+	$(BIN)/python -m benchmarks.gate.check $(if $(PLANT),--plant $(PLANT)) $(if $(UPDATE),--update)
 
 timing: test-tools ## run CI's tests that measure time, one by one; needs an idle machine
 	$(PYTEST) --journal $@ -q -m 'timing and not release' $(TIMED)

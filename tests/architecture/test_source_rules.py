@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.architecture.sources import PACKAGE, called, imported, nodes, package
+from tests.architecture.sources import PACKAGE, ROOT, called, imported, nodes, package
 
 NURSERY_OWNERS = {
     "acp/adapter.py",
@@ -57,9 +57,9 @@ def test_no_nursery_leaves_its_owners_file() -> None:
 
 def test_the_model_broker_itself_has_no_tasks_and_no_clock() -> None:
     model = {
-        name: set(imported(tree))
-        for name, tree in package().items()
-        if name.startswith("testing/broker_model/") and not name.startswith("testing/broker_model/session")
+        file.name: set(imported(ast.parse(file.read_text())))
+        for file in (ROOT / "tests/support/broker_model").glob("*.py")
+        if file.stem != "session"
     }
     assert model
     assert {name for name, modules in model.items() if modules & {"trio", "time", "random"}} == set()

@@ -6,6 +6,7 @@ import sqlite3
 from collections.abc import Callable, Iterator
 
 import pytest
+
 from benchmarks.peers import baseline_endpoint
 from benchmarks.peers.baseline_endpoint import Endpoint
 

@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
+from benchmarks.gate.instructions import COUNTED
 from fleettrio import _pure
 from fleettrio.bench import sample_data
 from fleettrio.bench.cases import CASES, PIPELINES
-from fleettrio.bench.instructions import COUNTED
 
 
 def test_every_counted_case_exists() -> None:

@@ -6,17 +6,17 @@ import shutil
 import msgspec
 import pytest
 
+from benchmarks.gate.bounds import Bound, GatesUnreadable, compare, read_gates, update
+from benchmarks.gate.cachegrind import CountingFailed
+from benchmarks.gate.check import main, report
+from benchmarks.gate.instructions import COUNTED, count_all
+from benchmarks.gate.plants import PLANTS
+from benchmarks.gate.reference import count_references
+from benchmarks.gate.scenarios import SCENARIOS
+from benchmarks.gate.start_up import COMMANDS, count_commands
+from benchmarks.gate.workloads import WORKLOADS, count_messages
 from fleettrio import _accel
 from fleettrio.bench.context import Context
-from fleettrio.bench.counts.bounds import Bound, GatesUnreadable, compare, read_gates, update
-from fleettrio.bench.counts.cachegrind import CountingFailed
-from fleettrio.bench.counts.plants import PLANTS
-from fleettrio.bench.counts.reference import count_references
-from fleettrio.bench.counts.scenarios import SCENARIOS
-from fleettrio.bench.counts.start_up import COMMANDS, count_commands
-from fleettrio.bench.counts.workloads import WORKLOADS, count_messages
-from fleettrio.bench.gate import main, report
-from fleettrio.bench.instructions import COUNTED, count_all
 from fleettrio.bench.patches import patched
 
 BOUNDS = pathlib.Path(__file__).parents[2] / "benchmarks" / "gates.toml"

@@ -28,6 +28,7 @@ KINDS = {
     "tool",
 }
 REMOVED = {
+    "module fleettrio.bench": ("counts", "gate", "instructions"),
     "python fleettrio.schema": ("Ordered", "SentWord"),
     "python fleettrio.schema.fleet": ("CANNOT_DECRYPT",),
     "python fleettrio.schema.operator": ("Beside", "Way"),

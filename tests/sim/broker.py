@@ -1,4 +1,4 @@
-"""The simulation's broker: `fleettrio.testing.broker_model` with dropped, duplicated and forged messages."""
+"""The simulation's broker: `tests.support.broker_model` with dropped, duplicated and forged messages."""
 
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -8,12 +8,12 @@ import msgspec
 
 from fleettrio._accel import unpack_bundle
 from fleettrio.core.model.topology import CONTROL, DLX, MSG, OPS, ROSTER
-from fleettrio.testing.broker_model.broker import ModelBroker, ModelConnection
-from fleettrio.testing.broker_model.message import Message
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.wire.envelope import decode_envelope
 from tests.sim.network import SlowConnection
 from tests.sim.wiretap import TRANSFER_KINDS
+from tests.support.broker_model.broker import ModelBroker, ModelConnection
+from tests.support.broker_model.message import Message
+from tests.support.broker_model.session import MemoryBroker
 
 if TYPE_CHECKING:
     from tests.sim.forger import Forger

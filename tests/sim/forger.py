@@ -15,13 +15,13 @@ from fleettrio._accel import leaf_of
 from fleettrio.core.model.envelopes import GatewayIdentity, control, human_of
 from fleettrio.core.model.topology import CONTROL
 from fleettrio.ids import FleetId, Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallMs
-from fleettrio.testing.broker_model.message import Message
 from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope, encode_envelope
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer
 from tests.sim.history import FORGED
 from tests.sim.tampering import Tamperer
+from tests.support.broker_model.message import Message
 from tests.support.core.builders import TRACE, seed_of
 
 if TYPE_CHECKING:

@@ -8,7 +8,6 @@ import functools
 from fleettrio.core.model.requests import ReportRequested
 from fleettrio.core.model.topology import MSG
 from fleettrio.core.receipts.dead_letters import build_report
-from fleettrio.testing.broker_model.message import encode_table
 from fleettrio.wire.deaths import Death
 from fleettrio.wire.headers import read_header_table
 from fleettrio.wire.signing import parse_delivery
@@ -28,6 +27,7 @@ from tests.sim.run import (
 )
 from tests.sim.tiers import TOLERATED, Tier
 from tests.sim.world import World
+from tests.support.broker_model.message import encode_table
 from tests.support.core.builders import fleet_of
 
 CHANCE = 1 / 4

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from fleettrio.daemon.broker.port import Lanes
-from fleettrio.testing.broker_model.broker import ModelConnection
-from fleettrio.testing.broker_model.frames import Confirmed, Delivered, Frame, Returned
-from fleettrio.testing.broker_model.session import SETTINGS, MemoryLink, MemorySession
+from tests.support.broker_model.broker import ModelConnection
+from tests.support.broker_model.frames import Confirmed, Delivered, Frame, Returned
+from tests.support.broker_model.session import SETTINGS, MemoryLink, MemorySession
 
 if TYPE_CHECKING:
     from tests.sim.sessions import Sessions

@@ -7,12 +7,12 @@ import cbor2
 import msgspec
 
 from fleettrio.core.model.topology import CONTROL, MSG
-from fleettrio.testing.broker_model.message import Message
 from fleettrio.wire.gids import HUMAN_SALT, new_msg_id
 from fleettrio.wire.kinds import Kind, longest_lifetime_ms
 from fleettrio.wire.signing import Signer
 from tests.sim.faults import TAMPERING
 from tests.sim.history import FORGED
+from tests.support.broker_model.message import Message
 from tests.support.core.builders import seed_of
 from tests.support.vectors import sealed
 from tests.support.vectors.make import canonical, public

@@ -30,11 +30,11 @@ from fleettrio.core.model.topology import EXCHANGES, shared_queues
 from fleettrio.daemon import main as daemon
 from fleettrio.daemon.broker import amqp
 from fleettrio.identity.private_files import make_private_folder
-from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker
 from fleettrio.testing.fleet import Fleet, FleetHost
 from fleettrio.testing.hosts import END_S, Outcome
 from fleettrio.testing.waiting import BOUND_S
 from fleettrio.transports.process import end_command
+from tests.support.broker_model.session import SETTINGS, MemoryBroker
 
 _HOST = contextvars.ContextVar("the host whose daemon runs this task")
 _PIPE_BYTES = 16_384

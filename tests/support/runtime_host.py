@@ -28,11 +28,11 @@ from fleettrio.daemon.store.statements import Transaction
 from fleettrio.daemon.store.store import Store, open_store
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
-from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker, MemorySession
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
 from fleettrio.wire.sealing import Opener
 from fleettrio.wire.signing import Signer, Verifier
+from tests.support.broker_model.session import SETTINGS, MemoryBroker, MemorySession
 from tests.support.core.builders import FLEET, TRACE, agent, fleet_of, gid_of, operator_entity, seed_of
 
 LIMIT_S = 20.0

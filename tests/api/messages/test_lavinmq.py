@@ -7,9 +7,9 @@ from fleettrio.core.model.actions import PauseInbox
 from fleettrio.core.model.topology import MSG, REPORTED_DEAD_LETTERS, inbox_name
 from fleettrio.daemon.broker.declare import DISK_FIX
 from fleettrio.daemon.fleet import inboxes
-from fleettrio.testing.broker_model.broker import ModelBroker
-from fleettrio.testing.broker_model.message import Message
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.broker import ModelBroker
+from tests.support.broker_model.message import Message
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import TRACE, agent, gid_of
 from tests.support.runtime_host import running, two_hosts, until, until_stored
 

@@ -2,12 +2,12 @@
 
 import pytest
 
+from benchmarks.gate.bounds import compare, read_gates
+from benchmarks.gate.plants import PLANTS
+from benchmarks.gate.scenarios import count_scenarios
 from fleettrio.bench.benchmarks import tenfold
 from fleettrio.bench.benchmarks.tenfold.meter import metered
 from fleettrio.bench.context import Context
-from fleettrio.bench.counts.bounds import compare, read_gates
-from fleettrio.bench.counts.plants import PLANTS
-from fleettrio.bench.counts.scenarios import count_scenarios
 from fleettrio.bench.processes import MeasurementFailed
 from tests.architecture.sources import ROOT
 

@@ -16,10 +16,10 @@ from fleettrio.daemon.regions.routing.links import wanted_connections
 from fleettrio.daemon.regions.routing.relay import Relay
 from fleettrio.daemon.regions.routing.sender import PREFETCH
 from fleettrio.ids import Tag
-from fleettrio.testing.broker_model.broker import ModelConnection
-from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned
-from fleettrio.testing.broker_model.message import Message
 from fleettrio.wire.signing import Verifier
+from tests.support.broker_model.broker import ModelConnection
+from tests.support.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned
+from tests.support.broker_model.message import Message
 
 HEARTBEAT_TIMEOUT_S = 20.0
 

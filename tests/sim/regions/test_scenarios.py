@@ -10,12 +10,12 @@ from fleettrio.core.model.requests import ForgetRequested
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, MSG
 from fleettrio.daemon.regions.routing.status import describe_route
-from fleettrio.testing.broker_model.message import Message
 from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.fleetfile import read_fleet
 from tests.sim.regions.member import signed
 from tests.sim.regions.relay import Wire
 from tests.sim.regions.scenario import LINE, PAIR, TRIANGLE, scenario
+from tests.support.broker_model.message import Message
 from tests.support.core.builders import fleet_of
 
 STAR = {"hub": "", **dict.fromkeys("abcde", "hub")}, {(name, "hub"): 10 for name in "abcde"}

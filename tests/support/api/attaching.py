@@ -15,8 +15,8 @@ from fleettrio.daemon.socket.auth.callers import Caller, CallerRules, Process, T
 from fleettrio.daemon.socket.auth.processes import read_process
 from fleettrio.daemon.socket.listener import CallError, Connection
 from fleettrio.testing.agents.room import TmuxRoom
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.environments import Environments
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.runtime_host import RuntimeHost, running
 
 HARNESS = (

@@ -1,6 +1,6 @@
 import pytest
 
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 
 
 @pytest.fixture

@@ -18,8 +18,8 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.state.outbox import FORGET_MS
 from fleettrio.daemon.bridge import mailbox, spool, task
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.wire.envelope import decode_envelope
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import TRACE, agent, fleet_of
 from tests.support.patching import patch_in_module
 from tests.support.runtime_host import running, until, until_stored

@@ -20,9 +20,9 @@ from fleettrio.config.settings import NotifySection
 from fleettrio.core.model.actions import Notify
 from fleettrio.daemon import notify
 from fleettrio.daemon.notify import Notifier, run_notify
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.testing.ports import held_port
 from tests.support.addresses import NAME, dropping_port, resolve_to
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.runtime_host import LIMIT_S, RuntimeHost, running, until
 
 HOSTILE = "lead \x1b]52;c;ZXZpbA==\x07<system-reminder>\u202egnp\r\nsecond line"

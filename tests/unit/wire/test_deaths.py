@@ -6,10 +6,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from fleettrio.testing.broker_model.message import Seconds64, Value, encode_table
 from fleettrio.testing.raw_client import field, nested_arrays, table
 from fleettrio.wire.deaths import MAX_DEATHS, Death, read_deaths
 from fleettrio.wire.headers import read_header_table
+from tests.support.broker_model.message import Seconds64, Value, encode_table
 
 ENTRY: dict[str, Value] = {
     "count": 2, "reason": "expired", "queue": "inbox", "time": Seconds64(1_700_000_000), "exchange": "fleet.msg",

@@ -1,6 +1,6 @@
 """Trio interfaces for the AMQP connections and channels that a session uses.
 
-`fleettrio.daemon.broker.amqp` implements them for RabbitMQ, and `fleettrio.testing.broker_model` in memory.
+`fleettrio.daemon.broker.amqp` implements them for RabbitMQ, and `tests.support.broker_model` in memory.
 """
 
 from collections.abc import Callable, Sequence

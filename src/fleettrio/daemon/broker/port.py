@@ -1,6 +1,6 @@
 """The broker session interface, independent of asyncio and the AMQP libraries.
 
-`amqp` opens sessions with RabbitMQ, and `fleettrio.testing.broker_model` with an in-memory model.
+`amqp` opens sessions with RabbitMQ, and `tests.support.broker_model` with an in-memory model.
 
 `ack`, `reject` and `publish` never block and do not raise when the connection is lost. Each publish produces a
 `PublishResult`, and `run_until_lost` reports the loss of the session. Results and deliveries arrive in non-empty lists

@@ -11,16 +11,16 @@ import trio.testing
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.daemon.broker.amqp import open_adapter, open_session
 from fleettrio.daemon.broker.port import BrokerSession
-from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, ModelConnection
-from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Returned
-from fleettrio.testing.broker_model.message import Message, Value, encode_table
-from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker, MemorySession
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
 from tests.integration.broker.contract.context import Context, Line, RawPublisher, Scenario
 from tests.support.amqp_paths import expected_io_path
+from tests.support.broker_model.broker import ModelBroker, ModelChannel, ModelConnection
+from tests.support.broker_model.frames import ChannelClosed, Confirmed, Returned
+from tests.support.broker_model.message import Message, Value, encode_table
+from tests.support.broker_model.session import SETTINGS, MemoryBroker, MemorySession
 
 PASSWORD = "not guessed"
 NO_LOGINS = "the model does not support logins"

@@ -27,8 +27,8 @@ from fleettrio.daemon.broker.port import (
 )
 from fleettrio.daemon.broker.session import BROKER_CANCELLED
 from fleettrio.errors import SessionLost
-from fleettrio.testing.broker_model.message import Value
 from fleettrio.wire.deaths import read_deaths
+from tests.support.broker_model.message import Value
 from tests.support.session_items import ItemReceiver, consume_items
 
 LIMIT_S = 60.0

@@ -8,8 +8,8 @@ import trio.testing
 from fleettrio.core.model.topology import Queue
 from fleettrio.daemon.broker.port import PublishStatus, RawDelivery, RawPublish
 from fleettrio.errors import SessionLost
-from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, ModelConnection, Unanswered
-from fleettrio.testing.broker_model.frames import (
+from tests.support.broker_model.broker import ModelBroker, ModelChannel, ModelConnection, Unanswered
+from tests.support.broker_model.frames import (
     Blocked,
     Cancelled,
     Confirmed,
@@ -19,8 +19,8 @@ from fleettrio.testing.broker_model.frames import (
     Returned,
     Unblocked,
 )
-from fleettrio.testing.broker_model.message import Message
-from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker
+from tests.support.broker_model.message import Message
+from tests.support.broker_model.session import SETTINGS, MemoryBroker
 
 
 def inbox(broker: ModelBroker) -> tuple[ModelConnection, ModelChannel]:

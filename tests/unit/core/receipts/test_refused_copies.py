@@ -14,13 +14,13 @@ from fleettrio.core.receipts.refused_copies import RETRY_MARK
 from fleettrio.daemon.broker.port import RawDelivery
 from fleettrio.daemon.fleet.consume import Consumer
 from fleettrio.ids import BRIDGE_EPOCH, Tag
-from fleettrio.testing.broker_model.message import encode_table
 from fleettrio.wire.bodies import Question, QuestionItem
 from fleettrio.wire.envelope import RECEIPT_KINDS, Kind
 from fleettrio.wire.fleet import HostKey
 from fleettrio.wire.headers import read_header_table, table_for
 from fleettrio.wire.sealing import SEALED_KINDS, Opener
 from fleettrio.wire.signing import Signer
+from tests.support.broker_model.message import encode_table
 from tests.support.core.builders import FLEET, World, fleet_of, pair, seed_of
 from tests.support.core.leads import leads_fleet, route_between, two_leads
 from tests.support.core.messages import signed_query

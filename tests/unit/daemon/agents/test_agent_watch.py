@@ -8,8 +8,8 @@ import trio.testing
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.daemon.agents.agent_watch import watch_session_files
 from fleettrio.integrations.harnesses import integration_of
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import AgentState
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.runtime_host import running, until
 

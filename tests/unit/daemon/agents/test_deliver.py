@@ -15,10 +15,10 @@ from fleettrio.core.model.topology import InboxQueue
 from fleettrio.daemon.agents.deliver import run_deliver
 from fleettrio.errors import StoreError
 from fleettrio.ids import MsgId, Tag
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import AgentState, DeliveryOutcome, Turn
 from fleettrio.wire.envelope import Kind, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import TRACE, agent
 from tests.support.runtime_host import ManagedPane, Pane, RuntimeHost, running, two_hosts, until, until_stored
 

@@ -16,8 +16,8 @@ from fleettrio.daemon.git.roots import NEARBY
 from fleettrio.daemon.methods.messages.inspect import InspectMethods
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.listener import CallError, Connection
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.testing.histories import make_history
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.repositories import Repo
 from tests.support.runtime_host import LIMIT_S, Pane, RuntimeHost, running, until, until_stored

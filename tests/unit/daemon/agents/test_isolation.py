@@ -12,10 +12,10 @@ from fleettrio.daemon.agents.launch.inheritance import Inheritance
 from fleettrio.daemon.runtime.isolation import isolated
 from fleettrio.errors import StoreError
 from fleettrio.panes.processes import process_of
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import AgentState, DeliveryOutcome
 from fleettrio.transports.plugins import PluginTransport
 from fleettrio.transports.steering import SteeringError, UnreadableOutput
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.runtime_host import Pane, running, until, until_stored
 

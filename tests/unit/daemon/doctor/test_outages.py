@@ -7,7 +7,7 @@ from fleettrio.daemon.doctor.outages import outage_problems, outage_warnings
 from fleettrio.daemon.views.digest import Digests
 from fleettrio.daemon.views.members import pool_state, resting_view
 from fleettrio.daemon.views.times import dated
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.core.pools import ModelPool, crash, run
 from tests.support.runtime_host import running

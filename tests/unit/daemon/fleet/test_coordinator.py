@@ -18,10 +18,10 @@ from fleettrio.daemon.fleet.session import Session
 from fleettrio.daemon.fleet.supervisor import run_supervisor
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.ids import HostId, MsgId
-from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker
 from fleettrio.transports.text.frame import unframe
 from fleettrio.wire.sealing import Opener
 from fleettrio.wire.signing import Signer, Verifier
+from tests.support.broker_model.session import SETTINGS, MemoryBroker
 from tests.support.core.builders import TRACE, agent, seed_of
 from tests.support.core.leads import LEADS, leads_fleet, mailbox_gid
 from tests.support.runtime_host import RuntimeHost, running, until, until_stored

@@ -8,9 +8,9 @@ import trio
 from fleettrio._accel import leaf_of
 from fleettrio.daemon.hooks.delivery import HookDeliverer
 from fleettrio.daemon.socket.listener import Connection
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.text.frame import MARK, unframe
 from fleettrio.transports.text.sanitise import clean
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.core.hook_delivery import ALL
 from tests.support.hostile_corpus import HOSTILE, frame_lookalikes, leaks

@@ -8,7 +8,7 @@ from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.ids import HostId
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.runtime_host import RuntimeHost, running, until, until_stored
 

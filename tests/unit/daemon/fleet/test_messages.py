@@ -17,9 +17,9 @@ from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.listener import Connection
 from fleettrio.errors import StoreError
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import DeliveryOutcome
 from fleettrio.wire.bodies import SteeredBody
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.runtime_host import LIMIT_S, running, two_hosts, until, until_stored
 

@@ -3,7 +3,7 @@
 import trio
 
 from fleettrio.core.model import requests as ask
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import TRACE, seed_of
 from tests.support.runtime_host import two_hosts, until_stored
 

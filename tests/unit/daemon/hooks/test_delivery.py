@@ -17,8 +17,8 @@ from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.daemon.views.messages import Viewer
 from fleettrio.ids import MsgId
 from fleettrio.schema import Confirm, Pull
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.text.frame import unframe
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.core.hook_delivery import ALL
 from tests.support.runtime_host import RuntimeHost, running

@@ -23,9 +23,9 @@ from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.views.digest import Digests
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.schema import Hook
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.steering import SteeringError
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.runtime_host import running, until
 

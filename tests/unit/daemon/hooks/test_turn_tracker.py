@@ -18,9 +18,9 @@ from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.views.digest import Digests
 from fleettrio.integrations import hook as hook_program
 from fleettrio.schema import Hook
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import nonces_in
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.core.hook_delivery import ALL
 from tests.support.runtime_host import running

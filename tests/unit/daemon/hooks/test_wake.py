@@ -17,7 +17,7 @@ from fleettrio.daemon.socket.listener import Connection
 from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.views.digest import Digests
 from fleettrio.schema import Hook, HookAnswer
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.runtime_host import RuntimeHost, running, until
 

@@ -12,7 +12,7 @@ from fleettrio.core.model.events import SshLink, SshLinksChanged, StoreFailed
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.state.ledger import RecipientQueue
 from fleettrio.daemon.metrics.collector import MAX_NAMED, Collector
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent, pair
 from tests.support.core.messages import send_task
 from tests.support.metrics import Exposition

@@ -10,7 +10,7 @@ from fleettrio._util.observe import COUNTERS
 from fleettrio.daemon.clock import Stall, StallDetector, since_boot, stall_limit
 from fleettrio.daemon.runtime.stall_watch import watch_stalls
 from fleettrio.ids import Seconds
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.runtime_host import two_hosts, until, until_stored
 
 

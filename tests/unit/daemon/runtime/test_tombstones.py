@@ -4,7 +4,7 @@ from pathlib import Path
 
 from fleettrio.core.model import requests as ask
 from fleettrio.ids import MsgId
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import TRACE, agent
 from tests.support.runtime_host import RuntimeHost, running, until, until_stored
 

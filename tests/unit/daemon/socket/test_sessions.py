@@ -9,8 +9,8 @@ from fleettrio.daemon.socket.auth.callers import CallerRules, Process, hash_toke
 from fleettrio.daemon.socket.auth.processes import read_process
 from fleettrio.daemon.socket.listener import Connection
 from fleettrio.daemon.socket.sessions import Sessions
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.wire.gids import derive_gid
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.runtime_host import RuntimeHost, running
 
 TTY = "/dev/pts/7"

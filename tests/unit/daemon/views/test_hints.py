@@ -24,10 +24,10 @@ from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.views import reasons
 from fleettrio.daemon.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.ids import short_id
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.tools import Interface
 from fleettrio.wire.envelope import Kind
 from tests.support.api.hints import HAVE_A_TOOL
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.core.views import rows
 from tests.support.runtime_host import RuntimeHost, running

@@ -1,9 +1,9 @@
 """Expiry, rejection and the `x-death` header of dead letters."""
 
 from fleettrio.core.model.topology import Binding, Exchange
-from fleettrio.testing.broker_model.message import Value
 from tests.integration.broker.contract.context import Context, death_table
 from tests.integration.broker.contract.scenarios.queues import DEAD_BINDING, DLX, declare_dlq, dlx_queue, queue
+from tests.support.broker_model.message import Value
 
 SHORT_MS, LONG_MS = 150, 60_000
 MEDIUM_MS = 3_000

@@ -16,8 +16,8 @@ from fleettrio.daemon.socket.listener import CallError, Connection
 from fleettrio.identity.host import load_identity
 from fleettrio.ids import WallMs
 from fleettrio.testing.agents.room import TmuxRoom
-from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.api.attaching import HARNESS, OPERATOR, ApiFactory, attach_api, in_pane, room
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.runtime_host import running
 
 __all__ = ("attach_api", "room")  # the fixtures

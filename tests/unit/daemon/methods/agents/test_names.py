@@ -13,9 +13,9 @@ from fleettrio.daemon.socket.auth.callers import Caller, TokenUse
 from fleettrio.daemon.socket.listener import CallError, Connection, Handler
 from fleettrio.ids import HostId
 from fleettrio.schema.pauses import Pause
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.environments import Environments
 from tests.support.api.callers import spawn_methods
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import gid_of
 from tests.support.runtime_host import running
 

@@ -8,8 +8,8 @@ from fleettrio import schema
 from fleettrio.daemon.methods.messages.inspect import InspectMethods
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.socket.listener import CallError
-from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.api.callers import CONNECTION, caller_of
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.runtime_host import running
 

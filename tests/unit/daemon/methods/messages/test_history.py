@@ -10,9 +10,9 @@ from fleettrio.daemon.fleet.publish import PublishQueue
 from fleettrio.daemon.methods.messages.history import HistoryMethods
 from fleettrio.daemon.methods.messages.inspect import InspectMethods
 from fleettrio.daemon.socket.listener import CallError
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.text.frame import unframe
 from tests.support.api.callers import CONNECTION, caller_of
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.hostile_corpus import HOSTILE, leaks
 from tests.support.runtime_host import running, two_hosts, until

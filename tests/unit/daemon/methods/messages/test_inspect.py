@@ -18,11 +18,11 @@ from fleettrio.daemon.socket.listener import CallError
 from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, short_id
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.nonces import nonces_in
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
 from tests.support.api.callers import CONNECTION, caller_of, spawn_methods
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.hostile_corpus import HOSTILE, leaks
 from tests.support.runtime_host import ManagedPane, running, until, until_stored

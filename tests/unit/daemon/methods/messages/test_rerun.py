@@ -13,7 +13,7 @@ from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.listener import Connection
 from fleettrio.daemon.views.reruns import may_rerun
 from fleettrio.daemon.views.status_text import sent_status_text
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import World, agent
 from tests.support.runtime_host import running, two_hosts
 

@@ -13,7 +13,7 @@ from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.listener import BatchItem, CallError, Connection
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.runtime_host import RuntimeHost, running, until
 

@@ -21,7 +21,7 @@ from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.daemon.views.messages import Viewer
 from fleettrio.ids import MsgId, WallMs
 from fleettrio.schema import Pull, Wait
-from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.core.hook_delivery import ALL
 from tests.support.runtime_host import RuntimeHost, running, until

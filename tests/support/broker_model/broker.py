@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterable, Mapping
 import msgspec
 
 from fleettrio.daemon.broker.connection import Refused
-from fleettrio.testing.broker_model.frames import (
+from tests.support.broker_model.frames import (
     Blocked,
     Cancelled,
     ChannelClosed,
@@ -38,7 +38,7 @@ from fleettrio.testing.broker_model.frames import (
     Returned,
     Unblocked,
 )
-from fleettrio.testing.broker_model.message import Message, is_cycle, with_death
+from tests.support.broker_model.message import Message, is_cycle, with_death
 
 __all__ = ("Consumer", "ModelBroker", "ModelChannel", "ModelConnection", "ModelQueue", "QueueEntry", "Unanswered")
 

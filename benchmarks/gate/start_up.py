@@ -6,8 +6,8 @@ import sys
 import tempfile
 from collections.abc import Iterable, Mapping
 
+from benchmarks.gate.cachegrind import REPEATABLE, Cachegrind, run_to_end
 from fleettrio.bench.busy_agents import add_busy_agents
-from fleettrio.bench.counts.cachegrind import REPEATABLE, Cachegrind, run_to_end
 from fleettrio.bench.installed_hook import HOOK, InstalledHook
 from fleettrio.schema import Attach, Send
 from fleettrio.testing.fleet import Fleet

@@ -14,13 +14,13 @@ from typing import Any
 import pamqp.frame
 from pamqp.commands import Basic, Channel, Confirm, Connection, Exchange, Queue
 
-from fleettrio.bench.counts.cachegrind import CountingFailed
-from fleettrio.bench.counts.streams import Stream
+from benchmarks.gate.cachegrind import CountingFailed
+from benchmarks.gate.streams import Stream
 from fleettrio.daemon.broker.connection import Refused
 from fleettrio.deploy.broker.definitions import topology_definitions
-from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel
-from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned
-from fleettrio.testing.broker_model.message import Message
+from tests.support.broker_model.broker import ModelBroker, ModelChannel
+from tests.support.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned
+from tests.support.broker_model.message import Message
 
 __all__ = ("AmqpServer",)
 

@@ -33,7 +33,7 @@ import outcome
 import psutil
 import trio  # noqa: F401 - its modules are patched by name
 
-from fleettrio.bench.counts.cachegrind import snapshot
+from benchmarks.gate.cachegrind import snapshot
 
 __all__ = ("IDLE", "PROBE", "SNAPSHOT")
 

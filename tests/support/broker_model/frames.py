@@ -2,7 +2,7 @@
 
 import msgspec
 
-from fleettrio.testing.broker_model.message import Message
+from tests.support.broker_model.message import Message
 
 __all__ = (
     "Blocked",

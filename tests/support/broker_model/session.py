@@ -28,8 +28,9 @@ from fleettrio.daemon.broker.port import (
 from fleettrio.daemon.broker.session import AmqpSession
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Seconds, Tag
-from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, Unanswered
-from fleettrio.testing.broker_model.frames import (
+from fleettrio.wire.headers import MAX_TABLE, table_size
+from tests.support.broker_model.broker import ModelBroker, ModelChannel, Unanswered
+from tests.support.broker_model.frames import (
     Blocked,
     Cancelled,
     ChannelClosed,
@@ -40,8 +41,7 @@ from fleettrio.testing.broker_model.frames import (
     Returned,
     Unblocked,
 )
-from fleettrio.testing.broker_model.message import Message
-from fleettrio.wire.headers import MAX_TABLE, table_size
+from tests.support.broker_model.message import Message
 
 __all__ = ("SETTINGS", "MemoryBroker", "MemoryChannel", "MemoryLink", "MemorySession", "_ignore")
 

@@ -4,6 +4,7 @@ import pathlib
 import secrets
 from collections.abc import Callable, Iterable
 
+from benchmarks.gate import ROOT
 from fleettrio.bench.benchmarks.tenfold import messages, projects
 from fleettrio.bench.benchmarks.tenfold.meter import Meter, metered
 
@@ -69,7 +70,7 @@ def count_scenarios(folder: pathlib.Path, names: Iterable[str], patch: str = "")
     counts: dict[str, float] = {}
     for name in names:
         own = folder / secrets.token_hex(4)
-        steps = _STEPS.format(folder=own, package=str(pathlib.Path(__file__).parents[2]))
+        steps = _STEPS.format(folder=own, package=str(ROOT / "src" / "fleettrio"))
         with metered(own, projects.PROFILE, patch + steps * (name in ("drop", "since")), sample_s=None) as meter:
             counts |= {f"{name}-{what}": count for what, count in SCENARIOS[name](meter).items()}
     return counts

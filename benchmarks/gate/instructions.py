@@ -1,7 +1,7 @@
 """Count the instructions of the microbenchmark cases, independently of machine load.
 
 A single process builds each case and runs it between two snapshots, so start-up happens once and is not counted.
-`python -m fleettrio.bench.instructions [--pure] [CASE…]` prints the counts.
+`python -m benchmarks.gate.instructions [--pure] [CASE…]` prints the counts.
 """
 
 import json
@@ -11,8 +11,9 @@ import sys
 import tempfile
 from collections.abc import Iterable, Mapping
 
+from benchmarks.gate import ROOT
+from benchmarks.gate.cachegrind import REPEATABLE, Cachegrind, CountingFailed, run_to_end, snapshot
 from fleettrio.bench.cases import build_case
-from fleettrio.bench.counts.cachegrind import REPEATABLE, Cachegrind, CountingFailed, run_to_end, snapshot
 
 __all__ = ("COUNTED", "CountingFailed", "count_all")
 
@@ -42,7 +43,8 @@ def count_all(
         folder = pathlib.Path(name)
         counter = Cachegrind(folder)
         variables = {**os.environ, **REPEATABLE, **(env or {}), "FLEETTRIO_NO_EXTENSIONS": "1" if is_pure else ""}
-        program = [sys.executable, "-P", "-m", "fleettrio.bench.instructions", "--run", *["--pure"] * is_pure]
+        variables["PYTHONPATH"] = os.pathsep.join([str(ROOT), *filter(None, [variables.get("PYTHONPATH")])])
+        program = [sys.executable, "-P", "-m", "benchmarks.gate.instructions", "--run", *["--pure"] * is_pure]
         run_to_end([*counter.command, *program, *cases], variables, folder)
         return {
             case: (counter.instructions(after) - counter.instructions(before)) / items

@@ -18,11 +18,11 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.bench.counts import stepped_daemon
-from fleettrio.bench.counts.amqp_server import AmqpServer
-from fleettrio.bench.counts.cachegrind import REPEATABLE, Cachegrind, CountingFailed
-from fleettrio.bench.counts.stepped_daemon import PROBE, SNAPSHOT
-from fleettrio.bench.counts.streams import Stream
+from benchmarks.gate import ROOT, stepped_daemon
+from benchmarks.gate.amqp_server import AmqpServer
+from benchmarks.gate.cachegrind import REPEATABLE, Cachegrind, CountingFailed
+from benchmarks.gate.stepped_daemon import PROBE, SNAPSHOT
+from benchmarks.gate.streams import Stream
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.schema import Hello
 from fleettrio.testing.fleet import Fleet
@@ -52,11 +52,17 @@ class _Daemon:
         self._control, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._control.settimeout(_STEP_LIMIT_S)
         make_private_folder(host.paths.state_dir)
-        command = [*(counter.command if counter else ()), sys.executable, "-P", "-m", stepped_daemon.__name__]
+        command = [*(counter.command if counter else ()), sys.executable, "-m", stepped_daemon.__name__]
         command += [str(theirs.fileno()), str(broker), str(began), "plain" if counter else "trace"]
         with theirs, open(host.paths.log_file, "ab") as log:
             self._process = subprocess.Popen(
-                command, env=host.env, stdout=log, stderr=log, pass_fds=[theirs.fileno()], start_new_session=True
+                command,
+                cwd=ROOT,
+                env=host.env,
+                stdout=log,
+                stderr=log,
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,
             )
 
     def tell(self, command: bytes) -> None:

@@ -10,15 +10,16 @@ import pathlib
 import sys
 from collections.abc import Iterable
 
+from benchmarks.gate import ROOT
+from benchmarks.gate.bounds import REGRESSION, Bound, Counts, GatesUnreadable, compare, read_gates, update
+from benchmarks.gate.instructions import count_all
+from benchmarks.gate.plants import PLANTS, Plant
+from benchmarks.gate.reference import count_references
+from benchmarks.gate.scenarios import SCENARIOS, count_scenarios
+from benchmarks.gate.start_up import COMMANDS, count_commands
+from benchmarks.gate.workloads import WORKLOADS, count_messages
 from fleettrio import _accel
-from fleettrio.bench.context import Context, checkout
-from fleettrio.bench.counts.bounds import REGRESSION, Bound, Counts, GatesUnreadable, compare, read_gates, update
-from fleettrio.bench.counts.plants import PLANTS, Plant
-from fleettrio.bench.counts.reference import count_references
-from fleettrio.bench.counts.scenarios import SCENARIOS, count_scenarios
-from fleettrio.bench.counts.start_up import COMMANDS, count_commands
-from fleettrio.bench.counts.workloads import WORKLOADS, count_messages
-from fleettrio.bench.instructions import count_all
+from fleettrio.bench.context import Context
 from fleettrio.bench.patches import patched
 from fleettrio.cli.common.output import note, print_error, print_table
 from fleettrio.errors import STOPPED, FleetTrioError
@@ -83,13 +84,13 @@ def main(arguments: list[str]) -> int:
     (interrupted).
     """
     parser = argparse.ArgumentParser(
-        prog="python -m fleettrio.bench.gate", description="Check for performance regressions."
+        prog="python -m benchmarks.gate.check", description="Check for performance regressions."
     )
     modes = parser.add_mutually_exclusive_group()
     modes.add_argument("--plant", choices=PLANTS, help="inject a regression and run only the check that must detect it")
     modes.add_argument("--update", action="store_true", help="derive all bounds from the current counts")
     options = parser.parse_args(arguments)
-    file = (checkout() or pathlib.Path()) / "benchmarks" / "gates.toml"
+    file = ROOT / "benchmarks" / "gates.toml"
     try:
         gates = read_gates(file)
         if _accel.IMPLEMENTATION != "compiled":

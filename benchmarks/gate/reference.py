@@ -8,7 +8,7 @@ import os
 import pathlib
 import sys
 
-from fleettrio.bench.counts.cachegrind import REPEATABLE, Cachegrind, run_to_end
+from benchmarks.gate.cachegrind import REPEATABLE, Cachegrind, run_to_end
 
 __all__ = ("count_program", "count_references")
 

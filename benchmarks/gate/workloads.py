@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
-from fleettrio.bench.counts.cachegrind import CountingFailed
-from fleettrio.bench.counts.lock_step import Caller, LockStep, open_lock_step
+from benchmarks.gate.cachegrind import CountingFailed
+from benchmarks.gate.lock_step import Caller, LockStep, open_lock_step
 from fleettrio.client.pace import Pace
 from fleettrio.schema import Attach, Confirm, Empty, Pull, Reply, Send, SendMany, Show, Wait
 from fleettrio.schema.messages import Ack, Watch

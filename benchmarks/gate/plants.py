@@ -7,8 +7,8 @@ import dataclasses
 import pathlib
 from collections.abc import Callable, Mapping
 
-from fleettrio.bench.counts.bounds import REGRESSION
-from fleettrio.bench.counts.reference import count_program
+from benchmarks.gate.bounds import REGRESSION
+from benchmarks.gate.reference import count_program
 
 __all__ = ("PLANTS", "Plant")
 

@@ -1,10 +1,10 @@
-"""Print the counts of messages without checking them: `python -m fleettrio.bench.counts [WORKLOAD…]`."""
+"""Print the counts of messages without checking them: `python -m benchmarks.gate.show [WORKLOAD…]`."""
 
 import argparse
 import sys
 
+from benchmarks.gate.workloads import WORKLOADS, count_messages
 from fleettrio.bench.context import Context
-from fleettrio.bench.counts.workloads import WORKLOADS, count_messages
 from fleettrio.cli.common.output import print_error
 from fleettrio.errors import STOPPED, FleetTrioError
 
@@ -12,7 +12,7 @@ __all__ = ("main",)
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m fleettrio.bench.counts", description="Count the work per message.")
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.gate.show", description="Count the work per message.")
     parser.add_argument("workloads", nargs="*", help=f"any of {', '.join(WORKLOADS)}; all by default")
     parser.add_argument("--no-valgrind", action="store_true", help="leave out instructions and fsyncs, which are slow")
     options = parser.parse_args()
