@@ -23,7 +23,8 @@ import fleettrio
 from fleettrio.bridge.settings import Peer, Settings
 from fleettrio.cli.bridge.main import cli as bridge_cli
 from fleettrio.cli.main import cli
-from fleettrio.client.operations import AttachOptions, BroadcastOptions, MapOptions, SendOptions
+from fleettrio.client.files import AttachOptions
+from fleettrio.client.operations import BroadcastOptions, MapOptions, SendOptions
 from fleettrio.config.profiles import Profile
 from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.config.settings import SECTIONS

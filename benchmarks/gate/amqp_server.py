@@ -22,8 +22,6 @@ from tests.support.broker_model.broker import ModelBroker, ModelChannel
 from tests.support.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned
 from tests.support.broker_model.message import Message
 
-__all__ = ("AmqpServer",)
-
 _METHOD, _HEADER, _BODY = 1, 2, 3
 _PREFIX = struct.Struct(">BHI")
 _FRAME_MAX = 131_072

@@ -10,8 +10,6 @@ import tomlkit
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("REGRESSION", "Bound", "Counts", "Gates", "GatesUnreadable", "compare", "read_gates", "update")
-
 _FACTOR, _TABLE_FACTORS = 1.10, {"reference": 1.0, "micro": 1.08, "compiled": 0.85}
 """A bound divided by its count. The margins cover differences between builds; runs differ by about 1 %."""
 REGRESSION = 0.30

@@ -11,8 +11,6 @@ from typing import Any
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("REPEATABLE", "Cachegrind", "CountingFailed", "run_to_end", "snapshot")
-
 REPEATABLE = {"PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "", "PYTHONUNBUFFERED": ""}
 """The environment that fixes hash collisions, and lets an earlier run cache the bytecode for a counted one."""
 _TIMEOUT_S = 600.0

@@ -25,8 +25,6 @@ from fleettrio.cli.common.output import note, print_error, print_table
 from fleettrio.errors import STOPPED, FleetTrioError
 from fleettrio.testing.stopping import stopped_by_signals
 
-__all__ = ("main", "report")
-
 _EXIT_REGRESSION, _EXIT_ERROR = 3, 1
 
 

@@ -12,10 +12,8 @@ import tempfile
 from collections.abc import Iterable, Mapping
 
 from benchmarks.gate import ROOT
-from benchmarks.gate.cachegrind import REPEATABLE, Cachegrind, CountingFailed, run_to_end, snapshot
+from benchmarks.gate.cachegrind import REPEATABLE, Cachegrind, run_to_end, snapshot
 from fleettrio.bench.cases import build_case
-
-__all__ = ("COUNTED", "CountingFailed", "count_all")
 
 COUNTED: Mapping[str, int] = {
     "encode": 40,

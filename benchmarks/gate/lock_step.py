@@ -28,8 +28,6 @@ from fleettrio.schema import Hello
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 
-__all__ = ("Caller", "LockStep", "open_lock_step")
-
 _STEP_LIMIT_S = 600.0
 _WAIT_LIMIT_MS = 10_000
 

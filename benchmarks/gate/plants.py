@@ -10,8 +10,6 @@ from collections.abc import Callable, Mapping
 from benchmarks.gate.bounds import REGRESSION
 from benchmarks.gate.reference import count_program
 
-__all__ = ("PLANTS", "Plant")
-
 _ENCODED_TWICE = """\
 from fleettrio import _accel
 once = _accel.encode_header

@@ -10,8 +10,6 @@ import sys
 
 from benchmarks.gate.cachegrind import REPEATABLE, Cachegrind, run_to_end
 
-__all__ = ("count_program", "count_references")
-
 _IMPORTS = "import dataclasses, difflib, json, pathlib, socket, sqlite3, textwrap\n"
 _WORK = """
 store = sqlite3.connect(":memory:")

@@ -8,8 +8,6 @@ from benchmarks.gate import ROOT
 from fleettrio.bench.benchmarks.tenfold import messages, projects
 from fleettrio.bench.benchmarks.tenfold.meter import Meter, metered
 
-__all__ = ("SCENARIOS", "count_scenarios")
-
 _STEPS = """\
 import mmap, sys
 if "fleettrio.runs" not in sys.orig_argv:  # how often a runner polls depends on the load

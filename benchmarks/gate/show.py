@@ -8,8 +8,6 @@ from fleettrio.bench.context import Context
 from fleettrio.cli.common.output import print_error
 from fleettrio.errors import STOPPED, FleetTrioError
 
-__all__ = ("main",)
-
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.gate.show", description="Count the work per message.")

@@ -14,8 +14,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.histories import make_history
 from fleettrio.testing.hosts import COMMAND, Host
 
-__all__ = ("COMMANDS", "count_commands")
-
 COMMANDS = {
     "send": (*COMMAND, "send", "human", "please review the parser"),
     "reply": (*COMMAND, "reply", "ID", "done"),

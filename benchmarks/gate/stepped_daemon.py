@@ -35,8 +35,6 @@ import trio  # noqa: F401 - its modules are patched by name
 
 from benchmarks.gate.cachegrind import snapshot
 
-__all__ = ("IDLE", "PROBE", "SNAPSHOT")
-
 IDLE, SNAPSHOT, PROBE = b"idle", b"snapshot", b"probe"
 """The report that ends a step, and the commands that read the counts. Any other command is the time in milliseconds."""
 _THREAD_LIMIT_S = 60.0

@@ -3,8 +3,6 @@
 import contextlib
 import socket
 
-__all__ = ("Stream",)
-
 _CHUNK = 1 << 20
 
 

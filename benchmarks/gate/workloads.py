@@ -19,8 +19,6 @@ from fleettrio.schema import Attach, Confirm, Empty, Pull, Reply, Send, SendMany
 from fleettrio.schema.messages import Ack, Watch
 from fleettrio.schema.work import Result, Work
 
-__all__ = ("WORKLOADS", "count_messages")
-
 _BODY = random.Random(0).randbytes(1024)  # noqa: S311 - sample data
 _LARGE_BODY = _BODY * 256
 _BATCH = 64

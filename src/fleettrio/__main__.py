@@ -6,8 +6,6 @@ before the rest of the CLI is imported. So is `remote`, which must stay small.
 
 import sys
 
-__all__ = ("main",)
-
 
 def main() -> None:
     """Run the requested command and exit with its code. Ctrl-C during start-up exits silently with 130."""

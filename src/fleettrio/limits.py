@@ -1,16 +1,5 @@
 """Limits that several layers must agree on. `cli.quick` loads this module, so it has no imports."""
 
-__all__ = (
-    "CLOCK_WARN_MS",
-    "DEFAULT_APPROVAL_S",
-    "MAX_APPROVAL_S",
-    "MAX_ATTEMPTS",
-    "MAX_BUDGET",
-    "MAX_FETCH",
-    "MAX_POLL_S",
-    "MAX_ROOM",
-)
-
 CLOCK_WARN_MS = 5_000
 """A clock offset above this is reported as a problem."""
 MAX_ATTEMPTS = 10

@@ -1,7 +1,5 @@
 """The options of a send, by their names in `schema.Send`. Commands, clients and the daemon derive their rules here."""
 
-__all__ = ("SEND_OPTIONS", "SendOption")
-
 
 class SendOption:
     """What every interface must know about one option."""

@@ -5,28 +5,6 @@ takes its word from here; the dashboard's page gets these tables as `/states.js`
 imports nothing.
 """
 
-__all__ = (
-    "ANNOUNCEMENT",
-    "ERASED_TEXT",
-    "LINK_NEEDS_OPERATOR",
-    "LINK_STATES",
-    "OUTAGE_FIXES",
-    "WORDS",
-    "WORDS_BY_REASON",
-    "event_word",
-    "inactive_text",
-    "is_worth_a_peek",
-    "link_advice",
-    "link_text",
-    "outage_advice",
-    "outage_text",
-    "rest_advice",
-    "rest_text",
-    "state_label",
-    "state_word",
-    "via_label",
-)
-
 WORDS = {
     "deferred": "sending",
     "accepted": "sending",

@@ -11,8 +11,6 @@ from fleettrio.bench.reporting.recorded import Recorded, read_csv
 from fleettrio.bench.reporting.report import format_spread, format_value
 from fleettrio.bench.results import MORE_IS_BETTER, Row
 
-__all__ = ("GOALS_PAGE", "NO_RESULTS", "OTHERS", "PAGE", "RESULTS", "TABLES", "draw", "recorded", "tables_on_page")
-
 ROOT = Path(__file__).parents[2]
 PAGE, RESULTS = ROOT / "docs" / "performance.md", ROOT / "benchmarks" / "results"
 GOALS_PAGE = ROOT / "benchmarks" / "README.md"

@@ -30,8 +30,6 @@ from tests.e2e.tutorial import TIMEOUT_S, Machine
 from tests.support.mirror import MIRROR
 from tests.support.processes import signal_each
 
-__all__ = ("IS_ROOT", "OUTSIDE_TMP", "UID", "USER", "Network", "Node", "login_variables", "network", "two_machines")
-
 USER, UID = "ann", 54321
 IS_ROOT = os.geteuid() == 0
 OUTSIDE_TMP = "/var/lib" if IS_ROOT else str(Path.home())

@@ -36,8 +36,6 @@ from fleettrio.testing.agents import headless
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import HostTrouble
 
-__all__ = ("INVITATION", "Block", "Machine", "install_fake_harness", "output_matches", "parse_blocks", "run_page")
-
 TIMEOUT_S = 900.0
 """A first `connect` installs fleettrio and RabbitMQ, which takes minutes on a busy machine."""
 _BLOCK = re.compile(r"^<!-- (run: [^>]+|prints) -->\n```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)

@@ -12,8 +12,6 @@ if TYPE_CHECKING:
     from tests.sim.process import Process
     from tests.sim.world import World
 
-__all__ = ("Agent", "AgentTransport")
-
 
 class Agent:
     """Records the text injected into it and changes state at random. It survives daemon restarts."""

@@ -15,8 +15,6 @@ if TYPE_CHECKING:
     from tests.sim.process import Process
     from tests.sim.world import World
 
-__all__ = ("Asker",)
-
 TIMEOUTS_S = (3.0, 20.0, 60.0)
 
 

@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from tests.sim.forger import Forger
     from tests.sim.world import World
 
-__all__ = ("Broker",)
-
 TICK_MS = 1_000
 DUPLICATE_DELAYS_S = (0.01, 1.0, 8.0, 30.0)
 

@@ -21,8 +21,6 @@ from tests.sim.history import (
 )
 from tests.sim.tiers import Tier
 
-__all__ = ("ACCEPTED", "DEFERRED", "TERMINAL", "UNDECRYPTABLE", "Exemptions", "find_violations")
-
 TERMINAL = frozenset({"injected", "drained", "unconfirmed", "failed", "expired", "recalled", "superseded"})
 NOT_DELIVERED = frozenset({"failed", "expired", "recalled", "superseded"})
 ACCEPTED = frozenset({"confirmed", "held", "injected", "unconfirmed", "drained"})

@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from tests.sim.host import Host
     from tests.sim.world import World
 
-__all__ = ("Claimant",)
-
 CLAIMS_SHARE = 0.3
 """The fraction of runs that have claims."""
 

@@ -13,8 +13,6 @@ if TYPE_CHECKING:
     from tests.sim.host import Host
     from tests.sim.process import Process
 
-__all__ = ("Client",)
-
 
 class Client:
     """Pulls messages and confirms them in a later call. It may crash in between and return with a new session."""

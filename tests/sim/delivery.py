@@ -12,8 +12,6 @@ from tests.sim.agent import Agent
 if TYPE_CHECKING:
     from tests.sim.process import Process
 
-__all__ = ("DeliveryWorker",)
-
 
 class DeliveryWorker:
     """Performs one process's delivery actions for one agent, in order."""

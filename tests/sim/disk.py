@@ -26,8 +26,6 @@ from fleettrio.errors import StoreError
 from fleettrio.ids import WallMs
 from tests.support.write_order import check_write_order
 
-__all__ = ("SyncStore", "copy_of", "is_store_failure", "new_disk")
-
 DUMMY_PATH = Path("in-memory")
 
 

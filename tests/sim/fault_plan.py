@@ -12,8 +12,6 @@ if TYPE_CHECKING:
     from tests.sim.host import Host
     from tests.sim.world import World
 
-__all__ = ("schedule_host_faults",)
-
 
 def schedule_host_faults(world: World, hosts: list[Host], from_s: float, to_s: float) -> None:
     """Schedule each host fault once or twice, on random hosts. Only those enabled in this run take effect."""

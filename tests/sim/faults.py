@@ -11,8 +11,6 @@ from collections.abc import Callable
 
 from tests.sim.tiers import MAX_FAULTS, SCRIPTED_LIMITS, TOLERATED, Tier, target_tier, tier_of
 
-__all__ = ("FILE_FAULTS", "KINDS", "STEERING_CHANCES", "TASK_CHANCES", "Faults")
-
 CHANCES = {
     "crash": 1 / 120,
     "crash-at-a-commit": 1 / 60,

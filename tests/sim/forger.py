@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from tests.sim.broker import Broker
     from tests.sim.world import World
 
-__all__ = ("ROGUE_HOST", "Forger", "Inbox")
-
 ROGUE_HOST = HostId("mallory")
 """A member of the fleet with a valid key."""
 FALSE_STATES = ("injected", "drained", "recalled", "expired", "failed")

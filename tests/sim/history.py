@@ -20,23 +20,6 @@ from tests.sim.tiers import SCRIPTED_LIMITS, Tier
 if TYPE_CHECKING:
     from tests.sim.world import World
 
-__all__ = (
-    "CLONE_STORE",
-    "FORGED",
-    "REVOKED",
-    "TRANSFER_S",
-    "Arrival",
-    "History",
-    "Injection",
-    "Message",
-    "Party",
-    "PulledMessage",
-    "Question",
-    "Status",
-    "is_warning",
-    "message_number",
-)
-
 
 CLONE_STORE = 100
 """The `Host.store_number` of a cloned host."""

@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from tests.sim.host import Host
     from tests.sim.process import Process
 
-__all__ = ("HOOK_DELIVERY", "Hooks")
-
 HOOK_DELIVERY = "hook-delivery"
 WHENS = frozenset({"idle", "turn", "now"})
 

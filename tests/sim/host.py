@@ -5,13 +5,12 @@ import sqlite3
 from typing import TYPE_CHECKING
 
 from fleettrio.core.control import pause
-from fleettrio.core.gateway import RestoredState, Settings
 from fleettrio.core.inbound import budgets
 from fleettrio.core.model.actions import RecordEntity, RecordInbox, RecordSent, StoreAction, StoreMessage
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.events import TrustChanged
 from fleettrio.core.model.rows import Entity, Spawnable
-from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
+from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, RestoredState, Settings
 from fleettrio.core.receipts.refused_copies import stored_copies
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
 from fleettrio.daemon.store.snapshot import load_contents
@@ -31,8 +30,6 @@ from tests.support.core.builders import FLEET, TRACE, agent, operator_entity, se
 if TYPE_CHECKING:
     from fleettrio.ids import Gid
     from tests.sim.world import World
-
-__all__ = ("Host", "combine")
 
 WORKERS = ("w1", "w2")
 LEADS = ("lead",)

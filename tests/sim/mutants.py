@@ -110,8 +110,6 @@ from tests.sim.workers import run_worker_seed
 from tests.sim.world import World
 from tests.support.core.builders import seed_of
 
-__all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
-
 MAX_SEEDS = 1_000
 
 

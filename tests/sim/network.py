@@ -15,8 +15,6 @@ from tests.support.broker_model.session import SETTINGS, MemoryLink, MemorySessi
 if TYPE_CHECKING:
     from tests.sim.sessions import Sessions
 
-__all__ = ("NetworkPath", "SlowConnection")
-
 
 class SlowConnection(ModelConnection):
     """A model connection whose traffic passes through a `NetworkPath`."""

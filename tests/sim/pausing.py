@@ -7,7 +7,7 @@ Neither is a notice or a probe of the gateway. `tests.sim.checker` checks that t
 import dataclasses
 import math
 
-from fleettrio.core.control.pause import ALL
+from fleettrio.core.inbound.control_summary import ALL
 from fleettrio.core.model.notices import PROBE
 from fleettrio.core.model.requests import PauseRequested
 from tests.sim.feature import Feature

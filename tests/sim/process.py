@@ -29,8 +29,6 @@ from tests.support.core.builders import FLEET, seed_of
 if TYPE_CHECKING:
     from tests.sim.host import Host
 
-__all__ = ("Process",)
-
 BROKER_TIMEOUT_S = 20.0
 """Two AMQP heartbeat intervals, after which either end considers a silent connection dead."""
 

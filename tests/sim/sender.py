@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from tests.sim.process import Process
     from tests.sim.world import World
 
-__all__ = ("Sender",)
-
 LIFETIMES_S = (6, 15, 120, 300, 1_800)
 REPLY_LIFETIME_S = 14 * 86_400
 WHENS = ("idle", "idle", "turn")

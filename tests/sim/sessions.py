@@ -40,8 +40,6 @@ if TYPE_CHECKING:
     from tests.sim.process import Process
     from tests.sim.world import World
 
-__all__ = ("Port", "Sessions")
-
 BODY_LIMIT = 2**18
 HEARTBEAT_S, QUIET_HEARTBEAT_S = 5.0, 11.0
 """Heartbeat intervals. A quiet run uses the longest interval at which a host still appears online."""

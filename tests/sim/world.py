@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from tests.sim.files.folder import Folder
     from tests.sim.host import Host
 
-__all__ = ("START", "Clock", "Crash", "VirtualClock", "World")
-
 START = 1_800_000_000_000
 QUIET_S = 15.0
 HOOKS_SHARE, LEADS_SHARE, TAMPERING_SHARE, FILES_SHARE = 0.4, 0.25, 0.25, 0.4

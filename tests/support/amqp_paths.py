@@ -6,8 +6,6 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.daemon.broker.amqp import FAST_PATH_DISABLED
 from fleettrio.daemon.broker.library_compat import library_fallback_reason
 
-__all__ = ("IO_PATHS", "expected_io_path")
-
 IO_PATHS = ("fast", pytest.param("stock", marks=pytest.mark.release))
 
 

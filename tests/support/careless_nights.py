@@ -11,8 +11,6 @@ from fleettrio.runs.host import edits, views
 from fleettrio.runs.runner.agents import Progress
 from tests.support.random_nights import CHECK, RandomNight, passes
 
-__all__ = ("TEST", "CarelessNight", "contents")
-
 TEST = "limit.test.sh"
 SHARED = ("CHANGES", TEST)
 PLAIN = {"weaken": "red", "one-side": "changelog", "part": "changelog"}

@@ -12,24 +12,6 @@ from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
 from fleettrio.wire.headers import RawHeaders
 from fleettrio.wire.signing import Parsed, Signer, parse_delivery
 
-__all__ = (
-    "ALPHA",
-    "BETA",
-    "FLEET_ID",
-    "LEAD",
-    "LEAD_SALT",
-    "NOW",
-    "OWNER_SEED",
-    "WORKER",
-    "Queue",
-    "delivered",
-    "envelope",
-    "fleet",
-    "presence",
-    "reply_id",
-    "signer",
-)
-
 FLEET_ID = FleetId("prod")
 ALPHA, BETA = HostId("alpha"), HostId("beta")
 NOW = WallMs(1_800_000_000_000)

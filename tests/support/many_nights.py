@@ -11,8 +11,6 @@ import sys
 
 from tests.support.repositories import Repo
 
-__all__ = ("PROFILE", "Person")
-
 PLACES = 40
 _AGENT = r"""
 import os, re, subprocess, sys

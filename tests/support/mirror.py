@@ -3,8 +3,6 @@
 import os
 from pathlib import Path
 
-__all__ = ("MIRROR", "RELEASED_LIBRARIES", "mirror_variables")
-
 MIRROR = Path(os.environ.get("FLEETTRIO_TEST_MIRROR") or Path(__file__).parents[2] / ".mirror").resolve()
 RELEASED_LIBRARIES = ["aiormq==7.2.4", "pamqp==4.0.1", "trio-asyncio==0.16.0"]
 """The dependencies of 0.1 to 0.6 that differ from the locked ones."""

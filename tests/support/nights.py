@@ -17,8 +17,6 @@ from fleettrio.schema.runs import ExtraOptions, NewTask, RunOptions, RunProfile,
 from tests.support.repositories import Repo
 from tests.support.run_repository import sh
 
-__all__ = ("DONE", "Night")
-
 DONE = Progress(answer="Done.")
 
 

@@ -2,8 +2,6 @@
 
 import threading
 
-__all__ = ("patch_in_module", "patch_in_thread")
-
 
 class _Overlay:
     def __init__(self, library, replacements):

@@ -26,8 +26,6 @@ from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import MAX_TASKS, NewTask, RunOptions, RunProfile, RunRequest
 from tests.support.repositories import Repo
 
-__all__ = ("CHECK", "RandomNight", "Turn", "passes")
-
 CHECK = 'n=0; for f in load.*; do test ! -e "$f" -o -e "fix.${f#load.}" || n=$((n+1)); done; test $n -le 1'
 EDITS = {"reword": 1, "insert": 2, "remove": 2, "tick": 2}
 MAX_STEPS = 1_500

@@ -4,8 +4,6 @@ import os
 import subprocess
 from pathlib import Path
 
-__all__ = ("MESSAGE_TIME", "Repo")
-
 MESSAGE_TIME = 2_100_000_000_000
 """The time, in milliseconds, at which a test's message was written.
 

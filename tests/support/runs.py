@@ -8,8 +8,6 @@ from fleettrio.schema.runs import ListRuns, ShowRun
 from fleettrio.testing.hosts import unconfined_options
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("CHECK", "PROFILE", "await_run", "changed", "profile", "review", "run", "shown")
-
 CHECK = "! grep -qsvx v1 src/app.py && ! test -e broken && ! test -e left -a -e right"
 """Also fails if the source file of `new_project` is broken, or a run would not start."""
 _SCRIPT = f"""

@@ -8,12 +8,12 @@ from pathlib import Path
 import trio
 
 from fleettrio.bridge.amq.root import Root
-from fleettrio.core.gateway import Gateway, RestoredState, Settings
+from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, InboxRow, SentRow
-from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
+from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, RestoredState, Settings
 from fleettrio.daemon.agents.deliver import run_deliver
 from fleettrio.daemon.agents.drift import DRIFT_CAPACITY, run_drift_checks
 from fleettrio.daemon.bridge.task import BridgeTask

@@ -4,8 +4,6 @@ import trio
 
 from fleettrio.daemon.broker.port import BrokerSession, PublishResult, RawDelivery
 
-__all__ = ("ItemReceiver", "consume_items", "receive_results")
-
 
 class ItemReceiver[T]:
     """Receives one item at a time from a memory channel of lists."""

@@ -8,8 +8,6 @@ from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.runner.agents import Progress
 from tests.support.nights import DONE, Night
 
-__all__ = ("BASE", "CHECK", "FLAWS", "ShopNight", "feature", "gap_test", "profile", "report")
-
 CHECK = 'bad=0; for t in tests/*.sh; do sh "$t" || { echo "FAIL $t"; bad=1; }; done; exit $bad'
 BASE = """mkdir tests lib; echo 'for f in lib/*.sh; do . "./$f"; done; "run_$1"' > shop.sh
 echo 'run_0() { echo 0; }' > lib/0.sh; echo 'test "$(sh shop.sh 0)" = 0' > tests/test_0.sh"""

@@ -12,8 +12,6 @@ from fleettrio.schema.runs import MAX_TASKS
 from tests.support.random_nights import CHECK, RandomNight, passes
 from tests.support.repositories import Repo
 
-__all__ = ("VerifiedNight", "VerifiedWork")
-
 TESTS = 'bad=; for f in tests/gap*; do test ! -e "$f" -o -e "fixed.${f#tests/gap}" || { echo "FAIL $f"; bad=1; }; done'
 
 

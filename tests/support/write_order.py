@@ -5,8 +5,6 @@ from msgspec.structs import astuple
 from fleettrio.core.model.actions import RecordInbox, RecordSent, StoreMessage
 from fleettrio.daemon.store.tables import LEDGER, OUTBOX
 
-__all__ = ("check_write_order",)
-
 
 def check_write_order(actions) -> None:
     """Fail unless each change starts from the previous one. The store writes only the columns that differ."""

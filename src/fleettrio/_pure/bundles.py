@@ -6,8 +6,6 @@ length prefix of two bytes.
 
 from fleettrio._pure.tables import DecodeError, take_counted
 
-__all__ = ("BUNDLE_MAGIC", "MAX_MEMBERS", "Member", "pack_bundle", "unpack_bundle")
-
 BUNDLE_MAGIC = b"FTB1"
 MAX_MEMBERS = 64
 _MAX_PART = 0xFFFF

@@ -9,8 +9,6 @@ import msgspec
 
 from fleettrio._pure.tables import DecodeError, take, take_counted, take_value
 
-__all__ = ("ContentHeader", "RawHeaders", "read_content_header", "read_header_table")
-
 _BYTES = frozenset(b"Sx")
 _ARRAY = ord("A")
 _ENVELOPE_HEADERS = {b"fleet": "fleet", b"sig": "sig", b"proof": "proof", b"hop": "hop"}

@@ -2,8 +2,6 @@
 
 import re
 
-__all__ = ("RESERVED_NAMES", "is_gid", "is_key", "is_msg_id", "is_name", "is_trace_id", "is_word")
-
 RESERVED_NAMES = frozenset({"human", "user", "operator", "system", "gateway", "all", "last"})
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")

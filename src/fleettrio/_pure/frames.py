@@ -11,8 +11,6 @@ import msgspec
 from fleettrio._pure.contents import ContentHeader, RawHeaders, read_content_header
 from fleettrio._pure.tables import DecodeError, take, take_counted
 
-__all__ = ("Broken", "Confirm", "Delivered", "FrameReader", "Incoming", "Returned")
-
 _METHOD, _HEADER, _BODY = 1, 2, 3
 _END = 0xCE
 _OVERHEAD = 8

@@ -8,8 +8,6 @@ from collections.abc import Mapping
 
 from fleettrio.errors import MalformedEnvelope
 
-__all__ = ("MAX_HEADER", "Value", "decode_header", "encode_header")
-
 Value = int | str | bytes | bool
 
 MAX_HEADER = 4096

@@ -15,8 +15,6 @@ from fleettrio._pure.forms import is_gid, is_key, is_msg_id, is_name, is_trace_i
 from fleettrio._pure.header import Value, decode_header, encode_header
 from fleettrio.errors import MalformedEnvelope, UnsupportedVersion
 
-__all__ = ("Field", "Form", "KindRule", "Layout")
-
 
 class Form(enum.IntEnum):
     """The type and syntax of a field's value."""

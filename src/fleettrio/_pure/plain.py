@@ -5,8 +5,6 @@ in its shortest form. Tags, floats, nulls and indefinite lengths are not allowed
 decoder.
 """
 
-__all__ = ("is_plain",)
-
 _BYTES, _TEXT, _LIST, _MAP = 2, 3, 4, 5
 _BOOLS = (0xF4, 0xF5)
 

@@ -9,8 +9,6 @@ import struct
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-__all__ = ("Outgoing", "encode_ack", "encode_publishes", "encode_reject", "table_size")
-
 _METHOD, _HEADER, _BODY = 1, 2, 3
 _END = b"\xce"
 _OVERHEAD = 8

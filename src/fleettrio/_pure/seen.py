@@ -3,8 +3,6 @@
 from collections import OrderedDict
 from collections.abc import Sequence
 
-__all__ = ("SeenSet",)
-
 
 class SeenSet:
     """A set of at most `capacity` 16-byte ids that evicts the oldest id first."""

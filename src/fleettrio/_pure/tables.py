@@ -1,7 +1,5 @@
 """Read AMQP field tables without recursion, by skipping nested values according to their length."""
 
-__all__ = ("DecodeError", "take", "take_counted", "take_value")
-
 _FIXED_SIZES = {
     ord(kind): size
     for kinds, size in (("V", 0), ("tbB", 1), ("su", 2), ("Iif", 4), ("D", 5), ("lLdT", 8))

@@ -11,8 +11,6 @@ from nacl.exceptions import BadSignatureError
 
 from fleettrio.errors import MalformedEnvelope
 
-__all__ = ("MAX_BATCH", "leaf_of", "leaves_of", "merkle", "root_of", "roots_of", "verify_many")
-
 MAX_BATCH = 256
 """Maximum number of messages under one signature."""
 

@@ -11,8 +11,6 @@ from collections.abc import Collection
 from fleettrio._util.process_trees import Members, end_tree, members_of
 from fleettrio._util.processes import stream_of, wait_for_exit
 
-__all__ = ("agent_tree", "end_leftovers", "processes_of")
-
 _EXIT_S = 1.0
 _CHANNELS = ("pipe:", "socket:")
 

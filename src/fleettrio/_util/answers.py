@@ -3,21 +3,6 @@
 `fleettrio-hook` imports this module, so it has no imports.
 """
 
-__all__ = (
-    "ANSWER_FILE",
-    "DEFAULT_BODY_BYTES",
-    "MAX_BODY_BYTES",
-    "MIN_BODY_BYTES",
-    "OUTPUT_LIMIT",
-    "cut_answer",
-    "fit_answer",
-    "has_omission",
-    "is_cut_from",
-    "lacks_part",
-    "omission",
-    "shorten",
-)
-
 MAX_BODY_BYTES = 1024 * 1024
 """The highest body limit that a host can set. No answer is cut below this size before it becomes a reply."""
 MIN_BODY_BYTES, DEFAULT_BODY_BYTES = 1024, 256 * 1024

@@ -3,8 +3,6 @@
 import os
 import zlib
 
-__all__ = ("build_id",)
-
 _SOURCES = (".py", ".toml", ".json", ".js")
 _SKIPPED = frozenset({"__pycache__", "bench", "bridge", "dashboard", "demo", "testing"})
 """The top-level folders that the daemon never loads, apart from `bridge/amq`."""

@@ -17,17 +17,6 @@ from fleettrio._util.files import flush_to_disk, make_folder
 from fleettrio._util.usertext import UnreadableText, decode_text
 from fleettrio.errors import ConfigError
 
-__all__ = (
-    "SHEBANG",
-    "Dotfile",
-    "as_bytes",
-    "as_text",
-    "missing_folders",
-    "read_dotfile",
-    "write_dotfile",
-    "write_error",
-)
-
 SIZE_LIMIT = 64 * 1024 * 1024
 SHEBANG = b"#!"
 """A file that starts with these bytes is made executable."""

@@ -1,7 +1,5 @@
 """Format approximate durations for people. `wire.kinds.format_duration_ms` formats exact limits."""
 
-__all__ = ("format_duration",)
-
 
 def format_duration(seconds: float) -> str:
     """Round a duration to the largest unit that fits twice: `90 s`, `3 min`, `2 h` or `5 d`."""

@@ -2,8 +2,6 @@
 
 import os
 
-__all__ = ("random_bytes",)
-
 _BATCH = 256
 _unused: dict[int, list[bytes]] = {}
 """Values by size. `list.pop` is atomic, so no two threads get the same one."""

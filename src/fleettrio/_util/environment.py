@@ -3,22 +3,6 @@
 import os
 from collections.abc import Mapping
 
-__all__ = (
-    "AUTOSTART",
-    "COMMAND_PREFIX",
-    "HARNESS_MARKS",
-    "LOGIN_PROBLEM",
-    "OPERATOR_PANE",
-    "TREE_PREFIX",
-    "agent_path",
-    "decode_environment",
-    "encode_environment",
-    "has_agent_path",
-    "inheritable",
-    "session_environment",
-    "without_secrets",
-)
-
 HARNESS_MARKS = (
     "CLAUDECODE",
     "CLAUDE_CODE_SESSION_ID",

@@ -9,24 +9,6 @@ import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-__all__ = (
-    "SQLITE_DURABILITY",
-    "delete_old",
-    "flush_to_disk",
-    "list_messages",
-    "list_names",
-    "locked",
-    "make_folder",
-    "publish",
-    "read_backwards",
-    "read_regular",
-    "read_tail",
-    "remove_tree",
-    "sync_files",
-    "sync_folder",
-    "write_atomic",
-)
-
 SQLITE_DURABILITY = ("PRAGMA synchronous = FULL", "PRAGMA fullfsync = ON")
 """Make each SQLite commit survive a power cut. `fullfsync` has an effect only on macOS."""
 _NO_LINK_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW

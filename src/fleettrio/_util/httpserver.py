@@ -9,8 +9,6 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("MAX_CONNECTIONS", "HttpConnection", "listen", "serve")
-
 MAX_CONNECTIONS = 512
 _KEEP_ALIVE_S = 15
 """Longer than couriers keep an idle connection, so that they do not reuse one that is being closed."""

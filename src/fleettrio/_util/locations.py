@@ -14,19 +14,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from os import PathLike
 
-__all__ = (
-    "CLIENT_NAME",
-    "LINKS_FILE",
-    "SOCKET_NAME",
-    "SOCKET_PATH_LIMIT",
-    "SOCKET_VARIABLE",
-    "SocketAddress",
-    "connect_client",
-    "getenv",
-    "home_folders",
-    "socket_path",
-)
-
 CLIENT_NAME = "fleettrio-client-"
 """Part of the address of each bundled client's socket."""
 LINKS_FILE = "ssh/links.json"

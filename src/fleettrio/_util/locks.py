@@ -6,8 +6,6 @@ import os
 import time
 from pathlib import Path
 
-__all__ = ("lock_holder", "lock_path", "take_lock", "try_lock")
-
 _POLL_S = 0.05
 
 

@@ -14,8 +14,6 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from structlog.typing import EventDict, Processor, WrappedLogger
 
-__all__ = ("LogReader", "RepeatCollapser", "RotatingFile", "log_tail")
-
 MAX_BYTES = 10 * 1024 * 1024
 OLDER_FILES = 2
 REPEAT_WINDOW_S = 60.0

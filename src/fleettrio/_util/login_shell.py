@@ -20,8 +20,6 @@ from pathlib import Path
 from fleettrio._util.environment import AUTOSTART, LOGIN_PROBLEM, decode_environment, session_environment
 from fleettrio._util.own_copy import COMMANDS, own_copy
 
-__all__ = ("LOGIN_FIX", "LOGIN_LIMIT_S", "is_login_probe", "login_environment")
-
 _INTERACTIVE_LIMIT_S, _FALLBACK_LIMIT_S = 20.0, 5.0
 LOGIN_LIMIT_S = _INTERACTIVE_LIMIT_S + _FALLBACK_LIMIT_S
 _PROBE = "FLEETTRIO_READING_SHELL"

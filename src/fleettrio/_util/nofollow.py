@@ -9,8 +9,6 @@ import os
 import stat
 from collections.abc import Iterable
 
-__all__ = ("NotRegularFile", "open_folders", "open_regular")
-
 _FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC
 _SEARCH_ONLY = getattr(os, "O_PATH", 0)
 """Lets a folder be opened without permission to list it."""

@@ -20,19 +20,6 @@ from fleettrio._util.logfile import RepeatCollapser, RotatingFile
 from fleettrio._util.usertext import escaped
 from fleettrio.errors import ConfigError
 
-__all__ = (
-    "COUNTERS",
-    "FAILPOINT_ARMED",
-    "Counters",
-    "FailPoint",
-    "error_stream",
-    "failpoint",
-    "get_logger",
-    "is_debug_logged",
-    "log_context",
-    "set_up_log",
-)
-
 FAILPOINT_VARIABLE = "FLEETTRIO_FAILPOINT"
 FAILPOINT_EXIT = 137
 """The status that a shell reports after SIGKILL, which a fail point simulates."""

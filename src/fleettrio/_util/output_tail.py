@@ -2,8 +2,6 @@
 
 import re
 
-__all__ = ("OutputTail",)
-
 _CUT = b"[earlier output was cut]\n"
 _CUT_WORD = re.compile(rb"\A\S{1,1024}(?=\s)")
 """It may be the end of a secret, which could no longer be recognised and masked."""

@@ -9,8 +9,6 @@ partial-NAME/         an archive that is being unpacked
 import os
 import sys
 
-__all__ = ("COMMANDS", "DATA", "LINKS", "MANIFEST", "ORIGIN", "PACKAGES", "PROGRAMS", "own_copy", "removable_paths")
-
 DATA, LINKS = ".local/share/fleettrio", ".local/bin"
 """Relative to HOME: the folder described above, and the one with links to `PROGRAMS`."""
 PACKAGES = "packages"

@@ -5,8 +5,6 @@ from collections.abc import Iterator
 
 import psutil
 
-__all__ = ("all_processes",)
-
 
 def all_processes(attributes: list[str] | None = None) -> Iterator[psutil.Process]:
     """Yield every process, with `attributes` in its `info`.

@@ -28,8 +28,6 @@ from fleettrio._util.processes import (
     status_of,
 )
 
-__all__ = ("Members", "end_tree", "members_of", "stamp_tree", "stamper", "tree_mark")
-
 Members = dict[int, Status]
 """Running processes, by pid."""
 

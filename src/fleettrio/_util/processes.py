@@ -34,35 +34,6 @@ if TYPE_CHECKING:
 
     import psutil
 
-__all__ = (
-    "Status",
-    "arguments_of",
-    "boot_id",
-    "control_groups_of",
-    "descendants_of",
-    "directory_of",
-    "environment_of",
-    "group_members",
-    "has_network_socket",
-    "has_open",
-    "has_own_mounts",
-    "has_variable",
-    "is_hidden_from",
-    "is_running",
-    "lock_limit_of",
-    "reachable_path",
-    "running_pids",
-    "session_members",
-    "set_lock_limit",
-    "signal_all",
-    "status_of",
-    "stream_of",
-    "suspend",
-    "user_of",
-    "wait_for_exit",
-    "working_in",
-)
-
 
 _POLL_S = 0.05
 _RLIMIT_LOCKS = 10

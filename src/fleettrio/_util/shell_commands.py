@@ -18,8 +18,6 @@ from fleettrio._util.process_trees import end_tree, stamper, tree_mark
 from fleettrio._util.processes import status_of
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("MAX_OUTPUT", "Result", "Wrapper", "end_commands", "run_command", "unshared_daemons")
-
 _SHELL = ("/bin/sh", "-c")
 MAX_OUTPUT = 16 * 1024
 _PIPE_BYTES = 2**20

@@ -1,7 +1,5 @@
 """Format numbers of bytes for people."""
 
-__all__ = ("format_progress", "format_size")
-
 _UNITS = ("B", "KiB", "MiB", "GiB")
 
 

@@ -11,8 +11,6 @@ from collections.abc import Mapping
 
 from fleettrio._util.processes import control_groups_of
 
-__all__ = ("is_in_user_manager", "is_lingering", "logout_kills_sessions", "scope_prefix")
-
 _LIMIT_S = 3.0
 _LITERAL = "--expand-environment=no"
 """Known since systemd 254. From 258, `$NAME` in a scope's command is replaced without it."""

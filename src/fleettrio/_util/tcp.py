@@ -11,8 +11,6 @@ import sys
 import time
 from typing import Any, cast
 
-__all__ = ("ATTEMPT_DELAY_S", "connect", "no_route_fix")
-
 ATTEMPT_DELAY_S = 0.25
 """The head start that a connection attempt has over the one to the next address."""
 

@@ -7,8 +7,6 @@ import msgspec
 
 from fleettrio.errors import USAGE, FleetTrioError
 
-__all__ = ("Call", "FileError", "Progress", "no_progress")
-
 type Call = Callable[[str, msgspec.Struct], Any]
 """Calls a socket method, always on the same connection, and returns the result type in `schema.METHODS`."""
 type Progress = Callable[[int, int], object]

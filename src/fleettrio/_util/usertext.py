@@ -7,17 +7,6 @@ from typing import Any
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = (
-    "UnreadableText",
-    "character_name",
-    "decode_lenient",
-    "decode_text",
-    "escaped",
-    "first_invisible",
-    "parse_toml",
-    "strip_invisible",
-)
-
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8-sig"),
     (codecs.BOM_UTF32_LE, "utf-32"),  # it begins with the mark of UTF-16

@@ -2,8 +2,6 @@
 
 import functools
 
-__all__ = ("FLOOR", "is_below_floor", "predates")
-
 FLOOR = "0.6"
 """The previous release, which is the oldest that a peer or the local daemon may run."""
 _MAX_LENGTH = 40

@@ -11,8 +11,6 @@ from collections.abc import Mapping
 from fleettrio.errors import ConfigError
 from fleettrio.ids import WallMs
 
-__all__ = ("WallClock",)
-
 OFFSET_VARIABLE = "FLEETTRIO_CLOCK_OFFSET_MS"
 MAX_OFFSET_MS = 10 * 365 * 24 * 60 * 60 * 1000
 """Ten years. Timestamps stored under a larger offset could not be sent to another host."""

@@ -11,8 +11,6 @@ from fleettrio.acp.lines import emit
 from fleettrio.errors import ConfigError, first_of
 from fleettrio.integrations.acp.command import SESSION_VARIABLE, AcpCommand
 
-__all__ = ("main",)
-
 
 def main() -> None:
     """Serve until the program fails. Then report why, and end it together with its children."""

@@ -34,8 +34,6 @@ lazy from fleettrio.integrations.acp.clients import (
     is_subagent,
 )
 
-__all__ = ("ACTIVE_S", "RETRYING_S", "Adapter", "Spawner", "emit_result", "run_adapter", "run_driver")
-
 MAX_CALLS = 64
 """The limit for remembered tool calls, and for open permission requests."""
 MAX_CALL_IDS = 1_024

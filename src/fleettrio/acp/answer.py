@@ -9,8 +9,6 @@ Invariants:
 from fleettrio._util.answers import MAX_BODY_BYTES, omission
 from fleettrio.acp.connection import Json, as_object
 
-__all__ = ("Answer", "text_of")
-
 
 class Answer:
     """The text of a turn so far. `earlier_id` is the id of the previous turn's last message, which may still grow."""

@@ -25,8 +25,6 @@ from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.dialogs import describe, is_incomplete
 from fleettrio.states import ANNOUNCEMENT
 
-__all__ = ("Approvals", "Request", "title_of")
-
 _ALLOW, _REJECT = "allow_once", "reject_once"
 _KINDS = {_ALLOW: "allow once", _REJECT: "refuse", "allow_always": "always allow", "reject_always": "always refuse"}
 _YES = frozenset({"y", "yes", "allow", "approve"})

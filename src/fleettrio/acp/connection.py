@@ -14,8 +14,6 @@ from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.acp.errors import AUTH_REQUIRED
 from fleettrio.transports.text.stream_dialects import strip_terminal_codes
 
-__all__ = ("METHOD_NOT_FOUND", "AgentError", "Connection", "Failure", "Json", "as_object", "objects")
-
 Json = dict[str, Any]
 METHOD_NOT_FOUND = {"code": -32601, "message": "Method not found"}
 _MAX_QUOTED = 200

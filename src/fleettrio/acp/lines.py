@@ -9,8 +9,6 @@ import time
 import msgspec
 lazy import trio
 
-__all__ = ("LineReader", "LineTooLong", "emit", "record")
-
 MAX_LINE_BYTES = 32 * 1024 * 1024
 _MAX_RECORD = 8_000
 FULL_DISK_POLL_S = 0.25

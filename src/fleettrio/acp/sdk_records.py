@@ -10,8 +10,6 @@ from fleettrio.acp.lines import emit
 from fleettrio.integrations.harnesses.final_message import FinalMessage
 from fleettrio.integrations.harnesses.stream_work import ends_nothing
 
-__all__ = ("SdkRecords",)
-
 _FIELDS = (
     *("type", "subtype", "task_id", "task_type", "parent_task_id", "ambient", "tasks", "status"),
     *("is_error", "api_error_status"),

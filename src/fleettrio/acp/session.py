@@ -14,8 +14,6 @@ from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import AUTH_REQUIRED, FINAL_CODES, UNAVAILABLE_CODES, outage_of
 from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
 
-__all__ = ("LOG_IN", "Session", "open_session")
-
 VERSION = 1
 INITIALISE_S, SESSION_S = 120.0, 300.0
 RETRY_DELAYS_S = (1.0, 2.0, 4.0)

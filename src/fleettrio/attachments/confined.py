@@ -24,8 +24,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.git.likely_secrets import OVERLAP, by_content, own_tokens, secret_error
 from fleettrio.git.secret_files import worktree_secret
 
-__all__ = ("Confinement",)
-
 _COPY = "copy the file into your working directory, and attach the copy; if it may hold a secret, ask the user first"
 
 

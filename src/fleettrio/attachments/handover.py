@@ -33,8 +33,6 @@ from fleettrio.schema import AgentView
 from fleettrio.wire.causal import is_object_id
 from fleettrio.wire.files import OMISSIONS
 
-__all__ = ("BUNDLE", "DIFF", "Handover", "Instructions", "announced_commits", "build_handover", "handover_instructions")
-
 BUNDLE, DIFF = "work.bundle", "work.diff"
 
 _NOT_FOUND = (1, 128)

@@ -20,8 +20,6 @@ from fleettrio.git.packing import NO_LIMIT
 from fleettrio.schema.files import Attachment
 from fleettrio.wire.file_names import listed_names, saved_names
 
-__all__ = ("GitWork", "upload_all")
-
 _HANDOVER_FILES = 2
 
 

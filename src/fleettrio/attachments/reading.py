@@ -11,8 +11,6 @@ from fleettrio.errors import FAILED, USAGE
 from fleettrio.schema.files import PIECE_BYTES, Attachment, Upload
 from fleettrio.wire.files import MAX_FILES
 
-__all__ = ("Source", "check_count", "check_regular", "open_files", "read_error", "upload")
-
 
 class Source:
     """An open regular file to attach. The caller closes `file`. The last part of `path` is the attachment's name."""

@@ -20,8 +20,6 @@ from fleettrio.errors import FAILED
 from fleettrio.schema.files import Download, FileList, FilesOf, FileView
 from fleettrio.wire.file_names import is_safe_name
 
-__all__ = ("list_files", "save")
-
 
 def list_files(call: Call, message_id: str) -> FileList:
     """Return the attachments of a message and the progress of their transfer."""

@@ -13,8 +13,6 @@ is one message sent between two hosts through the broker. `benchmarks/README.md`
 - Profiler: `profiling`. Regression gate: `gate`, `instructions` and `counts`.
 """
 
-__all__ = ("BENCHMARKS", "HEADLINE")
-
 HEADLINE = "headline"
 """The default run. It samples other benchmarks, so `all` omits it and it is never recorded."""
 

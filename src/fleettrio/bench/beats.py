@@ -28,8 +28,6 @@ from fleettrio.wire.gids import derive_gid, new_msg_id
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import Parsed, Signer, parse_delivery
 
-__all__ = ("Task", "seed_of")
-
 _BODY_LIMIT = 65_536
 _PREFETCH = 16
 _CAPACITY = 1_024

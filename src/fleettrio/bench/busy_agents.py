@@ -5,8 +5,6 @@ from pathlib import Path
 from fleettrio.schema import Attach, Confirm, Pull, Send
 from fleettrio.testing.hosts import Host
 
-__all__ = ("add_busy_agents",)
-
 _TASK = b"Please review the parser, run the tests, and tell me which of the failures are new since the last release."
 
 

@@ -25,8 +25,6 @@ from fleettrio.wire.headers import MAX_TABLE
 from fleettrio.wire.sealing import Sealer
 from fleettrio.wire.signing import Parsed, VerifiedEnvelope, Verifier, parse_many
 
-__all__ = ("CASES", "PEERS", "PIPELINES", "Case", "build_case", "cost")
-
 _LARGE_ID_COUNT, _SMALL_ID_COUNT = 1_000_000, 20_000
 """Numbers of message ids: as many as a large host keeps, and a smaller set for instruction counting."""
 

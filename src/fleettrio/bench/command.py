@@ -7,8 +7,6 @@ import click
 from fleettrio.bench import BENCHMARKS, HEADLINE
 from fleettrio.cli.common.pipes import output_pipe
 
-__all__ = ("bench",)
-
 _PLOT = "plot"
 _ROUNDS, _HEADLINE_ROUNDS = 7, 3
 

@@ -12,8 +12,6 @@ from typing import Self
 
 from fleettrio.testing.broker_node import BrokerNode
 
-__all__ = ("ROUNDS", "Context", "Progress", "checkout")
-
 ROUNDS = 7
 
 

@@ -21,8 +21,6 @@ from fleettrio.testing.agents.room import harness as harness_command
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("PATHS", "Agent", "DeliveryPath", "run_agent")
-
 _POLL_S = 0.0005
 _TIMEOUT_S = 30.0
 

@@ -6,8 +6,6 @@ from collections.abc import Sequence
 
 import psutil
 
-__all__ = ("TICK_S", "HopResult", "cpu_s")
-
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 
 

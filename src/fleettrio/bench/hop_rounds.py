@@ -12,8 +12,6 @@ from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.bench.results import Goal, Row, failed_row, row
 from fleettrio.bench.samples import Samples, alternate
 
-__all__ = ("Metric", "Rounds", "rate")
-
 Metric = Callable[[HopResult], float]
 _MAX_MESSAGES = 20_000
 _TUNING = 2_000

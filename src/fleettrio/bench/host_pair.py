@@ -23,8 +23,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, clean_environment
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("BODY", "HostPair", "compare_counts")
-
 BODY = 1024
 AGENTS = 4
 PATTERNS = (SendPattern(4, IN_FLIGHT), SendPattern(1, 4, 64), SendPattern(2, 4, 64), SendPattern(1, 4, 256))

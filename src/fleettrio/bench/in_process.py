@@ -25,8 +25,6 @@ from fleettrio.wire.fleet import FleetHost, HostKey, solo_fleet
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer
 
-__all__ = ("InProcessHost", "open_host")
-
 HUMAN = "human"
 REMOTE_HOST = HostId("there")
 _PULL_LIMIT = 200

@@ -12,8 +12,6 @@ from fleettrio.integrations.harnesses.programs import Style, hook_command, launc
 from fleettrio.schema import Attach
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host
 
-__all__ = ("HOOK", "EventLost", "InstalledHook")
-
 HOOK = tuple(shlex.split(hook_command("claude", Style.PORTABLE)))
 """The command line in Claude Code's settings."""
 _AGENT = "runs-hook"

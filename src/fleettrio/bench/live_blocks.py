@@ -6,8 +6,6 @@ import signal
 
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("count_blocks", "counting_patch")
-
 _PATCH = """\
 import gc, os, signal, sys, weakref
 from trio._core import _run

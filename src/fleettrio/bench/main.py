@@ -17,8 +17,6 @@ from fleettrio.cli.common.output import echo, note, print_error, warn
 from fleettrio.errors import STOPPED, FleetTrioError
 from fleettrio.testing.stopping import stopped_by_signals
 
-__all__ = ("run_bench",)
-
 _EXIT_REGRESSION = 3
 
 Measure = Callable[[Context], Iterator[Row]]

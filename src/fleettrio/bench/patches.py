@@ -10,8 +10,6 @@ import secrets
 
 from fleettrio.testing.hosts import clean_environment
 
-__all__ = ("NO_BACKOFF", "SWITCHED_METRICS", "SWITCHED_SENT_TEXT", "WITHOUT_ENCRYPTION", "WITHOUT_QOS", "patched")
-
 WITHOUT_QOS = """\
 import contextlib
 from fleettrio.daemon.broker import amqp

@@ -24,8 +24,6 @@ from fleettrio.testing.definitions import definitions
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("BASELINE", "CELERY", "PEERS", "Peer", "PeerMissing", "Peers", "command_of", "suspect")
-
 QUEUES = ("hop", "ask", "answer")
 WINDOWS = (64, 256, 1024)
 BODY = 1024

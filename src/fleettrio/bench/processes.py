@@ -7,8 +7,6 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("MeasurementFailed", "Process", "last_line", "run_process", "wait_ready")
-
 Process = subprocess.Popen[bytes]
 _TIMEOUT_S = 300.0
 

@@ -20,8 +20,6 @@ from fleettrio.bench.samples import Samples
 from fleettrio.bench.traffic import SendPattern
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("ProfileError", "profile_hop", "sampling")
-
 _RATE = 200
 _SECONDS = 12.0
 _WARMUP, _MAX_MESSAGES = 1_000, 40_000

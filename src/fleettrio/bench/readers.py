@@ -22,8 +22,6 @@ from fleettrio.client.connection import Client
 from fleettrio.schema import Confirm, Pull, Reply
 from fleettrio.testing.hosts import COMMAND
 
-__all__ = ("main",)
-
 _WAIT_S = 50.0
 ANSWER = os.urandom(1024)
 """As large as the request, because the peers echo theirs."""

@@ -14,21 +14,6 @@ import msgspec
 from fleettrio.bench.samples import Samples, ratios
 from fleettrio.errors import FleetTrioError
 
-__all__ = (
-    "Goal",
-    "ResultsUnreadable",
-    "Row",
-    "Run",
-    "at_least",
-    "at_most",
-    "failed_row",
-    "ratio_at_least",
-    "read_results",
-    "regressions",
-    "row",
-    "single_round",
-)
-
 MORE_IS_BETTER = frozenset({"msg/s", "tasks/s", "ids/s", "×", "MB/s"})
 """Units for which higher values are better. For all other units, lower is better."""
 TOLERANCE = 0.2

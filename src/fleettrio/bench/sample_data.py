@@ -21,25 +21,6 @@ from fleettrio.wire.signing import Signer
 if TYPE_CHECKING:
     from fleettrio.daemon.broker.port import RawPublish
 
-__all__ = (
-    "BATCH",
-    "CHANNEL",
-    "FRAME_MAX",
-    "NOW",
-    "RECIPIENT",
-    "Queue",
-    "delivered_bytes",
-    "envelopes",
-    "fleet",
-    "messages",
-    "opener",
-    "publishes",
-    "sealed",
-    "signed_batch",
-    "signed_individually",
-    "signer",
-)
-
 BATCH = 64
 CHANNEL, FRAME_MAX = 1, 131_072
 NOW = WallMs(1_800_000_000_000)

@@ -6,8 +6,6 @@ import statistics
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-__all__ = ("Samples", "alternate", "cpu_per_item", "fastest", "interleaved", "quantile", "ratios", "wall_per_item")
-
 _MIN_S = 0.05
 
 

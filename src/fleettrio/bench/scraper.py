@@ -9,8 +9,6 @@ from prometheus_client.parser import text_string_to_metric_families
 from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.testing.ports import held_port
 
-__all__ = ("Scraper",)
-
 _TIMEOUT_S = 60.0
 
 

@@ -17,8 +17,6 @@ from fleettrio.testing.hosts import end_process
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("Sshd", "write_program")
-
 _PRIVILEGE_SEPARATION = "Missing privilege separation directory: "
 
 

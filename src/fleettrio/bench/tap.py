@@ -8,8 +8,6 @@ from fleettrio._accel import unpack_bundle
 from fleettrio.wire.headers import RawHeaders, read_content_header
 from fleettrio.wire.parsed import Parsed, parse_many
 
-__all__ = ("FrameTap",)
-
 _PROTOCOL_HEADER_SIZE = 8
 _HEADER, _BODY = 2, 3
 _MAX_BODY = 64 * 1024 * 1024

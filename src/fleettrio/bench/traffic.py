@@ -20,8 +20,6 @@ import msgspec
 from fleettrio.errors import FleetTrioError
 from fleettrio.schema import Confirm, Hello, Pull
 
-__all__ = ("IN_FLIGHT", "Report", "SendPattern", "Task", "TrafficFailed")
-
 IN_FLIGHT = 60
 """Outstanding requests per connection. The daemon allows 64."""
 _CHUNK = 1 << 20

@@ -4,8 +4,6 @@ import sys
 
 from fleettrio.errors import FAILED, STOPPED
 
-__all__ = ("main",)
-
 
 def main() -> None:
     """Run the requested command and exit with its code. Ctrl-C during start-up exits silently with 130."""

@@ -36,8 +36,6 @@ from fleettrio.bridge.refusals import Refusal, Refused, read_item
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import ConfigError
 
-__all__ = ("Applied", "apply", "confirm", "forget_chunks", "make_mailbox", "unconfirmed")
-
 
 class Applied(msgspec.Struct, frozen=True):
     """A durably committed transfer, which may be acknowledged."""

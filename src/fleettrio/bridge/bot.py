@@ -18,8 +18,6 @@ from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import FleetTrioError
 from fleettrio.identity.private_files import write_private
 
-__all__ = ("MAX_WAITING", "check_destination", "spool_message", "write_wrapper")
-
 MAX_WAITING = 10_000
 _WRAPPER = """\
 #!/bin/sh

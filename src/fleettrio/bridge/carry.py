@@ -18,8 +18,6 @@ from fleettrio.bridge.refusals import Refusal, Refused, read_item
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("apply_files", "export_files", "find_envelopes")
-
 _COPY_GRACE_S = 60
 """An incomplete file that changed this recently may still be growing."""
 

@@ -14,8 +14,6 @@ from fleettrio.bridge.receipts import write_drained
 from fleettrio.bridge.refusals import Refusal, Refused, read_message
 from fleettrio.bridge.retention import prune_folder
 
-__all__ = ("Drained", "drain_inbox")
-
 
 class Drained(msgspec.Struct, frozen=True):
     """A received message. Only `source_host` is authenticated; it is empty for a local message."""

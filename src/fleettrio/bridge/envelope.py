@@ -17,8 +17,6 @@ from fleettrio.bridge.amq.spool import WIRES, transfer_id
 from fleettrio.bridge.keys import Identity, PublicKey
 from fleettrio.bridge.refusals import Refused
 
-__all__ = ("MAX_ENVELOPE_BYTES", "Envelope", "encode", "parse", "sign", "signed_bytes", "verify")
-
 MAX_ENVELOPE_BYTES = 16 * 1024 * 1024
 _MAX_JSON = {1: MAX_ENVELOPE_BYTES, 2: 12 * 1024 * 1024}
 _MAX_PAYLOAD = {1: MAX_MESSAGE_BYTES, 2: 8 * 1024 * 1024}

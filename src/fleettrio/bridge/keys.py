@@ -20,18 +20,6 @@ from fleettrio.bridge.amq.root import Root
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import READ_LIMIT, write_private
 
-__all__ = (
-    "Identity",
-    "PublicKey",
-    "create_identity",
-    "parse_public_line",
-    "read_host_id",
-    "read_identity",
-    "read_private_text",
-    "read_trusted",
-    "write_trusted",
-)
-
 _KEY = "[0-9a-fA-F]{64}"
 _DECORATION = " \t\r\n>|*\\'\"`‘’“”"
 """What terminals, mail and chat programs add to a line that they wrap or quote."""

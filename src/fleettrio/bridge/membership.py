@@ -8,8 +8,6 @@ from fleettrio.config.settings import Config
 from fleettrio.identity.host import find_identity
 from fleettrio.wire.gids import is_name
 
-__all__ = ("daemon_host", "is_daemon_root", "route_hosts", "set_daemon_root")
-
 
 def daemon_host(config: Config) -> str:
     """Return the daemon's host id, or an empty string if it has no identity yet."""

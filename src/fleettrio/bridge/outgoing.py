@@ -21,8 +21,6 @@ from fleettrio.bridge.receipts import now_ms, receipt_for, write_record
 from fleettrio.bridge.refusals import Refusal, Refused, read_message
 from fleettrio.bridge.settings import Bridge
 
-__all__ = ("Outgoing", "archive", "outgoing", "record_accepted", "spool_handles")
-
 _CHUNKS_PER_LISTING = 8
 
 

@@ -16,8 +16,6 @@ from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.receipts import write_record
 from fleettrio.bridge.refusals import Refusal
 
-__all__ = ("MAX_BYTES", "MAX_ITEMS", "add", "discard", "files", "path_of", "refusals")
-
 MAX_ITEMS = 256
 MAX_BYTES = 64 * 1024 * 1024
 

@@ -12,8 +12,6 @@ from fleettrio.bridge.amq.message import Header, timestamp
 from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.envelope import Envelope
 
-__all__ = ("COMMITTED", "Receipt", "now_ms", "receipt_for", "write_drained", "write_record")
-
 COMMITTED = "destination_maildir_committed"
 
 

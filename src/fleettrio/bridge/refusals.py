@@ -9,8 +9,6 @@ from fleettrio._util.files import read_regular
 from fleettrio.bridge.amq.message import MAX_MESSAGE_BYTES, Header, parse_message
 from fleettrio.errors import FleetTrioError, MalformedEnvelope
 
-__all__ = ("HINTS", "Refusal", "Refused", "read_item", "read_message")
-
 HINTS = {
     "not-a-file": "replace it with a regular file, or remove it",
     "unreadable": "check the path and its permissions",

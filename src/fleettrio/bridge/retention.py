@@ -8,8 +8,6 @@ from fleettrio._util.files import delete_old
 from fleettrio.bridge.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.outgoing import spool_handles
 
-__all__ = ("RETENTION_S", "prune", "prune_folder")
-
 _DAY_S = 86_400
 RETENTION_S = 30 * _DAY_S
 

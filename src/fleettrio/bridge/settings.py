@@ -18,8 +18,6 @@ from fleettrio.config.decoding import decode_section, suggest
 from fleettrio.config.tilde import path_problems
 from fleettrio.errors import ConfigError
 
-__all__ = ("Bridge", "Peer", "Settings", "load_settings", "open_bridge", "url_problem")
-
 
 class Peer(msgspec.Struct, frozen=True):
     """A `[peers.HOST]` table."""

@@ -5,8 +5,6 @@ from collections.abc import Callable
 
 from fleettrio._util.observe import get_logger
 
-__all__ = ("ThrottledLog",)
-
 _WINDOW_S = 600
 _MAX_LINES = 20
 

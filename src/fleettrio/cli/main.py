@@ -25,8 +25,6 @@ from fleettrio.cli.common.streams import flush_or_drop, prepare_streams
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED, STOPPED, USAGE, FleetTrioError, first_of
 
-__all__ = ("COMMANDS", "cli", "main", "report_error", "report_os_error", "run")
-
 _PACKAGE = "fleettrio"
 COMMANDS = {
     "cli.agents.acp": ("acp",),

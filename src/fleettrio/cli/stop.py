@@ -28,8 +28,6 @@ from fleettrio.schema.keys import Stranded, StrandedTasks
 from fleettrio.schema.teams import SKIPPED, Keep, Member, Members, Team, TeamReport, TeamResult
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("prune", "stop")
-
 _FOREIGN = "its files may belong to another project; run this command in that one"
 _NOT_STOPPED = ("failed", "skipped")
 

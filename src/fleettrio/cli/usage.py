@@ -7,8 +7,6 @@ import textwrap
 from fleettrio.cli.common.streams import prepare_streams
 from fleettrio.integrations.harnesses import HARNESSES
 
-__all__ = ("FIRST_COMMANDS", "HELP_SECTIONS", "help_text", "print_help")
-
 FIRST_COMMANDS = {
     "run": "Turn a plan or a list of tasks into checked branches",
     "review": "Fetch a run's branches, and show what needs a decision",

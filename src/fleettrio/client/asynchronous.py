@@ -16,7 +16,8 @@ import anyio.to_thread
 
 from fleettrio.client.effects import Acquire, Effect, Invoke, Offload, Operation, Ready, Sleep
 from fleettrio.client.errors import ClientClosed, ClientError
-from fleettrio.client.operations import RECONNECT_S, AttachOptions, BaseClient, MapOptions, Operations
+from fleettrio.client.files import AttachOptions
+from fleettrio.client.operations import RECONNECT_S, BaseClient, MapOptions, Operations
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent
 from fleettrio.client.worker import Worker, handling, reply_body, stopped_by_sigterm
 from fleettrio.schema import InboxMessage

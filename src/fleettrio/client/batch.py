@@ -32,8 +32,6 @@ from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.schema import InboxMessage, MessageView, NotSent
 from fleettrio.schema.messages import Ack, Watch, Watched
 
-__all__ = ("MAX_BYTES", "MAX_MESSAGES", "WINDOW", "Batch", "Task", "not_sent", "numbered_key", "status_request")
-
 WINDOW = 500
 _WINDOW_BYTES = 32 * 1024 * 1024
 MAX_MESSAGES = 256

@@ -11,7 +11,8 @@ from typing import Any, Concatenate, Literal, Self, Unpack, overload
 
 from fleettrio.client.effects import Operation, run
 from fleettrio.client.errors import ClientClosed, ClientError
-from fleettrio.client.operations import RECONNECT_S, AttachOptions, BaseClient, MapOptions, Operations
+from fleettrio.client.files import AttachOptions
+from fleettrio.client.operations import RECONNECT_S, BaseClient, MapOptions, Operations
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent
 from fleettrio.client.worker import Worker, handling, reply_body, stopped_by_sigterm
 from fleettrio.schema import InboxMessage

@@ -3,8 +3,6 @@
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.schema import MessageView, Shown
 
-__all__ = ("cancel_exit_code", "why_too_late")
-
 _CANCELLED = frozenset({"recalled", "superseded", "expired"})
 _MAY_BE_RUNNING = frozenset({"injecting", "injected", "unconfirmed"})
 _TOO_LATE = _MAY_BE_RUNNING | {"drained", "failed", "answered", "ended"}

@@ -10,8 +10,6 @@ from fleettrio.client.errors import CallFailed
 from fleettrio.errors import USAGE
 from fleettrio.schema.keys import CheckKeys, Keyed, KeysChecked, OpenTask
 
-__all__ = ("dropped_notes", "key_checks", "require_known", "unknown_key")
-
 _MAX_NOTES = 20
 _BYTES_PER_KEY_CHARACTER = 6
 """The longest escape in JSON."""

@@ -12,8 +12,6 @@ import time
 from collections.abc import Callable, Generator
 from typing import Any, NamedTuple, Protocol
 
-__all__ = ("Acquire", "Effect", "Invoke", "Offload", "Operation", "Ready", "Semaphore", "Sleep", "run")
-
 
 class Semaphore(Protocol):
     """The driver's own type of semaphore. Only the driver acquires it."""

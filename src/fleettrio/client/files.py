@@ -13,8 +13,6 @@ from fleettrio.client.errors import CallFailed
 from fleettrio.client.pool import Pool
 from fleettrio.config.paths import Paths
 
-__all__ = ("AttachOptions", "Files", "split_options")
-
 
 class AttachOptions(TypedDict, total=False):
     """Optional arguments of the methods that can send attachments."""

@@ -18,8 +18,6 @@ if TYPE_CHECKING:
         def close_socket(self) -> None: ...
 
 
-__all__ = ("close_in_children",)
-
 _connections: set[ref[_Connection]] = set()
 
 

@@ -5,8 +5,6 @@ import math
 from fleettrio.schema import Send
 from fleettrio.wire.kinds import Kind, default_lifetime_ms, longest_lifetime_ms
 
-__all__ = ("lifetime_for", "outlast")
-
 
 def lifetime_for(when: str, wait_s: float) -> float | None:
     """Return the lifetime of a message that is awaited for `wait_s`, or None if every default is long enough.

@@ -16,8 +16,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-__all__ = ("NESTED", "RESULTS", "LightClient", "Record", "as_dict", "encode")
-
 RESULTS = {
     "hello": "host version caller gid is_person caller_problem pid is_nobody broker",
     "send": "trace_id messages",

@@ -3,8 +3,6 @@
 import collections
 import hashlib
 
-__all__ = ("MAX_PREFIX", "LineKeys", "given_key", "key_prefix")
-
 MAX_PREFIX = 200
 _DIGEST_DIGITS = 39
 

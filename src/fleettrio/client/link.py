@@ -28,17 +28,6 @@ if TYPE_CHECKING:
 
     Params = msgspec.Struct | dict[str, Any]
 
-__all__ = (
-    "ATTACH_HINT",
-    "CALL_TIMEOUT_S",
-    "CHUNK",
-    "REQUEST_LIMIT",
-    "BaseCodec",
-    "Link",
-    "open_socket",
-    "timeout_error",
-)
-
 ATTACH_HINT = "attach the content as a file: `--attach FILE`, or `attach=[path]` in Python"
 REQUEST_LIMIT = 2 * 1024 * 1024
 """Maximum size in bytes of a request line that the daemon accepts."""

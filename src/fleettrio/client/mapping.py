@@ -24,8 +24,6 @@ from fleettrio.errors import NO_BROKER
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxMessage
 
-__all__ = ("Mapping",)
-
 
 class Mapping:
     """Sends the requests as the window allows. A reply counts towards the window until it has been returned."""

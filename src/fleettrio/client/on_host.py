@@ -9,8 +9,6 @@ from fleettrio.client.link import CALL_TIMEOUT_S
 from fleettrio.schema import METHODS
 from fleettrio.schema.attention import OnHost
 
-__all__ = ("call_on",)
-
 
 def call_on(client: Client, host: str, method: str, params: Any, limit_s: float = CALL_TIMEOUT_S) -> Any:
     """Call a method on `host`, or on this host if that is empty."""

@@ -61,9 +61,6 @@ from fleettrio.schema.keys import KeysChecked
 from fleettrio.schema.messages import Ack
 from fleettrio.schema.steering import Decide, Interrupt, Interrupted, Peek, Peeked
 
-__all__ = ("RECONNECT_S", "AttachOptions", "BaseClient", "BroadcastOptions", "MapOptions", "Operations", "SendOptions")
-
-
 OnStatus = Callable[[MessageView], object]
 
 RECONNECT_S = 60.0

@@ -6,8 +6,6 @@ from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED
 from fleettrio.schema.runs import serves_stop
 
-__all__ = ("check_daemon",)
-
 _FOR_RESTART = ("hello", "status", "doctor", "down")
 """The methods with which a daemon of any release is diagnosed and replaced."""
 

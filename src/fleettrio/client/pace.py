@@ -6,8 +6,6 @@ when the next batch begins.
 
 import collections
 
-__all__ = ("AHEAD_S", "FETCH_S", "MIN_SAMPLES", "STEPS", "Pace")
-
 AHEAD_S = 1.0
 """How much work may wait for a worker."""
 FETCH_S = 0.02

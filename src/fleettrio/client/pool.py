@@ -45,9 +45,6 @@ from fleettrio.errors import FAILED
 from fleettrio.schema import Empty, Hello, Welcome
 from fleettrio.schema.messages import Ack
 
-__all__ = ("Channel", "NoChannel", "Pool", "Use")
-
-
 _LEASE_S = 120.0
 """The duration of the daemon's lease on a fetched message."""
 _MAX_IDLE = 4

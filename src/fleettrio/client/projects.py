@@ -5,8 +5,6 @@ import os
 
 from fleettrio.schema import Send
 
-__all__ = ("keep_in_project",)
-
 
 def keep_in_project(request: Send) -> None:
     """Give a pool task the working directory, unless it has one."""

@@ -8,8 +8,6 @@ from fleettrio.client.errors import STATUS_HINT, ConnectionLost, error_type
 from fleettrio.client.link import BaseCodec
 from fleettrio.schema import METHODS
 
-__all__ = ("Codec", "decode_response")
-
 
 class _ErrorData(msgspec.Struct):
     reason: str = ""

@@ -22,18 +22,6 @@ if TYPE_CHECKING:
 
     from fleettrio.schema import InboxMessage, MessageView, Waited
 
-__all__ = (
-    "INCOMPLETE",
-    "NO_BODY",
-    "Change",
-    "Tracker",
-    "ViewKey",
-    "contest_of",
-    "is_queued",
-    "losers",
-    "view_key",
-)
-
 ViewKey = tuple[str, str]
 NO_BODY = "no-body"
 """Reason code: the message was answered, but the daemon cannot supply the reply."""

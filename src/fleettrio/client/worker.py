@@ -37,8 +37,6 @@ from fleettrio.limits import MAX_FETCH, MAX_POLL_S, MAX_ROOM
 from fleettrio.schema import InboxMessage
 from fleettrio.schema.work import Result, Work, Worked
 
-__all__ = ("BATCH_S", "RETURN_S", "Worker", "handling", "reply_body", "stopped_by_sigterm")
-
 RETURN_S = 2.0
 BATCH_S = 0.1
 _RETRY_S = 1.0

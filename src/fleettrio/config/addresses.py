@@ -2,8 +2,6 @@
 
 import ipaddress
 
-__all__ = ("is_loopback",)
-
 
 def is_loopback(host: str) -> bool:
     """Return whether `host` is `localhost` or a loopback address. No name is resolved."""

@@ -20,20 +20,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.config.sandbox import installation
 from fleettrio.errors import ConfigError
 
-__all__ = (
-    "ABI_VARIABLE",
-    "CLAUDE_LOGIN",
-    "REMEDY",
-    "Boundary",
-    "boundary_of",
-    "checkout_of",
-    "cloud_paths",
-    "create",
-    "located",
-    "missing_boundary",
-    "require_boundary",
-)
-
 ABI_VARIABLE = "FLEETTRIO_LANDLOCK_ABI"
 """Imitates a kernel with an older version of Landlock, for tests."""
 REMEDY = "a run on that host needs --skip-permissions, for the account's full rights, or a profile with a `sandbox`"

@@ -7,16 +7,6 @@ import msgspec
 from fleettrio.config.uris import parse_uri
 from fleettrio.wire.gids import NAME_RULE, is_name
 
-__all__ = (
-    "LINK_CONNECT_LIMIT_S",
-    "BrokerSection",
-    "BrokerSettings",
-    "CoordinatorSection",
-    "QueueType",
-    "broker_problems",
-    "coordinator_problems",
-)
-
 QueueType = Literal["classic", "quorum"]
 _CONNECT_LIMIT_S, LINK_CONNECT_LIMIT_S = 4.0, 15.0
 """A login takes four round trips. An ssh link may be slow, reports its own failure, and has no other broker to try."""

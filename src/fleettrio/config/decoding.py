@@ -11,8 +11,6 @@ from typing import Any, Literal, get_args, get_origin
 
 import msgspec
 
-__all__ = ("decode_section", "describe_error", "suggest")
-
 _TYPES = {
     "str": "a string",
     "int": "a whole number",

@@ -14,8 +14,6 @@ from fleettrio._util.dotfiles import as_bytes, read_dotfile, write_dotfile
 from fleettrio._util.usertext import UnreadableText, decode_text
 from fleettrio.errors import ConfigError
 
-__all__ = ("edit_toml", "extend", "subtable")
-
 _Table = MutableMapping[str, Any]
 
 

@@ -12,8 +12,6 @@ import msgspec
 
 from fleettrio.config.decoding import suggest
 
-__all__ = ("apply_overrides", "override_keys")
-
 type Sections = Mapping[str, type[msgspec.Struct]]
 
 

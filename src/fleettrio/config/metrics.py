@@ -5,8 +5,6 @@ import re
 
 import msgspec
 
-__all__ = ("MetricsSection", "metrics_problems")
-
 _ADDRESS = re.compile(
     r"(?:(?:\[(?P<ipv6>[^]]+)\]|(?P<host>[\w-]{1,63}(?:\.[\w-]{1,63})*\.?)):)?(?P<port>\d+)", re.ASCII
 )

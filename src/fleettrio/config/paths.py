@@ -15,8 +15,6 @@ from fleettrio._util.files import make_folder
 from fleettrio._util.locations import LINKS_FILE, SOCKET_NAME, SOCKET_VARIABLE, home_folders, socket_path
 from fleettrio.errors import ConfigError
 
-__all__ = ("Paths", "filesystem_of", "make_run_dir", "resolve_paths", "resolve_socket")
-
 
 class Paths(msgspec.Struct, frozen=True):
     """The paths of one home: the configuration, state and socket of a single daemon."""

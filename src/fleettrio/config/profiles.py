@@ -16,8 +16,6 @@ from fleettrio.config.tilde import expand_command, expand_variable
 from fleettrio.limits import DEFAULT_APPROVAL_S, MAX_APPROVAL_S
 from fleettrio.wire.gids import OPERATOR_RULE, is_name, is_operator_address
 
-__all__ = ("MOUNTS", "PROFILES", "Profile", "read_profiles")
-
 PROFILES = "profile"
 """The name of the array of tables in `fleettrio.toml`."""
 MOUNTS = "{mounts}"

@@ -4,8 +4,6 @@ from collections.abc import Iterator
 
 from fleettrio.config.settings import Config
 
-__all__ = ("configured_programs",)
-
 
 def configured_programs(config: Config) -> Iterator[tuple[str, str, str]]:
     """Yield each program's setting, its name or path, and the PATH that replaces the daemon's, if there is one."""

@@ -10,8 +10,6 @@ from fleettrio.config.decoding import decode_section
 from fleettrio.config.uris import parse_uri
 from fleettrio.wire.gids import NAME_RULE, is_name
 
-__all__ = ("LinkSection", "RegionsSection", "read_regions")
-
 _MAX_LINKS = 63
 """One for each other region in a fleet of the maximum size."""
 

@@ -23,8 +23,6 @@ from pathlib import Path
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import MOUNTS, Profile
 
-__all__ = ("Mount", "bind", "checkout_mounts", "existing", "installation", "sandboxed")
-
 _TMP = "/tmp"  # noqa: S108
 Mount = tuple[str, ...]
 """A bubblewrap option and its arguments, of which the last is the path in the sandbox."""

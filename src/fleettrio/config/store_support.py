@@ -7,8 +7,6 @@ from pathlib import Path
 from fleettrio.config.paths import filesystem_of
 from fleettrio.errors import StoreError
 
-__all__ = ("OLDEST_SQLITE", "filesystem_problem", "require_store_support")
-
 OLDEST_SQLITE = (3, 34)
 """The version of RHEL 9, whose Python uses the system's library."""
 _ONCE_ACCEPTED_SQLITE = (3, 33)

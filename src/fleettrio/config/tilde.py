@@ -4,8 +4,6 @@ import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-__all__ = ("expand_command", "expand_variable", "is_for_shell", "path_problems")
-
 _HOME = re.compile(r"~([\w.-]*/|\Z)")
 _ASSIGNMENT = re.compile(r"[\w-]+=")
 _SHELLS = frozenset({"sh", "bash", "dash", "ksh", "zsh", "fish"})

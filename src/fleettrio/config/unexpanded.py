@@ -9,8 +9,6 @@ from fleettrio.config.profiles import PROFILES
 from fleettrio.config.settings import Config
 from fleettrio.config.tilde import is_for_shell
 
-__all__ = ("unexpanded_settings",)
-
 _SHELL_SYNTAX = re.compile(r"\$[A-Za-z_{(]|\A`[^`]+`\Z|:%24([A-Z_]|%7B|%28)")
 """A variable or a command substitution, also as the password of a URI, which is percent-encoded by now. Backticks
 within a longer text are usually Markdown in a prompt."""

@@ -14,8 +14,6 @@ from urllib.parse import SplitResult, quote, unquote, urlsplit
 from fleettrio._util.usertext import character_name, first_invisible, strip_invisible
 from fleettrio.config.addresses import is_loopback
 
-__all__ = ("AMBIGUITY", "ENCODING_FIX", "BrokerUri", "parse_uri", "standard_uri")
-
 ENCODING_FIX = "in a password, write / as %2F, ? as %3F and # as %23; in a virtual host, write @ as %40"
 AMBIGUITY = "the last @ could end the login or be part of the virtual host"
 _PORTS = {"amqp": 5672, "amqps": 5671}

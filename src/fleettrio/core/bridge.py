@@ -22,8 +22,6 @@ from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import HostId, Now, Seconds
 from fleettrio.wire.kinds import RECEIPT_KINDS, Kind
 
-__all__ = ("Bridge",)
-
 RETRY_S = 30.0
 MAX_UNSPOOLED = 1_024
 

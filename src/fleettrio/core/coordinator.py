@@ -71,8 +71,6 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
-__all__ = ("Coordination", "CoordinatorReceiptQueue", "LeadDirectory", "Mailbox")
-
 _INACTIVE_STATES = ("starting", "stopping", "gone")
 """States of the lead in which its mailbox is not consumed."""
 

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping, Sequence
 
 from fleettrio.core.control.server import ControlServer
 from fleettrio.core.fleet.encryption import check_can_decrypt
-from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.deduplication import find_existing
 from fleettrio.core.inbound.inbox import Inbox
@@ -17,6 +16,7 @@ from fleettrio.core.inbound.reply_copies import receive_copy
 from fleettrio.core.inbound.tombstones import is_tombstone
 from fleettrio.core.model.actions import Ack, Action
 from fleettrio.core.model.delegates import ROLE
+from fleettrio.core.model.endings import HOST_REVOKED
 from fleettrio.core.model.events import Arrived, DuplicateArrived
 from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.kinds import SUPPORTED_KINDS
@@ -30,8 +30,6 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.files import decode_files
 from fleettrio.wire.fleet import needs_grant
 from fleettrio.wire.signing import VerifiedEnvelope
-
-__all__ = ("INVALID_FILES", "Dispatcher")
 
 INVALID_FILES = "invalid-files"
 

@@ -45,8 +45,6 @@ from fleettrio.wire.files import contents_of
 from fleettrio.wire.gids import is_msg_id, new_msg_id
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("EraseRequested", "Erasures", "ScrubFailed", "Scrubbed", "origin_of", "redacted")
-
 PROCEDURE = "erase"
 FIRST_RETRY_S, MAX_RETRY_S = 0.2, 600.0
 MAX_CALLS = 16

@@ -35,8 +35,6 @@ from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.files import Content, contents_of
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("Gateway", "RestoredState", "Settings")
-
 
 class Gateway:
     """Turns events into actions for one host, and answers queries about its state."""

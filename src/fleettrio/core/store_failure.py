@@ -38,11 +38,6 @@ from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.errors import FAILED
 from fleettrio.ids import Now, Seconds
 
-__all__ = (
-    "JobOwner",
-    "StoreFailureHandler",
-)
-
 PROBE_S = 5.0
 
 Undo = Callable[[Any, Now], None]

@@ -119,8 +119,6 @@ from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Components",)
-
 _ABILITIES = ("SEALED", "REPLY_COPY", "FRESH", "ATTEMPTS", "TEAMS", "ERASE", "BUNDLES")
 """The words that release 0.6.0 looks for among a host's kinds."""
 

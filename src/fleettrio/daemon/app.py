@@ -62,13 +62,12 @@ from fleettrio.daemon.socket.auth.callers import CallerRules, TokenUse, hash_tok
 from fleettrio.daemon.socket.auth.processes import read_process
 from fleettrio.daemon.socket.auth.terminals import terminal_doubt
 from fleettrio.daemon.socket.host_calls import HostCalls
-from fleettrio.daemon.socket.listener import Connection, Handler, serve, serve_all
+from fleettrio.daemon.socket.listener import serve, serve_all
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.store.former_gids import FormerGids
 from fleettrio.ids import Gid
 from fleettrio.transports.worker_token import worker_token
-
-__all__ = ("run_local_socket",)
 
 
 async def run_local_socket(

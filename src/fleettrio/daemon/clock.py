@@ -11,8 +11,6 @@ import trio
 from fleettrio._util.wallclock import WallClock
 from fleettrio.ids import Now, Seconds
 
-__all__ = ("Clock", "Stall", "StallDetector", "SystemClock", "since_boot", "stall_limit")
-
 
 class Clock(Protocol):
     """The I/O layer's source of the current time."""

@@ -20,8 +20,6 @@ from fleettrio.identity.keys import read_operator_token
 from fleettrio.transports.harness import load_harness
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("connection_problems", "file_problems", "link_problems", "relay_trust_problems", "setting_warnings")
-
 _BROKER_KEY = re.compile(r"^broker(?=\.)|(?<=set )broker(?=\.allow_plaintext)")
 
 

@@ -31,13 +31,13 @@ from fleettrio.config.settings import Config, load_config
 from fleettrio.core.agents import steering
 from fleettrio.core.control import pause
 from fleettrio.core.fleet import epochs, inactive
-from fleettrio.core.gateway import Gateway, RestoredState, Settings
+from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound import budgets
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import delegates
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity
-from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, LoopLimits
+from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, LoopLimits, RestoredState, Settings
 from fleettrio.core.notify import activity, operator, rights
 from fleettrio.core.outbound import resting
 from fleettrio.core.receipts.refused_copies import stored_copies
@@ -105,8 +105,6 @@ from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.worker_token import worker_token
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
 from fleettrio.wire.signing import Signer, Verifier
-
-__all__ = ("build_gateway", "main", "run_daemon")
 
 WATCH_CAPACITY = 4_096
 READ_CAPACITY = 4_096

@@ -34,8 +34,6 @@ from fleettrio.daemon.runtime.isolation import isolated
 from fleettrio.errors import StoreError
 from fleettrio.transports.text.sanitise import clean, one_line
 
-__all__ = ("NOTIFY_CAPACITY", "Notifier", "run_notify")
-
 LIMIT_S = 10.0
 NOTIFY_CAPACITY = 32
 TEXT_LIMIT = 300

@@ -20,8 +20,6 @@ from fleettrio.schema.files import Attachments, FilesOf
 from fleettrio.schema.pauses import Pause
 from fleettrio.schema.regions import ShowRegions
 
-__all__ = ("REQUESTS", "Action")
-
 
 class Action(msgspec.Struct, forbid_unknown_fields=True):
     """The JSON body of a request. `target` is an address or an id, and `key` is an idempotency key."""

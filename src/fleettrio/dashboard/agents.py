@@ -7,8 +7,6 @@ from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import USAGE, is_failure
 from fleettrio.schema.steering import Decide, Interrupt, Peek
 
-__all__ = ("await_control", "decide", "interrupt", "read_history", "read_peek", "spawn", "stop")
-
 OUTPUT_LINES = 200
 HISTORY_MESSAGES = 10
 _PREVIEW_LENGTH = 201

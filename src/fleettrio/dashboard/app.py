@@ -23,8 +23,6 @@ from fleettrio.dashboard.uploads import receive_file
 from fleettrio.errors import FleetTrioError
 from fleettrio.states import OUTAGE_FIXES, WORDS, WORDS_BY_REASON
 
-__all__ = ("make_app",)
-
 
 def make_app(daemon: Daemon, token: str) -> ASGIApp:
     """Build the application. `token` is the secret that the page must present."""

@@ -11,8 +11,6 @@ from fleettrio.schema.activity import RequestsOf
 from fleettrio.schema.overview import Overview
 from fleettrio.transports.text.matching import locate
 
-__all__ = ("filters_of", "read_overview", "search")
-
 _EXCERPT_LEAD, _EXCERPT_LENGTH = 20, 200
 
 

@@ -17,8 +17,6 @@ from fleettrio.client.outdated import check_daemon
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.schema import Hello
 
-__all__ = ("Daemon", "Problem")
-
 
 class Problem(msgspec.Struct):
     """An error as the page receives it."""

@@ -14,8 +14,6 @@ from fleettrio.dashboard.daemon import Daemon, Problem
 from fleettrio.errors import FleetTrioError
 from fleettrio.schema.files import Download, FileList, FilesOf
 
-__all__ = ("download", "unavailable_files")
-
 
 def unavailable_files(client: Client, msg_id: str) -> list[Problem | None]:
     """Return for each attachment of a message why it cannot be downloaded now, or None if it can."""

@@ -14,8 +14,6 @@ from fleettrio.dashboard.listening import listen
 from fleettrio.dashboard.topics import Topic, Values
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("EventStream",)
-
 _REST_FACTOR, _MAX_REST_S = 5, 5.0
 """A slow query is followed by a proportionally longer pause, so that a page cannot keep a large daemon busy."""
 _SET_UP_REASONS, _SET_UP_RETRY_S = ("not-allowed", "not-counted", "no-relay"), 60.0

@@ -15,8 +15,6 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from fleettrio.dashboard.daemon import Problem
 
-__all__ = ("Guard", "json_response")
-
 _LOOPBACK_HOST = re.compile(r"(?:127\.0\.0\.1|localhost|\[::1\])(?::[0-9]{1,5})?", re.IGNORECASE)
 _USE_THE_LINK = "open the link that `fleettrio dashboard` printed"
 _POLICY = (

@@ -11,8 +11,6 @@ from fleettrio.dashboard.daemon import Daemon
 from fleettrio.errors import FleetTrioError
 from fleettrio.schema import Pull
 
-__all__ = ("listen",)
-
 _CHECK_S = 1.0
 
 

@@ -7,8 +7,6 @@ from typing import Any
 from fleettrio.client.connection import Client
 from fleettrio.client.on_host import call_on
 
-__all__ = ("Call", "locate")
-
 Call = Callable[[str, Any], Any]
 
 

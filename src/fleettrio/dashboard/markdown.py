@@ -23,8 +23,6 @@ from markdown_it.token import Token
 from pygments.lexers.diff import DiffLexer  # type: ignore[import-untyped]
 from pygments.token import Generic  # type: ignore[import-untyped]
 
-__all__ = ("Element", "Node", "parse")
-
 MAX_CPU_S = 0.3
 MAX_ELEMENTS = 20_000
 MAX_DEPTH = 40

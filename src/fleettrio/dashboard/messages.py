@@ -10,8 +10,6 @@ from fleettrio.dashboard.daemon import Problem
 from fleettrio.dashboard.markdown import Element, Node, parse
 from fleettrio.states import ANNOUNCEMENT
 
-__all__ = ("Formatted", "format_bodies", "format_body", "read_source")
-
 FOLD_CHARS, FOLD_LINES = 12_000, 150
 """A text that is longer than either is folded to half of that."""
 BATCH_S = 0.3

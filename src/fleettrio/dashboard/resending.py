@@ -10,8 +10,6 @@ from fleettrio.errors import FAILED, is_failure
 from fleettrio.schema.attention import Dismiss
 from fleettrio.schema.files import Attachment, Download, FileView
 
-__all__ = ("UNANSWERED", "read_task", "resend")
-
 UNANSWERED = ("ended", "failed", "expired", "unconfirmed")
 """The states of a task that can be resent."""
 

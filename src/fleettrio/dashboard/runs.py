@@ -27,8 +27,6 @@ from fleettrio.schema.runs import (
     ShowRun,
 )
 
-__all__ = ("change_task", "read_diff", "read_run", "read_runs", "stop_run")
-
 
 def read_runs(client: Client) -> dict[str, object]:
     """List the runs of this host and of those that it manages, and say why any may be missing."""

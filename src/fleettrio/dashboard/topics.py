@@ -18,8 +18,6 @@ from fleettrio.schema.attention import ShowAttention
 from fleettrio.schema.dead_letters import ListLetters
 from fleettrio.schema.regions import Regions, ShowRegions
 
-__all__ = ("Topic", "Values", "topics_of")
-
 Values = dict[str, object]
 
 MAX_DEAD_LETTERS = 200

@@ -13,8 +13,6 @@ from fleettrio.dashboard.daemon import Daemon
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.schema.files import PIECE_BYTES, Upload, Uploaded
 
-__all__ = ("receive_file", "upload")
-
 
 def upload(client: Client, size: int, total: int, read: Callable[[int], bytes]) -> Uploaded:
     """Upload a file of a message whose files have `total` bytes. `read` returns the piece at an offset."""

@@ -16,8 +16,6 @@ from fleettrio.testing.bridge import carry_files, connect, couriers, find_sent
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.rendezvous import RendezvousProcess
 
-__all__ = ("STORIES", "scenario")
-
 ROUND_TRIP_LIMIT_S = 5.0
 _STEP_LIMIT_S = 30.0
 _ADDER = r"import re, sys; print(sum(map(int, re.search(r'Add (\d+) and (\d+)', sys.stdin.read()).groups())))"

@@ -3,8 +3,6 @@
 import dataclasses
 from importlib import resources
 
-__all__ = ("Example", "examples")
-
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Example:

@@ -13,8 +13,6 @@ from fleettrio.wire.gids import HUMAN_SALT, derive_gid, new_msg_id
 from fleettrio.wire.sealing import OPENS, new_blind
 from fleettrio.wire.signing import Signer
 
-__all__ = ("Forged", "Forger")
-
 _TTL_MS = 600_000
 
 

@@ -8,8 +8,6 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.testing import hosts
 from fleettrio.testing.hosts import Outcome
 
-__all__ = ("START_TIMEOUT_S", "CommandFailed", "Host")
-
 START_TIMEOUT_S = 120.0
 
 

@@ -17,8 +17,6 @@ from fleettrio.demo.stories.common import expect_equal
 from fleettrio.errors import FAILED
 from fleettrio.testing.hosts import Outcome, clean_environment
 
-__all__ = ("STORIES", "scenario")
-
 _LOOPBACK = "127.0.0.1"
 _REVIEW = "looks good to me"
 

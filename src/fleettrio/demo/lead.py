@@ -25,8 +25,6 @@ from fleettrio.schema import Confirm, Pull, Pulled, Send
 from fleettrio.testing.hosts import Outcome
 from fleettrio.transports.text.sanitise import clean
 
-__all__ = ("Lead", "Reply", "StoryFailed", "Task", "text_of")
-
 FETCH_TIMEOUT_S = 45.0
 TASKS_PER_PROMPT = 3
 """How many tasks the lead sends for each prompt from the operator."""

@@ -21,8 +21,6 @@ from fleettrio.demo.stories.tour import TOUR, print_next_steps
 from fleettrio.errors import STOPPED, FleetTrioError
 from fleettrio.testing.stopping import stopped_by_signals
 
-__all__ = ("new_folder", "run_demo")
-
 MAX_TMPDIR_BYTES = 50
 """The longest usable temporary directory path.
 

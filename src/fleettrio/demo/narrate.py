@@ -13,8 +13,6 @@ from typing import TextIO
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("Narrator", "WaitTimeout")
-
 QUIET_S = 2.0
 LIVE_EVERY_S = 0.5
 LINE_EVERY_S = 20.0

@@ -12,8 +12,6 @@ from fleettrio.demo.narrate import Narrator, WaitTimeout
 from fleettrio.demo.workers import WorkerLog
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("WorkerPane",)
-
 _TMUX_TIMEOUT_S = 60.0
 _EXIT_TIMEOUT_S = 20.0
 

@@ -10,8 +10,6 @@ from fleettrio.deploy.downloads.child import Reporter
 from fleettrio.deploy.downloads.tmux import ensure_tmux
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("ensure_programs",)
-
 _NOTE_LIMIT, _PROGRESS_LIMIT = 1000, 72
 
 

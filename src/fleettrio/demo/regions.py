@@ -15,8 +15,6 @@ from fleettrio.schema.regions import ShowRoute
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.regions import Region, RegionFleet
 
-__all__ = ("STORIES", "scenario")
-
 PROBE_S = 1.0
 MAX_PROBES = 10
 _SHORT_RTT_S, _LONG_RTT_S = 0.010, 0.200

@@ -6,8 +6,6 @@ from pathlib import Path
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("Repository",)
-
 
 class Repository:
     """A git working tree, isolated from the user's git configuration and hooks."""

@@ -6,8 +6,6 @@ from pathlib import Path
 from fleettrio.demo.repository import Repository
 from fleettrio.testing.hosts import COMMAND
 
-__all__ = ("ANSWER", "CHECK", "PLAN", "TAX_ON_BOOKS", "create_shop", "profiles")
-
 ANSWER = "Done. All tests pass."
 CHECK = "sh test.sh"
 PLAN = """- Add a discount of 10%.

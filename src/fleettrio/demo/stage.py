@@ -22,8 +22,6 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.hosts import COMMAND, clean_environment
 
-__all__ = ("CODER", "FLEET", "LEAD", "PROJECT_FILE", "VHOST", "WORKER", "Stage", "create_fleet")
-
 FLEET = FleetId("demo")
 VHOST = "fleet"
 LEAD, WORKER, CODER = "lead@alpha", "worker@beta", "coder@beta"

@@ -35,8 +35,6 @@ from fleettrio.errors import NO_BROKER, NO_DAEMON, UNKNOWN, USAGE
 from fleettrio.testing.agents.composer import Composer, paint, read_options, run
 from fleettrio.transports.text.frame import unframe
 
-__all__ = ("ANSWER", "Worker", "find_id")
-
 ANSWER = "I read {size} bytes.\nsha256 {sha256}\nnumber {number}\n"
 TIMEOUT_S = 120.0
 _POLL_INTERVAL_S = 0.1

@@ -5,8 +5,6 @@ import sys
 from pathlib import Path
 from typing import Any
 
-__all__ = ("WorkerLog",)
-
 
 class WorkerLog:
     """A worker's event log. Only the worker writes it, so stories can use it as independent evidence."""

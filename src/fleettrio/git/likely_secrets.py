@@ -13,21 +13,6 @@ from pathlib import PurePath
 from fleettrio._util.transfers import FileError
 from fleettrio.config.paths import Paths
 
-__all__ = (
-    "LONG",
-    "OVERLAP",
-    "PLAINTEXT",
-    "SHORTEST",
-    "by_content",
-    "by_name",
-    "by_place",
-    "is_secret",
-    "may_encrypt",
-    "occurrences",
-    "own_tokens",
-    "secret_error",
-)
-
 OVERLAP = 1024
 """The bytes of the previous piece that `by_content` needs when a file is checked in pieces."""
 SHORTEST = 6

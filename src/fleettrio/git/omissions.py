@@ -10,8 +10,6 @@ from pathlib import Path
 
 from fleettrio._util.usertext import escaped
 
-__all__ = ("Omitted", "describe", "name_list", "read_omissions", "write_omissions")
-
 Omitted = Mapping[str, Collection[str]]
 """The paths for each reason code."""
 

@@ -11,8 +11,6 @@ from fleettrio._util.transfers import FileError
 from fleettrio._util.usertext import escaped
 from fleettrio.git.scratch_repository import ScratchRepository
 
-__all__ = ("NO_LIMIT", "Limit", "check_untracked", "pack_objects")
-
 _COMPRESSION = 4
 """The factor by which untracked files may exceed the limit before compression."""
 _MAX_NAMES = 3

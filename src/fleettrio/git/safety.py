@@ -15,19 +15,6 @@ from pathlib import Path
 
 from fleettrio._util.environment import without_secrets
 
-__all__ = (
-    "CACHES",
-    "CACHE_MARKS",
-    "GIT_OPTIONS",
-    "OTHER_OWNER",
-    "find_worktree_root",
-    "git_environment",
-    "git_version",
-    "is_owner_refused",
-    "version_problem",
-    "without_programs",
-)
-
 CACHES = (
     *("__pycache__", "*.pyc", ".pytest_cache", ".mypy_cache", ".ruff_cache", ".tox", ".nox", "*.egg-info"),
     *("node_modules", ".eslintcache", ".parcel-cache", ".turbo", ".gradle", ".DS_Store"),

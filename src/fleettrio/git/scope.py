@@ -14,8 +14,6 @@ from typing import NamedTuple
 from fleettrio._util.transfers import FileError
 from fleettrio.git.scratch_repository import ScratchRepository
 
-__all__ = ("Scope", "project_scope")
-
 
 class Scope(NamedTuple):
     """What a snapshot takes. The defaults suit a worktree that was made for an agent, in which everything is work."""

@@ -21,8 +21,6 @@ from fleettrio._util.usertext import escaped
 from fleettrio.errors import FAILED
 from fleettrio.git.safety import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused, without_programs
 
-__all__ = ("SUBMODULE", "UNFILTER", "UNSHALLOW", "Change", "ScratchRepository")
-
 SUBMODULE = "160000"
 """The mode of a submodule in an index or tree."""
 UNSHALLOW, UNFILTER = "git fetch --unshallow", "git fetch --refetch --no-filter"

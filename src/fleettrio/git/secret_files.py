@@ -13,15 +13,6 @@ from fleettrio.git.likely_secrets import PLAINTEXT, by_content, by_name, by_plac
 from fleettrio.git.safety import find_worktree_root
 from fleettrio.git.scratch_repository import Change, ScratchRepository
 
-__all__ = (
-    "filters_of",
-    "moved_plaintext",
-    "secret_changes",
-    "secret_in_history",
-    "worktree_filters",
-    "worktree_secret",
-)
-
 _GIT_CRYPT = "git-crypt"
 _CIPHERTEXT = b"\0GITCRYPT\0"
 _CIPHERTEXT_OVERHEAD = len(_CIPHERTEXT) + 12

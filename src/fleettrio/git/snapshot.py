@@ -18,8 +18,6 @@ from fleettrio.git.scope import Scope
 from fleettrio.git.scratch_repository import SUBMODULE, Change, ScratchRepository
 from fleettrio.git.secret_files import filters_of, moved_plaintext, secret_changes, worktree_filters
 
-__all__ = ("SUBJECT", "Snapshot", "commit_tree", "omissions_of", "take_snapshot")
-
 SUBJECT = "Uncommitted work"
 
 

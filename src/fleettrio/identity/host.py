@@ -33,8 +33,6 @@ from fleettrio.wire.fleet import Fleet, solo_fleet
 from fleettrio.wire.fleetfile import combine_files, read_fleet, sign_fleet
 from fleettrio.wire.fleetmerge import is_news
 
-__all__ = ("Identity", "find_identity", "import_fleet", "load_fleet", "load_identity", "update_fleet")
-
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Identity:

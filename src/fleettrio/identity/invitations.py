@@ -20,8 +20,6 @@ from fleettrio.wire.enrolment import JoinRequest
 from fleettrio.wire.fleet import DEFAULT_GRANTS, HostKey, extra_grants, series_of
 from fleettrio.wire.invitation import Invitation, JoinRefused
 
-__all__ = ("InvitationRecord", "admit", "close", "issue", "list_invitations", "prune")
-
 _KEEP_MS = 24 * 60 * 60 * 1000
 """The retention of a record after its expiry, so that a late request gets the right reason."""
 

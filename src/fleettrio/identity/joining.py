@@ -21,8 +21,6 @@ from fleettrio.wire.fleetmerge import is_news
 from fleettrio.wire.gids import solo_fleet_id
 from fleettrio.wire.invitation import Invitation, JoinRefused
 
-__all__ = ("JoinProgress", "begin_join", "install_identity", "read_progress", "save_progress")
-
 
 class JoinProgress(msgspec.Struct, frozen=True):
     """A join that was begun. Once it is finished, only `invitation` remains."""

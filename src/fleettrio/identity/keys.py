@@ -17,27 +17,6 @@ from fleettrio.ids import FleetId, HostId
 from fleettrio.wire.fleet import Fleet, HostKey
 from fleettrio.wire.gids import solo_fleet_id
 
-__all__ = (
-    "HostKeyFile",
-    "OldKey",
-    "OwnerKeyFile",
-    "OwnerPin",
-    "Rotation",
-    "make_host_key",
-    "make_operator_token",
-    "make_owner_key",
-    "public_key",
-    "read_host_key",
-    "read_operator_token",
-    "read_owner_key",
-    "read_pin",
-    "read_rotation",
-    "rename_host",
-    "write_host_key",
-    "write_pin",
-    "write_rotation",
-)
-
 
 class HostKeyFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """`keys/host.json`: the host's current signing key. `solo` is its fleet id until it joins a fleet."""

@@ -16,18 +16,6 @@ from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.fleet import DEFAULT_GRANTS, OWN_GRANTS, SERIES_SIZE, Fleet, FleetHost, HostKey, series_of
 from fleettrio.wire.fleetfile import read_fleet, sign_fleet
 
-__all__ = (
-    "FLEET_LIFE_MS",
-    "add_host",
-    "change_grants",
-    "create_fleet",
-    "owned_fleet",
-    "remove_host",
-    "replacing_generation",
-    "revising",
-    "revoke_host",
-)
-
 FLEET_LIFE_MS = 365 * 24 * 60 * 60 * 1000
 """How long a signed fleet file is valid. Expiry causes warnings, but stops nothing."""
 

@@ -16,8 +16,6 @@ from fleettrio._util.files import make_folder, sync_folder, write_atomic
 from fleettrio._util.locations import home_folders
 from fleettrio.errors import ConfigError
 
-__all__ = ("FLEET_FILE_LIMIT", "make_private_folder", "private_problem", "read_private", "read_secret", "write_private")
-
 FLEET_FILE_LIMIT = 1024 * 1024
 READ_LIMIT = 64 * 1024
 """In bytes; far more than any private file that fleettrio reads."""

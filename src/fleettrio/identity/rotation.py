@@ -20,18 +20,6 @@ from fleettrio.wire.kinds import Kind, longest_lifetime_ms
 from fleettrio.wire.rotation import RotationRequest, apply_request, sign_request
 from fleettrio.wire.signing import SKEW_MS
 
-__all__ = (
-    "OVERLAP_MS",
-    "accept_request",
-    "is_replaced",
-    "next_key",
-    "pending_request",
-    "reissue_key",
-    "relist_key",
-    "switch_key",
-    "unlisted_key",
-)
-
 OVERLAP_MS = max(map(longest_lifetime_ms, Kind)) + SKEW_MS
 """The old key's validity after the switch. By then every message that it signed has expired."""
 

@@ -12,8 +12,6 @@ from pathlib import Path
 from fleettrio._util.files import read_tail
 from fleettrio.integrations.harnesses.reports import TAIL_BYTES, wall_of
 
-__all__ = ("last_in_stream", "last_in_transcript")
-
 _MAX_STATUS_BYTES = 16_384
 """No line that only reports a status is longer."""
 

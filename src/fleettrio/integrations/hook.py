@@ -29,8 +29,6 @@ from time import monotonic, monotonic_ns, sleep
 
 from fleettrio._util.locations import SOCKET_VARIABLE, connect_client, getenv, socket_path
 
-__all__ = ("EARLIER_LINE_END", "SPOOL_LIMIT", "main")
-
 ALIVE_S = 0.15
 SHARED_ALIVE_S = 2.0
 """The same with `FLEETTRIO_SOCKET`, where the daemon may be across a network and a missed event is lost."""

@@ -34,8 +34,6 @@ from fleettrio.schema.files import Attachment, FileList
 from fleettrio.schema.projects import Fetched
 from fleettrio.schema.spawns import Spawn, StartPoint
 
-__all__ = ("DONE", "FAILURE", "Failure", "Job", "Outcome")
-
 DONE, FAILURE = "done", "failure"
 
 

@@ -17,18 +17,6 @@ TYPE_CHECKING = False  # as in `mcp_shim`
 if TYPE_CHECKING:
     from typing import Any
 
-__all__ = (
-    "DAEMON_DOWN",
-    "DAEMON_STOPPED",
-    "HELD_METHODS",
-    "TABLE",
-    "answer",
-    "failure",
-    "invalid_message",
-    "needs_no_response",
-    "wait_ended",
-)
-
 TABLE = os.path.join(os.path.dirname(__file__), "tools.json")
 """A copy of the daemon's tool list and instructions. `make docs` generates it, and a test checks that it is current."""
 HELD_METHODS = ("initialize", "tools/list", "server/discover", "subscriptions/listen")

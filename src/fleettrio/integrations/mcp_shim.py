@@ -37,8 +37,6 @@ TYPE_CHECKING = False  # type checkers recognise the name; importing `typing` co
 if TYPE_CHECKING:
     from typing import Any
 
-__all__ = ("Shim", "main")
-
 LINE_LIMIT = 2 * 1024 * 1024
 """The longest line that the daemon accepts, in bytes."""
 HOLD_S = 5.0

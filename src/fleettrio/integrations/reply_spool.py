@@ -18,8 +18,6 @@ import msgspec
 
 from fleettrio._util.files import sync_folder, write_atomic
 
-__all__ = ("AGENTS", "FILE_NAME", "FOLDER", "SpooledReply", "read_reply", "save_reply", "signer_of")
-
 FOLDER, AGENTS = "replies", "agents"
 FILE_NAME = re.compile(r"\d{20}\.([0-9a-f]{32})")
 

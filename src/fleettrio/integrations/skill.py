@@ -2,6 +2,4 @@
 
 from pathlib import Path
 
-__all__ = ("SKILL",)
-
 SKILL = Path(__file__).with_name("SKILL.md")

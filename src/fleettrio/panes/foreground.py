@@ -15,8 +15,6 @@ import msgspec
 from fleettrio._util.processes import arguments_of, is_running, status_of
 from fleettrio.panes.terminal import PaneFacts
 
-__all__ = ("MAX_CANONICAL_LINE", "Foreground", "foreground", "is_canonical_mode", "unwrapped")
-
 INTERPRETERS = frozenset({"bun", "node", "nodejs", "python"})
 MAX_CANONICAL_LINE = 4_095 if sys.platform == "linux" else 1_023
 """Maximum bytes per input line that the kernel keeps in canonical mode."""

@@ -32,21 +32,6 @@ from fleettrio._util.processes import status_of
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.panes.terminal import PaneFacts, Screen
 
-__all__ = (
-    "MAX_REQUEST_BYTES",
-    "NO_EFFECT_CODES",
-    "RESPONSE_TIMEOUT_S",
-    "Herdr",
-    "HerdrAgent",
-    "HerdrError",
-    "HerdrPaneInfo",
-    "HerdrProcess",
-    "HerdrSocket",
-    "HerdrWorkspace",
-    "find_herdr_socket",
-    "parse_herdr_target",
-)
-
 RESPONSE_TIMEOUT_S = 10.0
 """Timeout for requests that do not wait. The server's own timeout is 5 s."""
 MAX_REQUEST_BYTES = 1024 * 1024

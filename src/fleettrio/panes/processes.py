@@ -11,8 +11,6 @@ import trio
 
 from fleettrio._util.processes import is_running, session_members, signal_all, status_of
 
-__all__ = ("Process", "end_process", "process_of")
-
 GRACE_PERIOD_S = 5.0
 """Grace period between SIGHUP/SIGTERM and SIGKILL."""
 FIRST_POLL_S, POLL_S = 0.002, 0.05

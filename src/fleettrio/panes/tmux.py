@@ -30,8 +30,6 @@ from fleettrio.errors import ConfigError
 from fleettrio.panes.terminal import DOUBLE_ESCAPE, EnterForm, PaneFacts, Screen, TerminalError
 from fleettrio.panes.tmux_program import tmux_program
 
-__all__ = ("Tmux", "TmuxError", "parse_target")
-
 COMMAND_LIMIT_S = 10.0
 """Timeout for one tmux call. Typing into a slower server is not safe."""
 

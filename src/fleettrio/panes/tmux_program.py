@@ -8,8 +8,6 @@ from collections.abc import Mapping
 
 from fleettrio._util.own_copy import DATA
 
-__all__ = ("attach_line", "downloaded_prefix", "tmux_program", "with_known_terminal")
-
 _COMMON_TERMINAL = "xterm-256color"
 _UNKNOWN_TERMINAL = 3
 """The exit code of `tput`."""

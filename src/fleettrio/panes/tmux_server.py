@@ -26,8 +26,6 @@ from fleettrio.panes.processes import process_of
 from fleettrio.panes.tmux import Tmux, TmuxError
 from fleettrio.panes.tmux_program import tmux_program
 
-__all__ = ("Pane", "PrivateTmuxServer")
-
 WIDTH, HEIGHT = 160, 50
 """Initial pane size. Once a user attaches, their terminal sets the size."""
 MARK = "@fleettrio"

@@ -23,8 +23,6 @@ from fleettrio import __version__
 from fleettrio._util.own_copy import COMMANDS, LINKS, MANIFEST, ORIGIN, PACKAGES, PROGRAMS
 from fleettrio._util.process_list import all_processes
 
-__all__ = ("activate",)
-
 _SITE_MODULE = "_fleettrio_copy"
 _SITE_CODE = """import os, sys
 def start():

@@ -7,8 +7,6 @@ from pathlib import Path
 
 import msgspec
 
-__all__ = ("LAST", "Archive", "pack")
-
 LAST = "complete"
 """The empty file that ends each archive. Some versions of tar accept a stream that is cut between two members."""
 _BLOCK = 4096

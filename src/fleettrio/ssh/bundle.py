@@ -19,8 +19,6 @@ from fleettrio.ssh.platforms import Platform
 from fleettrio.ssh.probe import Python
 from fleettrio.ssh.shell import ConnectError
 
-__all__ = ("make_bundle", "requirements")
-
 _PACKAGE = Path(__file__).parents[1]
 _UNPINNED = ("pip",)
 """The pip that came with this machine's Python may not support the other one's."""

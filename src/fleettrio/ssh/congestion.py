@@ -10,8 +10,6 @@ not close the window. The offset between the clocks cancels out: the queue is a 
 
 import math
 
-__all__ = ("CLOCK_RANGE", "MAX_WINDOW", "MIN_WINDOW", "TARGET_S", "CongestionWindow", "clock_ms")
-
 MIN_WINDOW = 32 * 1024
 MAX_WINDOW = 2 * 1024 * 1024
 """The window of an OpenSSH channel. More would only wait in a pipe."""

@@ -20,8 +20,6 @@ from fleettrio.schema import Empty, Status
 from fleettrio.ssh.links import read_links
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("Description", "Member", "describe")
-
 
 class Member(msgspec.Struct, frozen=True):
     """A host that the fleet file trusts."""

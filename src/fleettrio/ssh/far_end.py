@@ -23,8 +23,6 @@ from fleettrio.deploy.broker.settings import files_of
 from fleettrio.errors import NO_BROKER, NO_DAEMON, FleetTrioError
 from fleettrio.ssh.tunnel import PROTOCOL, run_tunnel
 
-__all__ = ("Greeting", "local_end", "serve")
-
 _WATCH_S = 10.0
 
 

@@ -4,8 +4,6 @@ import enum
 import struct
 from typing import NamedTuple
 
-__all__ = ("MAX_PAYLOAD", "Frame", "FrameKind", "FrameParser", "Malformed")
-
 MAX_PAYLOAD = 64 * 1024
 _HEADER = struct.Struct("!BII")
 

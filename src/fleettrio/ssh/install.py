@@ -26,8 +26,6 @@ from fleettrio.ssh.platforms import PYTHON
 from fleettrio.ssh.probe import Machine, probe
 from fleettrio.ssh.shell import ConnectError, Login, ScriptFailed
 
-__all__ = ("install",)
-
 _SPECS = {"Python": f"python {PYTHON}.*", "tmux": "tmux"}
 _BYTECODE_FACTOR = 1.5
 """How much a bundle grows when it is compiled."""

@@ -9,8 +9,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import make_private_folder, read_private, write_private
 
-__all__ = ("Link", "operator_script", "read_links", "save_link")
-
 
 class Link(msgspec.Struct, frozen=True, kw_only=True):
     """How to reach one host."""

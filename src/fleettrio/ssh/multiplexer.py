@@ -18,8 +18,6 @@ from typing import NamedTuple
 from fleettrio.ssh.congestion import MIN_WINDOW, CongestionWindow, clock_ms
 from fleettrio.ssh.frames import MAX_PAYLOAD, Frame, FrameKind, FrameParser, Malformed
 
-__all__ = ("CREDIT", "MAX_FRAMES", "MAX_STREAMS", "RESERVE", "Multiplexer", "SameRole", "Stream")
-
 MAX_STREAMS = 32
 CREDIT = 2 * 1024 * 1024
 MAX_FRAMES = 4096

@@ -13,8 +13,6 @@ from fleettrio.ssh.platforms import has_stable_name
 from fleettrio.ssh.shell import ConnectError
 from fleettrio.wire.fleet import fleet_wide_control, limited_to
 
-__all__ = ("GrantChange", "Plan", "Request", "control_of", "grant_changes", "make_plan")
-
 _REVOKED = "host {} was revoked, and its id cannot be used again"
 
 

@@ -4,8 +4,6 @@ import re
 
 import msgspec
 
-__all__ = ("PYTHON", "Platform", "has_stable_name", "numbers")
-
 PYTHON = "3.15"
 """The version that `connect` installs on. It is copied to a machine that lacks it."""
 _OLDEST = {"glibc": (2, 28), "musl": (1, 2), "macOS": (11, 0)}

@@ -15,8 +15,6 @@ from fleettrio.ssh.platforms import PYTHON, Platform, has_stable_name, numbers
 from fleettrio.ssh.probe_scripts import HOME_VARIABLES, Facts, programs_script, system_script
 from fleettrio.ssh.shell import ConnectError, Login
 
-__all__ = ("Machine", "Python", "probe")
-
 _USUAL_FOLDERS = ("/usr/local/bin", "/opt/homebrew/bin", "/opt/local/bin", "/usr/bin", "/bin")
 _MAX_FOLDERS = 200
 _PYTHON = re.compile(r"((3\.\d\d)\.\d{1,3}) (\S+) (\.[\w.-]+) (/.+)")

@@ -11,8 +11,6 @@ from fleettrio._util.own_copy import COMMANDS, MANIFEST, ORIGIN
 from fleettrio.config.store_support import OLDEST_SQLITE
 from fleettrio.ssh.platforms import PYTHON
 
-__all__ = ("HOME_VARIABLES", "Facts", "programs_script", "system_script")
-
 HOME_VARIABLES = ("FLEETTRIO_HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "TMUX_TMPDIR")
 """The variables that select a home and its tmux server."""
 _VARIABLES = (*HOME_VARIABLES, "PATH", "XDG_DATA_HOME", "UV_TOOL_DIR", "PIPX_HOME")

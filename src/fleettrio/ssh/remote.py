@@ -18,8 +18,6 @@ from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.identity.private_files import read_private
 
-__all__ = ("main",)
-
 
 def main(words: list[str]) -> int:
     try:

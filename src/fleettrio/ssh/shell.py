@@ -22,18 +22,6 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = (
-    "MARKER",
-    "MARKER_LIMIT_S",
-    "SSH_FAILED",
-    "ConnectError",
-    "Login",
-    "ScriptFailed",
-    "framed",
-    "is_destination",
-    "last_lines",
-)
-
 MARKER = b"fleettrio-begins-here\n"
 MARKER_LIMIT_S = 60.0
 _IDLE_S = 300

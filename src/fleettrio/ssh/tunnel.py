@@ -18,8 +18,6 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.ssh.frames import MAX_PAYLOAD, Malformed
 from fleettrio.ssh.multiplexer import Multiplexer, SameRole, Stream
 
-__all__ = ("KEEP_ALIVE_S", "PROTOCOL", "SILENCE_S", "Ending", "run_tunnel")
-
 PROTOCOL = 1
 KEEP_ALIVE_S, SILENCE_S = 5, 20
 _BROKEN = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)

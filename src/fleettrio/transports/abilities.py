@@ -14,19 +14,6 @@ from fleettrio.transports.base import Delivery, Transport
 from fleettrio.transports.keys import Keyboard
 from fleettrio.transports.steering import Observable
 
-__all__ = (
-    "CommandRunner",
-    "Diagnosable",
-    "Pasting",
-    "PerMessage",
-    "Polled",
-    "Renewable",
-    "SessionOwner",
-    "Streaming",
-    "Typable",
-    "unwrap",
-)
-
 
 @runtime_checkable
 class _Wrapper(Protocol):

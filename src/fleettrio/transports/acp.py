@@ -48,8 +48,6 @@ from fleettrio.transports.text.stream_dialects import (
     parse_object,
 )
 
-__all__ = ("STARTING_POLL_S", "AcpTransport")
-
 DECIDE_S = 5.0
 STARTING_POLL_S, IDLE_POLL_S = 0.1, 3.0
 

@@ -24,8 +24,6 @@ from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.integrations.harnesses.reports import Report, SessionFile
 from fleettrio.transports.base import AgentState, NotReady
 
-__all__ = ("AgentStateTracker",)
-
 QUIET_MS = 30_000
 SETTLED_MS = 3_000
 SILENT_MS = 2_000

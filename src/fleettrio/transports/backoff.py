@@ -2,8 +2,6 @@
 
 import trio
 
-__all__ = ("Backoff",)
-
 FIRST_S = 0.001
 
 

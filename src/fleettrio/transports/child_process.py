@@ -42,8 +42,6 @@ from fleettrio.transports.durable_files import reserve_space, save_record
 from fleettrio.transports.process import ERASED_MARK, TAIL_BYTES, erase_output, limit_output, open_output
 from fleettrio.transports.text.stream_dialects import SKIPPED
 
-__all__ = ("MAX_NOTE", "ChildProcess", "OutputOverflow")
-
 MAX_LINE_BYTES, _END_BYTES = 8 * 1024 * 1024, 64 * 1024
 """A longer output line loses all but its ends. The largest body fits, however it is escaped."""
 TRUNCATE_ABOVE_BYTES, MAX_OUTPUT_BYTES = 4 * 1024 * 1024, 64 * 1024 * 1024

@@ -14,8 +14,6 @@ from fleettrio._util.processes import arguments_of, environment_of, has_own_moun
 from fleettrio.core.model.rows import Entity
 from fleettrio.panes.foreground import unwrapped
 
-__all__ = ("VersionProbe", "client_environment", "client_pid")
-
 _WAIT_S = 4.0
 _VERSION_S = 120.0
 

@@ -22,8 +22,6 @@ from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.process import find_program
 from fleettrio.transports.text.sanitise import error_line
 
-__all__ = ("CodexQueue",)
-
 HOOK_TIMEOUT_S: Final = 20.0
 """How long to wait for the prompt hook. A queued turn was observed to start after about six seconds."""
 COMMAND_LIMIT_S: Final = 15.0

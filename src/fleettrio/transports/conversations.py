@@ -11,8 +11,6 @@ from fleettrio.transports.factory import WITHOUT_TERMINAL
 from fleettrio.transports.harness import Harness, load_harness, not_ready
 from fleettrio.transports.keys import View
 
-__all__ = ("at_attach", "at_spawn", "can_clear", "may_renew", "shows_new", "type_new_command")
-
 _USED = (Conversation.FLEET, Conversation.TYPED)
 
 

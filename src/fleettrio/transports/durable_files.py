@@ -6,8 +6,6 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-__all__ = ("RECORD_BYTES", "reserve_space", "save_record")
-
 RECORD_BYTES = 4_096
 _KEEP_SIZE = 1
 

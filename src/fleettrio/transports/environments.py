@@ -7,8 +7,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.core.model.rows import Entity
 from fleettrio.identity.private_files import write_private
 
-__all__ = ("Environments",)
-
 _RUN_COMMANDS = ("process", "stream", "codex-queue")
 
 

@@ -31,24 +31,6 @@ from fleettrio.transports.stream import StreamTransport
 from fleettrio.transports.text.stream_dialects import dialect_of
 from fleettrio.transports.tmux import TmuxTransport
 
-__all__ = (
-    "BUILT_IN",
-    "BY_NAME",
-    "WITHOUT_TERMINAL",
-    "HeldTransport",
-    "NullTransport",
-    "is_stream_running",
-    "open_fallback",
-    "open_transport",
-    "open_transport_or_null",
-    "pull_transport",
-    "remove_orphaned_output",
-    "terminate_orphans",
-    "terminate_program",
-    "transport_key",
-    "transport_names",
-)
-
 KEEP_OUTPUT_S = 14 * 86_400
 
 BUILT_IN = ("pull", "tmux", "herdr", "process", "stream", "http", "codex-queue")

@@ -18,8 +18,6 @@ import msgspec
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.steering import Interruptible, Observable, SteeringError, UnreadableOutput
 
-__all__ = ("FallbackTransport",)
-
 
 class FallbackTransport:
     """Combines `transports`, which must be non-empty and have distinct names."""

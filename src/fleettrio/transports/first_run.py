@@ -13,8 +13,6 @@ from fleettrio.transports.harness import Harness
 from fleettrio.transports.keys import Keyboard, View
 from fleettrio.transports.steering import SteeringError
 
-__all__ = ("answer", "question_on")
-
 _STEPS = 7
 """The limit on presses and redraws. A program may discard the keys that come while the question opens."""
 _STEADY_S = 0.6

@@ -26,8 +26,6 @@ from fleettrio.transports.steering import SteeringError, UnreadableOutput
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.text.stream_dialects import strip_terminal_codes
 
-__all__ = ("HerdrTransport",)
-
 HOOK_TIMEOUT_S = 2.0
 """How long to wait for the prompt hook when herdr observed no effect."""
 _STATES = {

@@ -32,8 +32,6 @@ from fleettrio.transports.steering import SteeringError, UnreadableOutput
 if TYPE_CHECKING:
     from fleettrio.transports.nonces import PromptConfirmations
 
-__all__ = ("ConnectError", "HttpTransport", "Response", "ResponseError", "call", "parse_api")
-
 MAX_RESPONSE_BYTES: Final = 1024 * 1024
 CALL_LIMIT_S: Final = 5.0
 _CHUNK_BYTES = 64 * 1024

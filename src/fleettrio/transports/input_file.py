@@ -22,8 +22,6 @@ from fleettrio.errors import ConfigError
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.nonces import PromptConfirmations, new_nonce
 
-__all__ = ("InputFile",)
-
 HOOK_TIMEOUT_S: Final = 20.0
 """Timeout for the prompt hook. The client checks the file twice a second."""
 _NOTICE_REMOVAL_S = 1.0

@@ -27,8 +27,6 @@ from fleettrio.transports.harness import Harness
 from fleettrio.transports.nonces import carries_frame
 from fleettrio.transports.steering import SteeringError
 
-__all__ = ("KeyInterrupter", "Keyboard", "View")
-
 START_S = 3.0
 """How long a turn may take to show on the screen."""
 RETRY_S = 2.5

@@ -17,17 +17,6 @@ import trio
 
 from fleettrio.ids import Gid, MsgId, short_id
 
-__all__ = (
-    "Nonces",
-    "PromptConfirmations",
-    "carries_frame",
-    "is_notification",
-    "is_typed",
-    "new_nonce",
-    "nonces_in",
-    "short_ids_in",
-)
-
 MAX_NONCES = 8_192
 _TAG = re.compile(r"\[fleettrio ([0-9a-f]{8})\]")
 _SHORT_ID = re.compile(

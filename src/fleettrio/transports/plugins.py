@@ -27,8 +27,6 @@ from fleettrio.transports.harness import Harness
 from fleettrio.transports.steering import Interruptible, Observable, SteeringError, UnreadableOutput
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("GROUP", "PluginTransport", "open_plugin", "plugin_names")
-
 GROUP = "fleettrio.transports"
 CHECK_LIMIT_S = 15.0
 CLOSE_LIMIT_S = 2.0

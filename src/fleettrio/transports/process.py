@@ -40,16 +40,6 @@ from fleettrio.transports.durable_files import reserve_space, save_record
 from fleettrio.transports.steering import SteeringError
 from fleettrio.transports.text.sanitise import error_line
 
-__all__ = (
-    "ERASED_MARK",
-    "ProcessTransport",
-    "end_command",
-    "erase_output",
-    "find_program",
-    "limit_output",
-    "open_output",
-)
-
 READ_BOUND_S = 10.0
 """How long a command may take to read its message before the delivery is unconfirmed."""
 POLL_S = 0.02

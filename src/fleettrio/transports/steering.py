@@ -5,8 +5,6 @@ from typing import Protocol, runtime_checkable
 
 from fleettrio.integrations.harnesses.dialogs import is_incomplete
 
-__all__ = ("INTERRUPT_S", "Interruptible", "Observable", "SteeringError", "UnreadableOutput", "check_complete")
-
 INTERRUPT_S = 10.0
 """How long `Interruptible.interrupt` may take before it is cancelled and reported as `not-interrupted`."""
 

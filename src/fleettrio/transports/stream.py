@@ -36,8 +36,6 @@ from fleettrio.transports.process import find_program
 from fleettrio.transports.steering import SteeringError
 from fleettrio.transports.text.stream_dialects import STREAM_JSON, Dialect, TurnStarted, oversized_result, parse_object
 
-__all__ = ("StreamTransport",)
-
 TURN_S = 10.0
 """How long to wait for a sign that the program has accepted a message."""
 MIN_RESTART_DELAY_S, MAX_RESTART_DELAY_S = 1.0, 60.0

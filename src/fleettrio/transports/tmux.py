@@ -8,8 +8,6 @@ from fleettrio.transports.harness import Harness
 from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.terminal import TerminalTransport
 
-__all__ = ("TmuxTransport",)
-
 
 class TmuxTransport(TerminalTransport):
     """Delivers to `harness` in the pane `target` (`%3` or `socket:%3`).

@@ -10,8 +10,6 @@ import msgspec
 from fleettrio.integrations.acp.command import ACP
 from fleettrio.integrations.harnesses import HARNESSES, find_integration
 
-__all__ = ("SHELL", "Interface", "ToolClient", "ToolRegistry")
-
 _TOOL_NAME = re.compile(
     r"\b(?:fleet_(?:send|poll|reply|cancel|read|files|ask|answer|list|trace|spawn|broadcast|stop|fetch)"
     r"|msg_send|inbox_(?:read|ack))\b(?!@)"

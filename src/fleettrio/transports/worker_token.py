@@ -14,8 +14,6 @@ import hmac
 
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 
-__all__ = ("worker_token",)
-
 
 def worker_token(secret: str, entity: Entity, *, started: bool = False, gid: str = "") -> str:
     """Derive an agent's token (64 hexadecimal digits) from `secret`, the operator's token.

@@ -15,8 +15,6 @@ from fleettrio.config.profiles import Profile
 from fleettrio.daemon.agents.launch.launcher import Launcher, LaunchSpec
 from fleettrio.ids import Gid
 
-__all__ = ("LaunchHost", "git", "host")
-
 AUTHOR = {"GIT_AUTHOR_NAME": "a", "GIT_AUTHOR_EMAIL": "a@example.org"}
 COMMITTER = {"GIT_COMMITTER_NAME": "a", "GIT_COMMITTER_EMAIL": "a@example.org"}
 

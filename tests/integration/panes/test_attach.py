@@ -12,7 +12,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.methods.agents.names import Location
 from fleettrio.daemon.methods.agents.panes import check_free
 from fleettrio.daemon.socket.auth.callers import Process
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.agents.room import SOURCE, StandIn, TmuxRoom, until
 from fleettrio.testing.herdr_server import HerdrServer

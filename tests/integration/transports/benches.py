@@ -18,8 +18,6 @@ from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.stream import StreamTransport
 from fleettrio.transports.text.stream_dialects import LINES, STREAM_JSON
 
-__all__ = ("HttpBench", "ProcessBench", "StreamBench")
-
 
 class CommandAgent:
     """A command that saves each message to its own file and keeps running while the file `busy` exists."""

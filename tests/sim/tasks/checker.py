@@ -19,8 +19,7 @@ host is revoked first.
 import math
 
 from fleettrio._util.answers import has_omission
-from fleettrio.core.fleet.links import HOST_REVOKED
-from fleettrio.core.model.endings import END_DETAILS, END_REASONS, STILL_RUNNING, WORKER_FAILED
+from fleettrio.core.model.endings import END_DETAILS, END_REASONS, HOST_REVOKED, STILL_RUNNING, WORKER_FAILED
 from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.notices import PROBE
 from fleettrio.core.model.outage import REASONS

@@ -13,7 +13,8 @@ from fleettrio.config.paths import Paths
 from fleettrio.daemon.methods.agents.attach import AttachMethods
 from fleettrio.daemon.socket.auth.callers import Caller, CallerRules, Process, TokenUse
 from fleettrio.daemon.socket.auth.processes import read_process
-from fleettrio.daemon.socket.listener import CallError, Connection
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.transports.environments import Environments
 from tests.support.broker_model.session import MemoryBroker

@@ -5,7 +5,7 @@ import trio
 from fleettrio.daemon.methods.agents.spawn import SpawnMethods
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.host_calls import HostCalls
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from tests.support.runtime_host import RuntimeHost
 
 CONNECTION = Connection(pid=1, uid=0)

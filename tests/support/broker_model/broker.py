@@ -40,9 +40,6 @@ from tests.support.broker_model.frames import (
 )
 from tests.support.broker_model.message import Message, is_cycle, with_death
 
-__all__ = ("Consumer", "ModelBroker", "ModelChannel", "ModelConnection", "ModelQueue", "QueueEntry", "Unanswered")
-
-
 _TYPES = ("topic", "direct", "fanout")
 _CONSUMER_TIMEOUT_MS, _TICK_MS = 30 * 60_000, 60_000
 _LOW_ON_DISK = "PRECONDITION_FAILED - Server low on disk space"

@@ -4,18 +4,6 @@ import msgspec
 
 from tests.support.broker_model.message import Message
 
-__all__ = (
-    "Blocked",
-    "Cancelled",
-    "ChannelClosed",
-    "Confirmed",
-    "ConnectionClosed",
-    "Delivered",
-    "Frame",
-    "Returned",
-    "Unblocked",
-)
-
 
 class Delivered(msgspec.Struct, frozen=True):
     """`basic.deliver` or `basic.get-ok`."""

@@ -8,8 +8,6 @@ import msgspec
 
 from fleettrio.wire.headers import RawHeaders, read_header_table
 
-__all__ = ("Message", "Seconds64", "Value", "encode_table", "is_cycle", "with_death")
-
 type Value = bytes | str | int | Seconds64 | Sequence[Value] | Mapping[str, Value]
 """A header value. An `int` is encoded in 64 bits, a sequence as an array and a mapping as a table."""
 

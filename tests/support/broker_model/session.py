@@ -43,8 +43,6 @@ from tests.support.broker_model.frames import (
 )
 from tests.support.broker_model.message import Message
 
-__all__ = ("SETTINGS", "MemoryBroker", "MemoryChannel", "MemoryLink", "MemorySession", "_ignore")
-
 _SHORT_STRING = 255
 
 SETTINGS = BrokerSettings(uris=("memory:",))

@@ -23,7 +23,8 @@ from fleettrio import schema
 from fleettrio.cli.main import run
 from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.socket.auth.callers import Caller, CallerRules, Process
-from fleettrio.daemon.socket.listener import Connection, serve
+from fleettrio.daemon.socket.listener import serve
+from fleettrio.daemon.socket.service import Connection
 from tests.support.cli.canned import status
 
 Answer = Any

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from fleettrio._accel import leaf_of
-from fleettrio.core.gateway import Gateway, RestoredState, Settings
+from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.deduplication import known_leaf
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
@@ -35,7 +35,7 @@ from fleettrio.core.model.rows import (
     Spawnable,
     SpawnRow,
 )
-from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
+from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, RestoredState, Settings
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.receipts.refused_copies import stored_copies
 from fleettrio.core.state.ledger import queue_owner

@@ -15,8 +15,6 @@ from fleettrio.testing.hosts import COMMAND, HOOK_PATIENCE, Host
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, view
 
-__all__ = ("HookedAgent", "wait_unanswered")
-
 _MODEL = """fleettrio() {{ {command} "$@"; }}
 body=$(sed -n -e 's/^│ //p' -e 's/^<result>\\(.*\\)<.result>$/\\1/p')
 case $body in

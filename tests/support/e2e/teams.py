@@ -8,8 +8,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.repositories import Repo
 
-__all__ = ("PROFILE", "fetch", "grant", "new_project", "spawn_here", "stop", "team_fleet", "worktree_of", "worktrees")
-
 SCRIPT = f"sed -n 's/^│ //p' | (sh; echo done) | {sys.executable} -P -m fleettrio reply $FLEETTRIO_MSG_ID -"
 PROFILE = f"""
 [timers]

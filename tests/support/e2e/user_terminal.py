@@ -18,8 +18,6 @@ from fleettrio.testing.agents.room import SOURCE, TmuxRoom
 from fleettrio.testing.hosts import COMMAND, Host, clean_environment
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("Workstation",)
-
 FLEETTRIO = shlex.join(COMMAND)
 _FAKE_HARNESS = f"""#!/bin/sh
 [ "$1" = --help ] && exec echo "  --no-daemon"

@@ -11,8 +11,6 @@ from pathlib import Path
 
 import pytest
 
-__all__ = ("Suites", "pytest_configure", "pytest_runtest_setup")
-
 TESTS = Path(__file__).resolve().parents[2]
 IS_LINUX_ROOT = sys.platform == "linux" and os.geteuid() == 0
 """If so, as in CI, no test may be skipped. Elsewhere, those marked `needs_root` are."""

@@ -7,8 +7,6 @@ import sys
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.acp import PROGRAM
 
-__all__ = ("answer", "attach_worker", "daemon_pid", "give_profile", "handled", "sees")
-
 
 def attach_worker(machine, name="worker", *options, before=":"):
     """Attach an agent that appends each task's `task-…` word to `~/NAME.log`, and replies with it and its host name."""

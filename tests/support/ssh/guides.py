@@ -9,8 +9,6 @@ from tests.e2e.tutorial import run_page
 from tests.support.mirror import mirror_variables
 from tests.support.ssh.network import STATE, allow_login, start_sshd
 
-__all__ = ("TEAM", "laptop_and_box", "run_team_guide")
-
 TEAM = (Path(__file__).resolve().parents[3] / "docs/how-to/team.md").read_text("utf-8")
 _ON_TWO_MACHINES = TEAM.partition("## Define a profile")[0]
 _PROJECTS = """

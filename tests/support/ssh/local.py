@@ -8,8 +8,6 @@ import sys
 from fleettrio.config.paths import resolve_paths
 from fleettrio.ssh.shell import Login
 
-__all__ = ("LocalLogin",)
-
 _UTILITIES = (
     "cat",
     "df",

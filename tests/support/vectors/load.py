@@ -6,8 +6,6 @@ from typing import Any
 
 import pytest
 
-__all__ = ("FILE", "VECTORS", "named")
-
 FILE = pathlib.Path(__file__).with_name("wire-v1.json")
 VECTORS: dict[str, Any] = json.loads(FILE.read_text())
 

@@ -9,8 +9,6 @@ from types import ModuleType
 from fleettrio import _accel, _pure
 from fleettrio.errors import MalformedEnvelope
 
-__all__ = ("COMPILED", "IMPLEMENTATIONS", "outcome", "selected_implementation")
-
 COMPILED: list[ModuleType] = [importlib.import_module("fleettrio._fast")] if _accel.IMPLEMENTATION == "compiled" else []
 IMPLEMENTATIONS: list[ModuleType] = [_pure, *COMPILED]
 

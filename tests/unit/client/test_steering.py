@@ -5,7 +5,7 @@ import threading
 import pytest
 
 import fleettrio
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.schema.steering import Decide, Decided, Interrupt, Peeked
 
 

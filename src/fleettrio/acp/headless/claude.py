@@ -33,8 +33,6 @@ from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.transports.base import Turn
 from fleettrio.transports.text.stream_dialects import STREAM_JSON
 
-__all__ = ("claude_arguments", "run")
-
 _OPTIONS = (
     *("-p", "--input-format=stream-json", "--output-format=stream-json", "--verbose", "--include-partial-messages"),
     *("--permission-prompt-tool=stdio", "--disallowedTools=EnterPlanMode"),  # nobody could approve a plan

@@ -20,8 +20,6 @@ from fleettrio.integrations.harnesses.allowed import DECIDE
 from fleettrio.integrations.harnesses.codex.launch import thread_options
 from fleettrio.integrations.harnesses.outages import classify
 
-__all__ = ("run",)
-
 _SHELL = re.compile(r"(/usr|/usr/local|/opt/homebrew)?/bin/(ba|da|z)?sh")
 _AFTER_SUBAGENTS = "Your subagents have finished. Complete the task, and give your answer for all of it."
 _AFTER_OVERFLOW = "Your context was full. Complete the task, and give your answer for all of it."

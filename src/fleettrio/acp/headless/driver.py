@@ -15,8 +15,6 @@ from fleettrio.core.model.outage import LOGIN, USAGE_LIMIT, Outage
 from fleettrio.ids import WallMs
 from fleettrio.integrations.harnesses.outages import classify
 
-__all__ = ("METERED", "Driver", "no_login", "no_model", "usage_limit")
-
 OPEN_S = 120.0
 METERED = "an API key, billed by the token"
 

@@ -19,8 +19,6 @@ from fleettrio.integrations.harnesses.unattended import Unattended
 lazy from fleettrio.acp.approvals import Request
 lazy from fleettrio.acp.session import Session
 
-__all__ = ("run",)
-
 
 def run(command: AcpCommand, saved: str) -> None:
     supervisor = Supervisor(command)

@@ -12,8 +12,6 @@ from fleettrio.integrations.harnesses.journal import Entry, append_entry
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.schema.runs import Usage, Window
 
-__all__ = ("Supervisor", "count")
-
 
 class Supervisor:
     """Serves one process of the client."""

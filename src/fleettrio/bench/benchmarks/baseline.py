@@ -17,8 +17,6 @@ from fleettrio.bench.results import Row, ratio_at_least
 from fleettrio.bench.traffic import IN_FLIGHT, SendPattern
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure",)
-
 ROUND_S = 1.5
 ROUNDS_FACTOR = 4
 """The 1 KiB comparisons need more rounds: a round's ratio varies by more than the distance to its goal."""

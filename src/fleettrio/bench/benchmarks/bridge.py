@@ -29,8 +29,6 @@ from fleettrio.identity.private_files import write_private
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure",)
-
 _COUNT = 3_000
 _BACKLOGS = (1_000, 10_000)
 _MAX_ROUNDS = 3

@@ -25,8 +25,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.histories import make_history
 from fleettrio.testing.hosts import COMMAND, Host
 
-__all__ = ("measure",)
-
 MAX_SLOWDOWN, MAX_HOOK_SLOWDOWN, MAX_LIST_SLOWDOWN = 2.5, 1.1, 2.0
 _GOAL = ratio_at_least(1 / MAX_SLOWDOWN)
 _COMMITS = 100

@@ -22,8 +22,6 @@ from fleettrio.bench.samples import Samples, alternate, quantile
 from fleettrio.bench.traffic import SendPattern
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure",)
-
 _MAX_ROUNDS = 3
 """A few rounds suffice, because the shape of a curve matters more than any single point."""
 _WARMUP = 500

@@ -8,8 +8,6 @@ from fleettrio.bench.results import Row, at_most, single_round
 from fleettrio.testing.cluster import Cluster, ClusterFleet
 from fleettrio.testing.steady_traffic import SteadyTraffic
 
-__all__ = ("measure",)
-
 _TITLE = "resume delivery after a node is killed: slowest of three nodes"
 _GOAL = at_most(15)
 

@@ -25,8 +25,6 @@ from fleettrio.bench.samples import Samples, ratios
 from fleettrio.bench.traffic import SendPattern
 from fleettrio.testing.hosts import clean_environment
 
-__all__ = ("measure", "transfer_s")
-
 _MIB = 2**20
 _BODY = 256 * 1024
 _PATTERN = SendPattern(1, 32)

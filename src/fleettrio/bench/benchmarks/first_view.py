@@ -5,8 +5,6 @@ from fleettrio.testing.dashboard import open_browser, running_dashboard
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import HostTrouble
 
-__all__ = ("time_first_views",)
-
 _TIMEOUT_MS = 60_000
 _STOPWATCH = """
 window.painted = new Promise(resolve => new MutationObserver(() => {

@@ -16,8 +16,6 @@ from fleettrio.bench.results import Row, failed_row
 from fleettrio.bench.traffic import SendPattern
 from fleettrio.testing.broker_process import BrokerNodeError
 
-__all__ = ("measure",)
-
 _LOCAL_MESSAGES = 2_560
 _TASKS = 1_000
 _ROUND_S = 1.0

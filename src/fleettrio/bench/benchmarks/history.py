@@ -32,8 +32,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure", "measure_keeping", "measure_search", "wait_for_index")
-
 _VOCABULARY, _WORDS, _GROUP = 20_000, 80, 200
 _OLDEST = "Überraschung in 東京"
 """The first message. It is the only one for its recipient."""

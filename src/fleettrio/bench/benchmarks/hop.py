@@ -21,8 +21,6 @@ from fleettrio.bench.reporting.environment import cores
 from fleettrio.bench.results import Row, ratio_at_least, row
 from fleettrio.bench.samples import ratios
 
-__all__ = ("TITLE", "baseline_rows", "implementations", "measure", "run_rounds")
-
 ROUND_S = 4.0
 """Target duration of a round, which determines its message count."""
 _RAW = "raw socket"

@@ -26,16 +26,6 @@ from fleettrio.schema import Attach, Confirm, Send, Show, Wait
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.hosts import Host
 
-__all__ = (
-    "CALLS",
-    "measure",
-    "measure_adapter",
-    "measure_agent_requests",
-    "measure_round_trips",
-    "round_trips",
-    "time_delivery",
-)
-
 CALLS = 100
 _WARMUP = 10
 _READS = 60

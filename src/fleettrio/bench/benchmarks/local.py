@@ -28,8 +28,6 @@ from fleettrio.bench.samples import interleaved
 from fleettrio.ids import MsgId
 from fleettrio.testing.stopping import run_until_stopped
 
-__all__ = ("measure", "plain_sqlite")
-
 IN_FLIGHT = 64
 _COUNT = 6_400
 _BODY = os.urandom(1024)

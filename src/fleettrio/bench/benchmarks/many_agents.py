@@ -16,8 +16,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("are_open", "measure_many_agents", "open_inboxes", "rss_mib")
-
 ENTITIES = 1_000
 _IDLE_S = 20.0
 _TIMEOUT_S = 120.0

@@ -24,8 +24,6 @@ from fleettrio.client.connection import Client
 from fleettrio.schema import Confirm, Empty, Pull, Send, SendMany, Wait
 from fleettrio.schema.claims import Claim
 
-__all__ = ("BATCH", "measure_metrics_cost", "run_round")
-
 BATCH = 256
 _WARMUP_PAIRS = 4
 _WAIT_S = 50.0

@@ -17,8 +17,6 @@ from fleettrio.bench.reporting.environment import cores
 from fleettrio.bench.results import Goal, Row, at_least, at_most, failed_row, ratio_at_least, row
 from fleettrio.bench.samples import Samples, interleaved, ratios, wall_per_item
 
-__all__ = ("measure", "measure_pipelines")
-
 _COMPILED, _PURE = "compiled", "pure"
 _TITLES = {
     "encode": "encode a canonical header",

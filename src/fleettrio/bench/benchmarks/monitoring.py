@@ -20,8 +20,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure", "measure_large_host")
-
 _SCRAPES = 30
 _PEERS = 10
 """The number of agents that each agent writes to."""

@@ -9,8 +9,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure_overview",)
-
 MAX_DELAY_MS = 1_000
 
 

@@ -10,8 +10,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure_peek",)
-
 MAX_SLOWDOWN = 3
 _RUNS = 5
 """The number of runs of each command in a round, which yields their median."""

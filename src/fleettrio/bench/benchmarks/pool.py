@@ -18,8 +18,6 @@ from fleettrio.bench.samples import Samples
 from fleettrio.schema import Attach, Pull, Reply
 from fleettrio.testing.hosts import Host
 
-__all__ = ("attach", "measure")
-
 _LARGE, _SMALL = 20, 2
 
 

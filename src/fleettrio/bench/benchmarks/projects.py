@@ -11,8 +11,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure",)
-
 _PROFILE = '[[profile]]\nname = "idle"\ncommand = ["cat"]\nruntime = "process"\ncwd = "/"\n'
 _FILE_BYTES = 2**16
 

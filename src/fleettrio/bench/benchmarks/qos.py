@@ -15,8 +15,6 @@ from fleettrio.daemon.store.integrity import open_read_only
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.flood import FLOODS, flood_through_proxy
 
-__all__ = ("measure",)
-
 
 class _Variant(NamedTuple):
     id: str

@@ -15,8 +15,6 @@ from fleettrio.config.regions import RegionsSection
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure",)
-
 _WARMUP, _COUNT, _BACKLOG = 1_000, 10_000, 10_000
 
 

@@ -24,8 +24,6 @@ from fleettrio.schema import Attach, Send
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.histories import TRACKED_FILE, add_commit, make_history
 
-__all__ = ("measure",)
-
 LONG, SHORT = 50_000, 100
 SENDS = 15
 """Sends per repository and round."""

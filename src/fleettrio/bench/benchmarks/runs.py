@@ -27,8 +27,6 @@ from fleettrio.testing.agents import headless
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, unconfined_options
 
-__all__ = ("measure",)
-
 _WORK = "cat > $(mktemp task-XXXXXXXX)"
 _AGENT = f'{_WORK}; exec {shlex.join(COMMAND)} reply "$FLEETTRIO_MSG_ID" done'
 _PROFILE = f"""

@@ -33,8 +33,6 @@ from fleettrio.ids import Seconds
 from fleettrio.testing.stopping import run_until_stopped
 from fleettrio.wire.signing import MAX_BATCH, Signer
 
-__all__ = ("measure_single_message",)
-
 _PAIRS = 150
 _WARMUP = 20
 _CHANNEL, _FRAME_MAX = 1, 131_072

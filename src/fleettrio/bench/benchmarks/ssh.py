@@ -35,8 +35,6 @@ from fleettrio.testing.ports import held_port
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure",)
-
 _MIB = 2**20
 _ROUND_TRIP_S = 0.1
 _WARMUP = 10

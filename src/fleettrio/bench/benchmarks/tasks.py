@@ -27,8 +27,6 @@ from fleettrio.bench.samples import Samples, quantile
 from fleettrio.client.errors import ClientError
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("BATCH_TITLE", "measure", "measure_batch")
-
 BATCH_TITLE = "Python tasks between two hosts"
 _OURS, _POOL = "fleettrio", "role:worker"
 _WORKERS, _PREFETCH = 4, 64

@@ -18,8 +18,6 @@ from fleettrio.bench.traffic import SendPattern
 from fleettrio.schema import Send, SendMany
 from fleettrio.testing.proxy import Proxy
 
-__all__ = ("SIZES", "measure")
-
 SIZES = (1, 2, 3, 255, 256)
 """Batch sizes to check: the smallest two, the first unbalanced tree and the largest two."""
 _COUNT = 1024

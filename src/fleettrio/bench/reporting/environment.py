@@ -12,8 +12,6 @@ from fleettrio.bench.context import checkout
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.broker_process import BrokerNodeError
 
-__all__ = ("commit", "cores", "environment", "history", "load", "machine", "python")
-
 _LIBRARIES = ("aio-pika", "aiormq", "pamqp", "trio", "pynacl", "cbor2", "pika", "uvloop", "faststream", "celery")
 
 

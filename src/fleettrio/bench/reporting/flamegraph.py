@@ -9,8 +9,6 @@ import html
 import re
 from collections.abc import Iterator, Mapping
 
-__all__ = ("IDLE_FUNCTIONS", "Stacks", "flame_svg", "package_of", "package_shares", "read_stacks", "without_idle")
-
 Stacks = Mapping[tuple[str, ...], int]
 """Call stack → sample count. Frames run from outermost to innermost, each as `function (file:line)`."""
 

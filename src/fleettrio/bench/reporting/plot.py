@@ -15,8 +15,6 @@ from fleettrio.bench.reporting.recorded import Recorded, newest, read_csv, resul
 from fleettrio.bench.results import ResultsUnreadable, Row
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("Chart", "Line", "PlotError", "charts", "plot")
-
 _AXES = {
     "in flight": "messages in flight",
     "body": "body size (bytes)",

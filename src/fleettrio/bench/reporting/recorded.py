@@ -14,8 +14,6 @@ from fleettrio.bench.context import checkout
 from fleettrio.bench.reporting.environment import history
 from fleettrio.bench.results import ResultsUnreadable, Row
 
-__all__ = ("Recorded", "newest", "read_csv", "results_folder", "unknown_commits", "write_csv")
-
 _ENVIRONMENT_COLUMNS = ("commit", "machine", "load", "python", "compiled", "broker")
 _COLUMNS = (
     "when", *_ENVIRONMENT_COLUMNS, "id", "implementation", "lane", "fsync", "title", "at",

@@ -5,8 +5,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from fleettrio.bench.results import Row
 from fleettrio.cli.common.output import echo, print_table
 
-__all__ = ("format_spread", "format_value", "goal_count", "print_environment", "print_goals", "print_rows")
-
 _HEADERS = ("fleettrio", "compared with", "ratio", "±", "goal", "status")
 _LEGEND = "A ratio above 1 favours fleettrio, whatever the unit. ± is half the interquartile range of the rounds."
 

@@ -8,8 +8,6 @@ import msgspec
 
 from fleettrio.errors import MalformedEnvelope
 
-__all__ = ("MAX_MESSAGE_BYTES", "Header", "format_message", "parse_message", "timestamp")
-
 MAX_MESSAGE_BYTES = 10 * 1024 * 1024
 _FRONT_MATTER = re.compile(rb"---json\r?\n(.{0,1048576}?)\r?\n---(?:\r?\n|\Z)", re.DOTALL)
 

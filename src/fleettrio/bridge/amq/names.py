@@ -4,8 +4,6 @@ import re
 
 from fleettrio.bridge.amq.root import FLEET_HANDLE
 
-__all__ = ("CHUNK_SUFFIX", "GENERATION", "NAME", "NAME_RULE", "is_chunk", "is_name", "source_host_of")
-
 NAME = r"[a-z0-9_][a-z0-9_-]{0,62}"
 NAME_RULE = "1 to 63 lower-case letters, digits, `_` and `-`, not starting with `-`"
 GENERATION = r"[A-Za-z0-9_.-]{1,63}"

@@ -14,8 +14,6 @@ from fleettrio.errors import MalformedEnvelope
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.plain import dump_plain, load_plain
 
-__all__ = ("MAX_PARCEL_BYTES", "Parcel", "format_parcel", "is_expired", "parse_parcel")
-
 MAX_PARCEL_BYTES = 2 * 1024 * 1024
 """Enough for the largest message body, 1 MiB, in base64."""
 

@@ -4,8 +4,6 @@ from pathlib import Path
 
 import msgspec
 
-__all__ = ("FLEET_HANDLE", "TRANSPORT_ACCEPTED", "Root")
-
 FLEET_HANDLE = "fleettrio"
 """The AMQ handle that the daemon sends from and receives at."""
 TRANSPORT_ACCEPTED = "transport_accepted"

@@ -10,8 +10,6 @@ from pathlib import Path
 
 from fleettrio._util.files import make_folder, publish, read_regular, sync_folder
 
-__all__ = ("WIRES", "enqueue", "read_destination", "transfer_id")
-
 WIRES = (1, 2)
 """The supported versions of the `amq-bridge` envelope."""
 

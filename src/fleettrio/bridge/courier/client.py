@@ -26,8 +26,6 @@ from fleettrio.config.addresses import is_loopback
 from fleettrio.config.uris import standard_uri
 from fleettrio.errors import ConfigError, FleetTrioError
 
-__all__ = ("Client", "RendezvousError")
-
 _HEADERS = {"Accept-Encoding": "identity", "User-Agent": f"fleettrio-bridge/{__version__}"}
 _STATUS_REASONS = {
     **dict.fromkeys(range(300, 400), "redirect"),

@@ -24,8 +24,6 @@ from fleettrio.bridge.settings import Bridge, open_bridge
 from fleettrio.bridge.throttled_log import ThrottledLog
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("run_courier",)
-
 _SPOOL_CHECK_S = 0.1
 _SETTINGS_CHECK_S = 0.5
 _PUSH_TURN_S = 0.5

@@ -18,8 +18,6 @@ from fleettrio.bridge.rendezvous.protocol import fingerprint
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import ConfigError
 
-__all__ = ("Poller", "connect", "courier_id", "push_spools")
-
 _BATCH_BYTES = 256 * 1024
 """A push takes no more messages once it has this much payload."""
 _BATCH_ERRORS = ("rejected", "quota", "busy", "unsupported", "status")

@@ -12,8 +12,6 @@ from httpcore2._backends.sync import SyncStream
 
 from fleettrio._util.tcp import connect
 
-__all__ = ("open_transport",)
-
 
 def open_transport(tls: ssl.SSLContext, proxy: httpx2.Proxy | None, timeout_s: float) -> httpx2.HTTPTransport:
     transport = httpx2.HTTPTransport(verify=tls, proxy=proxy)

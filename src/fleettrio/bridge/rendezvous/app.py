@@ -22,8 +22,6 @@ from fleettrio.bridge.rendezvous.store import OverQuota, Store
 from fleettrio.bridge.throttled_log import ThrottledLog
 from fleettrio.errors import StoreError
 
-__all__ = ("make_app",)
-
 _HEADERS = {"Accept-Post": f"{protocol.JSON}, {protocol.JSON_LINES}", "Cache-Control": "no-store"}
 
 

@@ -5,8 +5,6 @@ from collections.abc import Iterator
 
 from fleettrio.bridge.rendezvous.protocol import MAX_BODY_BYTES
 
-__all__ = ("Budget", "Busy")
-
 _TOTAL_BYTES = 4 * MAX_BODY_BYTES
 _RESERVE_BYTES = 16 * 1024**2
 _SMALL_BYTES = 1024**2

@@ -11,30 +11,6 @@ from typing import Annotated
 
 import msgspec
 
-__all__ = (
-    "COURIER_HEADER",
-    "JSON",
-    "JSON_LINES",
-    "MAX_BATCH",
-    "MAX_BODY_BYTES",
-    "MAX_ITEM_BYTES",
-    "MAX_RECEIPT_BYTES",
-    "PROGRESS_BYTES",
-    "QUOTA_HEADER",
-    "REFUSED_HEADER",
-    "TIMEOUT_S",
-    "TRANSFERS",
-    "Label",
-    "Purged",
-    "Receipt",
-    "fingerprint",
-    "format_batch",
-    "format_receipt",
-    "parse_label",
-    "parse_receipt",
-    "split_batch",
-)
-
 TRANSFERS = "/v1/transfers"
 JSON = "application/json"
 JSON_LINES = "application/x-ndjson"

@@ -10,8 +10,6 @@ from fleettrio._util.httpserver import MAX_CONNECTIONS, HttpConnection
 from fleettrio.bridge.rendezvous.protocol import MAX_BODY_BYTES, PROGRESS_BYTES, TIMEOUT_S
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("BUFFER_BYTES", "bounded_connections", "load_certificate")
-
 BUFFER_BYTES = 32 * 1024
 """The size of a connection's buffers. With asyncio's defaults, each connection could hold more than 1 MiB."""
 

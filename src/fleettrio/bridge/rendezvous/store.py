@@ -23,8 +23,6 @@ from fleettrio.bridge.rendezvous.budget import Busy
 from fleettrio.bridge.rendezvous.protocol import MAX_ITEM_BYTES, Label, Receipt, fingerprint
 from fleettrio.errors import StoreError
 
-__all__ = ("DEFER_S", "LEASE_S", "RETENTION_S", "OverQuota", "Store", "open_store")
-
 LEASE_S = 10
 DEFER_S = 3600
 RETENTION_S = 14 * 86_400

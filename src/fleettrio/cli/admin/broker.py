@@ -60,8 +60,6 @@ from fleettrio.identity.keys import read_host_key
 from fleettrio.ids import FleetId, Gid, HostId
 from fleettrio.wire.gids import NAME_RULE, is_name
 
-__all__ = ("broker",)
-
 _LIMIT_ARGUMENTS = ("x-max-length", "x-max-length-bytes", "x-message-ttl")
 _ADMIN_HINT = "log in as an administrator with --user NAME"
 _PROBLEMS = ("missing", "differs", "unavailable")

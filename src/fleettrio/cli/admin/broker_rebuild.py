@@ -18,8 +18,6 @@ from fleettrio.deploy.broker.logins_file import read_logins
 from fleettrio.deploy.broker.settings import files_of
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("rebuild",)
-
 
 @click.command(epilog="\b\nExample:\n  fleettrio broker rebuild")
 @click.option("--without-logins", is_flag=True, help="Continue if the hosts' logins cannot be read from the old data.")

@@ -37,8 +37,6 @@ from fleettrio.panes.tmux_program import tmux_program
 from fleettrio.schema import Check
 from fleettrio.ssh.links import read_links
 
-__all__ = ("offline_checks",)
-
 _CONNECT_TIMEOUT_S = 2.0
 _AMQP_HEADER = b"AMQP\x00\x00\x09\x01"
 

@@ -19,8 +19,6 @@ from fleettrio.errors import ConfigError
 from fleettrio.identity.keys import read_host_key
 from fleettrio.identity.private_files import make_private_folder, write_private
 
-__all__ = ("add_broker", "broker_config_problems", "config")
-
 _PLAIN_SECTIONS = ("bridge", "limits", "loops", "store", "files", "timers", "clients", "relaunch", "log", "metrics")
 """The sections that have nothing to hide."""
 _SECTIONS = ("host", "broker", "coordinator", *_PLAIN_SECTIONS, "notify")

@@ -31,8 +31,6 @@ from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
 from fleettrio.schema import KEPT_OFF, DoctorReport, Empty, Status
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("demo", "down", "restart", "restart_daemon", "start_host", "stop_daemon", "up")
-
 _FIRST_ATTEMPT_S = 2.0
 _wait_ready_option = click.option(
     "--wait-ready", is_flag=True, help="Also wait for the broker connection; exit with 8 if it fails."

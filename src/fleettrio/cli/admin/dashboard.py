@@ -10,8 +10,6 @@ from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import note
 from fleettrio.config.paths import resolve_paths
 
-__all__ = ("dashboard",)
-
 _ADDRESS = "127.0.0.1"
 
 

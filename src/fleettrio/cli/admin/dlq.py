@@ -10,9 +10,6 @@ from fleettrio.cli.common.output import echo, format_time, note, print_error, pr
 from fleettrio.errors import FAILED
 from fleettrio.schema.dead_letters import DeadLetters, DropLetters, ListLetters, RetryLetter, ShowLetter, ShownLetter
 
-__all__ = ("dlq",)
-
-
 _COORDINATOR = click.option(
     "--coordinator", is_flag=True, help="Use the coordinator's dead-letter queue instead of the fleet's."
 )

@@ -22,9 +22,6 @@ from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.schema import Check, DoctorReport, Done, Empty
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("doctor",)
-
-
 _FIXES = {"clock": "accept_clock", "clone": "copy_ended", "safe": "leave_safe"}
 """Maps each `--fix` value to its socket method."""
 _SETUP, _STORE = "setup", "store"

@@ -23,8 +23,6 @@ from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.panes.tmux_program import tmux_program
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 
-__all__ = ("Programs", "find_programs", "print_installation")
-
 _RECORDS = ("streams/*/process.json", "output/*.pid")
 """In the state folder: the pid and start time of each stream or ACP program, and of each command's latest run."""
 _ORIGIN = f"#{{pane_id}}|#{{m:?*,#{{pane_start_command}}}}#{{m:*{OPERATOR_PANE}=1*,#{{pane_start_command}}}}|#S"

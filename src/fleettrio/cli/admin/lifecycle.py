@@ -31,18 +31,6 @@ from fleettrio.errors import BrokerUnavailable, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.schema import Done, Empty
 
-__all__ = (
-    "POLL_S",
-    "START_TIMEOUT_S",
-    "daemon_environment",
-    "keep_down",
-    "start_daemon",
-    "start_managed_broker",
-    "stop_daemon",
-    "stop_managed_broker",
-    "wait_for_stop",
-)
-
 START_TIMEOUT_S = 30.0
 POLL_S = 0.05
 _STOP_TIMEOUT_S = 30.0

@@ -28,8 +28,6 @@ from fleettrio.ids import short_id
 from fleettrio.schema import Trace, Traced
 from fleettrio.wire.gids import is_msg_id, is_trace_id
 
-__all__ = ("logs",)
-
 _DEFAULT_LINES = 50
 _POLL_S = 0.2
 _DEBUG_HINT = 'delivery steps are logged only with `level = "debug"` in [log]'

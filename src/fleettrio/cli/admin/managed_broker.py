@@ -28,16 +28,6 @@ from fleettrio.deploy.broker.settings import BrokerFiles, Settings, advertised_n
 from fleettrio.errors import BrokerUnavailable, ConfigError, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder, read_private, write_private
 
-__all__ = (
-    "broker_pid",
-    "check_data",
-    "run",
-    "set_up_broker",
-    "start_broker",
-    "stop_broker",
-    "wait_for_broker",
-)
-
 _START_LIMIT_S = 180.0
 _LAUNCH_LIMIT_S = 20.0
 """The timeout for a service manager to start the supervisor."""

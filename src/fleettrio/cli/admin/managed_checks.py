@@ -12,8 +12,6 @@ from fleettrio.deploy.broker.settings import BrokerFiles, Settings, files_of
 from fleettrio.errors import FleetTrioError
 from fleettrio.schema import Check
 
-__all__ = ("check_managed_broker",)
-
 _NAME = "managed broker"
 
 

@@ -7,8 +7,6 @@ from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import print_json
 from fleettrio.schema import Empty, Metrics
 
-__all__ = ("metrics",)
-
 
 @click.command(epilog="\b\nExamples:\n  fleettrio metrics\n  fleettrio metrics | grep ^fleettrio_inbox")
 @json_option

@@ -21,8 +21,6 @@ from fleettrio.config.settings import load_config, written_settings
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity.private_files import read_private, write_private
 
-__all__ = ("follow_move", "record_location")
-
 _OWN_PASSWORD = re.compile(r"(/.+)/(broker/password|keys/broker\.password)")
 
 

@@ -9,8 +9,6 @@ from fleettrio.errors import FAILED
 from fleettrio.schema.operator import Notified, Notify
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("notify",)
-
 
 @click.command(epilog="\b\nExamples:\n  fleettrio notify\n  fleettrio notify --test")
 @click.option("--test", is_flag=True, help="Send a test notification on every channel.")

@@ -22,8 +22,6 @@ from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import AgentView, Cancel, Empty, MessageView, Send, SendResult, Show, Shown, Status, Wait, Waited
 from fleettrio.states import via_label
 
-__all__ = ("probe",)
-
 _MAX_CALL_S = 20.0
 _UNAVAILABLE = ("away", "stopping", "gone", "starting")
 

@@ -10,8 +10,6 @@ from fleettrio.ids import short_id
 from fleettrio.schema.attention import Report, ShowReport, TaskReport
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("fetch_report", "print_report")
-
 _WORDS = {"pending": "queued", "delivered": "open"}
 _LINE = 300
 _PAGE = 500

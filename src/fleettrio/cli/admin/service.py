@@ -29,8 +29,6 @@ from fleettrio.errors import FAILED
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.schema import Empty, Status
 
-__all__ = ("remove_services", "service")
-
 
 class _Service(msgspec.Struct):
     role: Role

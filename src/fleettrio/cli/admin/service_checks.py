@@ -7,8 +7,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.deploy.services import logout
 from fleettrio.schema import Check
 
-__all__ = ("check_logout",)
-
 
 def check_logout(paths: Paths, env: Mapping[str, str]) -> Iterator[Check]:
     return logout.check_logout(paths, env, lock_holder(paths.store))

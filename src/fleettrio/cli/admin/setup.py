@@ -15,8 +15,6 @@ from fleettrio.integrations.setup.changes import Change, Setup, harnesses_with_s
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.transports.text.sanitise import clean
 
-__all__ = ("confirm", "display_path", "setup", "undo_setup")
-
 
 @click.command(
     epilog="\b\nExamples:\n  fleettrio setup claude\n  fleettrio setup codex --dry-run\n"

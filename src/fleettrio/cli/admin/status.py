@@ -12,8 +12,6 @@ from fleettrio.client.connection import Client
 from fleettrio.errors import FAILED, UNKNOWN
 from fleettrio.schema.attention import Dismiss, Dismissed
 
-__all__ = ("status",)
-
 
 @click.command(
     epilog="\b\nExamples:\n"

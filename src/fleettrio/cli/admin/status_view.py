@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from fleettrio.schema import Status
     from fleettrio.schema.attention import AttentionItem
 
-__all__ = ("show_status",)
-
 
 def show_status(connect: Callable[..., Link], *, check: bool = False, as_json: bool = False) -> int:
     """Print the daemon's status and what needs the operator. Without `check`, return 0 even if there are problems."""

@@ -37,8 +37,6 @@ from fleettrio.ids import short_id
 from fleettrio.runs.host.store import run_folders
 from fleettrio.runs.host.upkeep import end_agents
 
-__all__ = ("backup", "fix_store", "restore")
-
 _IN_DOUBT = "older messages to agents may have been delivered already, so they end as unconfirmed instead"
 _HELD = (
     "scheduled messages and messages to pull agents may have been cancelled, so they are held; "

@@ -36,8 +36,6 @@ from fleettrio.runs.host.upkeep import describe, end_agents, leave_behind, unsav
 from fleettrio.ssh.links import read_links
 from fleettrio.ssh.shell import Login
 
-__all__ = ("uninstall",)
-
 
 @click.command(
     epilog="\b\nExamples:\n  fleettrio uninstall\n  fleettrio uninstall --purge\n"

@@ -20,8 +20,6 @@ from fleettrio.schema import AgentView, Attach, Detach, Empty, Fleet
 from fleettrio.schema.steering import Peek
 from fleettrio.wire.gids import NAME_RULE, OPERATOR_RULE, is_name, is_operator_address
 
-__all__ = ("acp",)
-
 _POLL_S = 0.1
 _TOOLS_S = 5.0
 _LAST_LINES = 12

@@ -18,8 +18,6 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.schema import Attach, Attached, Detach, Done, Empty, Fleet, Token
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("attach", "detach", "fresh_option", "fresh_setting", "token")
-
 HERE = "(here)"
 _PANE = re.compile(r"([^:\s]+:)?%\d+")
 

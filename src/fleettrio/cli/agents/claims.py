@@ -8,8 +8,6 @@ from fleettrio.cli.common.output import echo, format_time, note, print_error, pr
 from fleettrio.errors import FAILED
 from fleettrio.schema.claims import Claim, Claimed, Claims, ListClaims, Release
 
-__all__ = ("claim", "release")
-
 
 @click.command(
     epilog="\b\nExamples:\n"

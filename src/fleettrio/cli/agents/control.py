@@ -10,8 +10,6 @@ from fleettrio.errors import FAILED, WAITING, is_failure
 from fleettrio.schema import ControlResult, MessageView
 from fleettrio.schema.teams import TeamResult
 
-__all__ = ("DEFAULT_TIMEOUT", "await_outcome", "exit_code", "print_result", "report_outcome", "result_of")
-
 DEFAULT_TIMEOUT = "10m"
 
 

@@ -12,8 +12,6 @@ from fleettrio.git.projects.fetching import describe_fetched, fetch_failed, fetc
 from fleettrio.schema.projects import FetchReport
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("fetch",)
-
 
 @click.command(epilog="\b\nExamples:\n  fleettrio fetch group:crew\n  fleettrio fetch coder@box reviewer@box")
 @click.argument("agents", nargs=-1, required=True, metavar="AGENT...")

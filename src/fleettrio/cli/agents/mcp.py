@@ -4,8 +4,6 @@ import click
 
 from fleettrio.integrations.mcp_shim import main
 
-__all__ = ("mcp",)
-
 
 @click.command(epilog="\b\nExample:\n  claude mcp add --scope user fleet -- fleettrio mcp")
 @click.option(

@@ -11,8 +11,6 @@ from fleettrio.limits import MAX_BUDGET
 from fleettrio.schema.pauses import Pause, Paused
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("pause", "resume")
-
 
 @click.command(
     epilog="\b\nExamples:\n"

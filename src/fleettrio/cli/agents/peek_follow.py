@@ -18,8 +18,6 @@ from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonMissing
 from fleettrio.errors import NO_BROKER
 from fleettrio.schema.steering import Peek, Peeked
 
-__all__ = ("follow_agent",)
-
 _STATE_FIELDS = ("status", "paused", "turn", "unavailable")
 _POLL_S = 1.0
 

@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from fleettrio.client.link import Link
     from fleettrio.schema.steering import DialogView, Peeked, TaskView
 
-__all__ = ("Sections", "command_line", "decision_command", "format_peeked", "quote", "show_agent")
-
 _TASK_LINES = 6
 _QUEUE_LINES = 5
 

@@ -35,8 +35,6 @@ from fleettrio.schema.relaunch import Candidate, Candidates, Relaunched, Relaunc
 from fleettrio.schema.teams import RELAUNCH_S, Members, RelaunchOn, Team
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("relaunch",)
-
 _POLL_S = 0.1
 _MAX_DETAIL = 900
 _OUTCOMES = {

@@ -9,8 +9,6 @@ from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json
 from fleettrio.schema import Ping, Pong
 
-__all__ = ("list_agents", "ping")
-
 
 @click.command("list", epilog="\b\nExamples:\n  fleettrio list\n  fleettrio list --json")
 @json_option

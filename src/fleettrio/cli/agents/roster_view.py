@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from fleettrio.schema import AgentView, Fleet, HostView
     from fleettrio.schema.teams import Place, Places
 
-__all__ = ("show_roster",)
-
 _NO_PLACE = {"project": "", "branch": "", "task": None}
 
 

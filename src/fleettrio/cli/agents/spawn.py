@@ -34,8 +34,6 @@ from fleettrio.schema.steering import Decide, Peek, Peeked
 from fleettrio.schema.teams import TeamReport, TeamResult
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("resolve_cwd", "spawn")
-
 _ANNOUNCE_S = 3.0
 _SINGLE_FAILURES = ("", "stopped", "crashed-mid-spawn", "spawn: name", "spawn: died", "spawn: limit")
 """The reasons that concern one agent. After any other, the next would fail too."""

@@ -33,8 +33,6 @@ from fleettrio.integrations.harnesses.launch import Launch, is_utility
 from fleettrio.schema import Attach, Attached, Detach
 from fleettrio.wire.gids import NAME_RULE, is_name
 
-__all__ = ("START_TIMEOUT_S", "ensure_daemon", "launch_command")
-
 START_TIMEOUT_S = 60.0
 _READ_S = 3.0
 """How long a warning stays in view before the harness draws over it."""

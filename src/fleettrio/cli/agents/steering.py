@@ -13,8 +13,6 @@ from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FleetTrioError
 from fleettrio.schema.steering import Decide, Decided, Interrupt, Interrupted, Peek, Peeked
 
-__all__ = ("approve", "deny", "interrupt", "peek")
-
 _request_option = click.option(
     "--request", metavar="ID", callback=not_blank, help="The request to decide (default: the one that `peek` showed)."
 )

@@ -12,8 +12,6 @@ from fleettrio.schema.steering import Peeked
 from fleettrio.ssh.links import operator_script, read_links
 from fleettrio.ssh.shell import Login
 
-__all__ = ("open_terminal",)
-
 
 def open_terminal(peeked: Peeked, this_host: str) -> int:
     """Show the agent's terminal in this one until the user detaches, and return the exit code."""

@@ -11,8 +11,6 @@ from fleettrio.errors import FAILED, NO_BROKER, WAITING
 from fleettrio.schema.attention import AgentState, ShowAgentState
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("wait_for_agent",)
-
 _POLL_S = 0.25
 _GONE = ("away", "stopping", "gone")
 

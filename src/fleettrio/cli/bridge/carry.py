@@ -18,8 +18,6 @@ from fleettrio.cli.bridge.common import allow_source_option, examples, one_name,
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json
 
-__all__ = ("apply_file", "export")
-
 _PATH = click.Path(path_type=Path, readable=False)
 
 

@@ -12,17 +12,6 @@ from fleettrio.bridge.refusals import HINTS, Refusal
 from fleettrio.cli.common.output import note, print_error
 from fleettrio.errors import FAILED
 
-__all__ = (
-    "RESTART",
-    "allow_source_option",
-    "destination_argument",
-    "examples",
-    "name_list",
-    "one_name",
-    "report_refusals",
-    "root_option",
-)
-
 RESTART = "updated fleettrio.toml; if the daemon runs, restart it: fleettrio restart"
 _SHOWN_PER_REASON = 5
 

@@ -23,8 +23,6 @@ from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json
 from fleettrio.config.paths import resolve_paths
 
-__all__ = ("poll", "push", "run")
-
 
 class _Pushed(msgspec.Struct):
     pushed: list[Receipt] = []

@@ -21,8 +21,6 @@ from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import write_private
 
-__all__ = ("identity", "init")
-
 
 class _Result(msgspec.Struct):
     root: str

@@ -11,8 +11,6 @@ from fleettrio.cli.common.group import Group
 from fleettrio.cli.main import run as run_program
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("COMMANDS", "cli", "run")
-
 COMMANDS = {
     "Setup": {"init": "init", "identity": "init", "trust": "trust", "status": "status"},
     "Plain AMQ messages": {"send": "messages", "drain": "messages"},

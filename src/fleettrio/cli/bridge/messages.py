@@ -19,8 +19,6 @@ from fleettrio.config.decoding import suggest
 from fleettrio.errors import FleetTrioError
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("drain", "send")
-
 
 class _Spooled(msgspec.Struct):
     id: str

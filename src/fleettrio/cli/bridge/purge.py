@@ -12,8 +12,6 @@ from fleettrio.cli.bridge.common import destination_argument, examples, root_opt
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json
 
-__all__ = ("purge",)
-
 
 @click.command(epilog=examples("purge far/fleettrio", "purge far/claude --yes"))
 @destination_argument

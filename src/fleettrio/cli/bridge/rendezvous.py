@@ -11,8 +11,6 @@ from fleettrio.cli.common.lifetime import until_stopped
 from fleettrio.cli.common.output import note
 from fleettrio.config.addresses import is_loopback
 
-__all__ = ("rendezvous",)
-
 _PREFIX_VARIABLE = "FLEETTRIO_RENDEZVOUS_PREFIX"
 _PEM_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 

@@ -25,8 +25,6 @@ from fleettrio.cli.common.output import echo, print_json
 from fleettrio.config.paths import filesystem_of
 from fleettrio.errors import ConfigError
 
-__all__ = ("status",)
-
 _VOLATILE = {"tmpfs": "a reboot", "ramfs": "a reboot"} | dict.fromkeys(
     ("overlay", "fuse.fuse-overlayfs"), "a container reset"
 )

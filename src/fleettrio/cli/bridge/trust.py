@@ -23,8 +23,6 @@ from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.private_files import READ_LIMIT
 
-__all__ = ("PeerView", "trust", "view_peers")
-
 
 class PeerView(msgspec.Struct):
     """A host that has a key or a `[peers]` table. `problem` says why its envelopes would be refused."""

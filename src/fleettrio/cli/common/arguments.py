@@ -13,8 +13,6 @@ from fleettrio.cli.common.options import BodyArgument, TimeType, WaitOption
 from fleettrio.cli.common.output import warn, warn_ignored
 from fleettrio.cli.common.paths import DirectoryDeleted, expand_home, working_directory
 
-__all__ = ("normalise", "takes_body")
-
 _OPTION_LIKE = re.compile(r"-+[^\W\d]")
 _SHORT_DURATION = re.compile(r"\d+(\.\d+)?(s|m|min|h|d)")
 _PATH_METAVARS = frozenset({"FILE", "FOLDER", "PANE"})

@@ -10,8 +10,6 @@ if TYPE_CHECKING:
     from fleettrio.client.link import Link
     from fleettrio.schema.attention import Attention, AttentionItem
 
-__all__ = ("fetch_attention", "print_attention", "print_runs")
-
 _SHOWN_PER_KIND = 5
 _INDENT = " " * 4
 

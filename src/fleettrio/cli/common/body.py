@@ -16,20 +16,6 @@ if TYPE_CHECKING:
 
     from fleettrio.schema import FileView, InboxMessage, MessageView
 
-__all__ = (
-    "BODY_LIMIT",
-    "describe_files",
-    "file_lines",
-    "flush",
-    "format_progress",
-    "quote_body",
-    "read_body",
-    "read_optional_body",
-    "warn_unless_utf8",
-    "with_text",
-    "write_body",
-)
-
 BODY_LIMIT = MAX_BODY_BYTES
 """Maximum body size in bytes. The daemon's limit (`[limits] body_bytes`) may be lower."""
 _IDLE_INPUT_S = 0.5

@@ -21,16 +21,6 @@ if TYPE_CHECKING:
     from fleettrio.schema import Attach, Attached, Reloaded
 
 
-__all__ = (
-    "attach_with_env",
-    "connect",
-    "connect_as",
-    "connect_in_background",
-    "is_unattended",
-    "reload_daemon",
-    "try_connect",
-)
-
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  a variable name, not a secret
 
 

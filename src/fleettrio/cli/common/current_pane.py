@@ -6,8 +6,6 @@ from collections.abc import Mapping
 
 from fleettrio._util.processes import status_of
 
-__all__ = ("current_pane", "qualify_pane")
-
 _TMUX_TIMEOUT_S = 5.0
 
 

@@ -4,8 +4,6 @@ Compiling its patterns takes longer than a whole `send`. These functions only re
 can match, erring on the side of loading it. Tests generated from those rules compare them with the originals.
 """
 
-__all__ = ("BODY_MARK", "clean", "clean_unframed", "clean_with_changes", "one_line")
-
 BODY_MARK = "│ "
 _TRIGGERS = ("＜", "﹤", "‹", "\u2329", "\u3008", "&amp;", "&lt", "&LT", "&#", "INST")
 """Text that every control tag has, unless it starts with `<`."""

@@ -7,8 +7,6 @@ from fleettrio.cli.common.output import ProgressLine, note
 from fleettrio.deploy.downloads.child import Reporter
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("reporting",)
-
 _MAX_CHARS = 500
 
 

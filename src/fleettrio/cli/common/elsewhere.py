@@ -9,8 +9,6 @@ import os
 from fleettrio._util.locations import LINKS_FILE, home_folders
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("ssh_commands",)
-
 # Only plain words, since another host may have written the text.
 _COMMAND = r"fleettrio(?P<words>(?: [\w@:=-]+)*)"
 _HOST = r"(?P<host>[a-z0-9-]+)"

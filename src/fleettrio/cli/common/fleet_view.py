@@ -24,21 +24,6 @@ if TYPE_CHECKING:
     from fleettrio.schema.attention import AttentionItem
     from fleettrio.schema.operator import ActivitySummary
 
-__all__ = (
-    "format_broker",
-    "format_host_status",
-    "format_lead",
-    "format_outage",
-    "format_place",
-    "format_state",
-    "format_trust",
-    "print_agent_hints",
-    "print_header",
-    "print_link_hints",
-    "print_problems",
-    "show_fleet",
-)
-
 
 _MUTUAL, _NOT_SEEN, _REVOKED = "mutual", "not seen yet", "revoked"
 _FIRST_STEP = (

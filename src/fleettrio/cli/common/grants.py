@@ -4,8 +4,6 @@ import click
 
 from fleettrio.wire.fleet import ALL_GRANTS, DEFAULT_GRANTS, Fleet, is_grant
 
-__all__ = ("TRUST_ADVICE", "describe_member", "describe_own", "own_hosts", "own_option", "parse_grants")
-
 TRUST_ADVICE = (
     "A fleet is for people who trust each other. To work with anyone else, keep separate fleets, whose "
     "contacts exchange messages with `fleettrio send --coord`."

@@ -10,8 +10,6 @@ import click
 from fleettrio.cli.common.arguments import normalise
 from fleettrio.cli.common.ignored import warn_about_ignored_options
 
-__all__ = ("Group", "SectionedCommand")
-
 
 class SectionedCommand(click.Command):
     """A command whose help groups its options. `sections` maps each heading to its options, separated by spaces."""

@@ -13,8 +13,6 @@ from click.core import ParameterSource
 from fleettrio.cli.common.output import warn_ignored
 from fleettrio.send_options import SEND_OPTIONS
 
-__all__ = ("RULES", "given_options", "warn_about_ignored_options")
-
 
 class _Rule(NamedTuple):
     """`options`, separated by spaces, have no effect if `applies` is true for the command's parsed parameters."""

@@ -4,8 +4,6 @@ import contextlib
 import signal
 from collections.abc import Iterator
 
-__all__ = ("deferred_interrupt",)
-
 
 @contextlib.contextmanager
 def deferred_interrupt() -> Iterator[None]:

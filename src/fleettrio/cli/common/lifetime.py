@@ -8,8 +8,6 @@ from pathlib import Path
 
 from fleettrio._util.observe import set_up_log
 
-__all__ = ("until_stopped",)
-
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 

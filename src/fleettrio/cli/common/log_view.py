@@ -11,8 +11,6 @@ import msgspec
 
 from fleettrio._util.usertext import escaped
 
-__all__ = ("LEVELS", "Entry", "format_json", "format_text", "parse_lines")
-
 LEVELS = ("debug", "info", "warning", "error")
 _CONSOLE_LINE = re.compile(r"\d{4}-\d\d-\d\dT\S+ \[(\w+) *\] ")
 _CONSOLE_ID = re.compile(r" (trace_id|msg_id)=([0-9a-f-]+)")

@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from fleettrio.schema import JournalLine, MessageView, Shown
     from fleettrio.schema.erasures import HostErasure
 
-__all__ = ("erasure_lines", "format_requests", "print_details", "print_journal", "print_messages", "show_message")
-
 
 def show_message(connect: Callable[..., Link], message_id: str, *, as_json: bool = False) -> int:
     """Print a message's details, its recipients' progress and, if it is a permission request, its text."""

@@ -9,8 +9,6 @@ from fleettrio.client.link import CALL_TIMEOUT_S
 from fleettrio.client.on_host import call_on
 from fleettrio.config.paths import resolve_socket
 
-__all__ = ("connect_for", "connect_to", "split_reference")
-
 
 class _HostClient(Client):
     host = ""

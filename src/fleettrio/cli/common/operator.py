@@ -14,8 +14,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity.keys import read_operator_token
 
-__all__ = ("require_operator",)
-
 
 def require_operator(paths: Paths) -> None:
     """Raise `ConfigError` if the caller is an agent or cannot be identified as the operator."""

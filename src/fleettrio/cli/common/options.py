@@ -9,21 +9,6 @@ import click
 from fleettrio.cli.common.output import warn
 from fleettrio.cli.common.times import Reading, parse_due, parse_duration, parse_since
 
-__all__ = (
-    "DUE",
-    "DURATION",
-    "BodyArgument",
-    "TimeType",
-    "WaitOption",
-    "delivery_options",
-    "file_option",
-    "json_option",
-    "key_option",
-    "not_blank",
-    "since_ms",
-    "timeout_option",
-)
-
 
 class TimeType(click.ParamType[float | Reading]):
     """A duration, converted to seconds, or a delay or time, converted to a `Reading`."""

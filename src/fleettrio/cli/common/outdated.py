@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from fleettrio.client.link import Link
     from fleettrio.schema import Check, Status
 
-__all__ = ("build_problem", "fetch_status", "hint_for")
-
 _UNSUPPORTED = ("no-such-method", "bad-request")
 """The reasons with which a daemon refuses a method or a parameter that it lacks."""
 

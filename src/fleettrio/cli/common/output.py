@@ -23,24 +23,6 @@ if TYPE_CHECKING:
 
     import msgspec
 
-__all__ = (
-    "WIDTH",
-    "ProgressLine",
-    "advise",
-    "echo",
-    "for_reader",
-    "format_time",
-    "note",
-    "print_error",
-    "print_json",
-    "print_table",
-    "set_reader",
-    "warn",
-    "warn_ignored",
-    "width",
-    "write_json",
-)
-
 WIDTH = 80
 _CELL_LIMIT = 400
 _GAP = 2

@@ -6,8 +6,6 @@ import signal
 import subprocess
 import sys
 
-__all__ = ("is_interactive", "page")
-
 _CANNOT_RUN = (126, 127)
 """The shell's exit codes for a program that it could not start."""
 

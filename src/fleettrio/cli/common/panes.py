@@ -28,8 +28,6 @@ from fleettrio.schema import AgentView, Empty, Fleet
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.harness import load_harness, read_screen
 
-__all__ = ("NewPane",)
-
 _LAST_LINES = 12
 _POLL_S = 0.1
 _START_S, _QUIET_S = 30.0, 2.0

@@ -4,8 +4,6 @@ import os
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("DirectoryDeleted", "expand_home", "reportable_directory", "working_directory")
-
 
 class DirectoryDeleted(FleetTrioError):
     """The command needs the working directory, which no longer exists."""

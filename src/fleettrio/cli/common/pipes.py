@@ -14,8 +14,6 @@ import click
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("input_pipe", "output_pipe")
-
 
 @contextlib.contextmanager
 def output_pipe(name: str, *, is_binary: bool) -> Iterator[BinaryIO | None]:

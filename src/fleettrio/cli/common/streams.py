@@ -12,8 +12,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import TextIO
 
-__all__ = ("flush_or_drop", "prepare_streams", "sleep_while_read")
-
 _ERROR_HANDLER = "fleettrio"
 _ASCII = {"│": "|", "─": "-", "·": "-", "…": "~", "→": ">"}
 """Substitutes for fleettrio's own symbols. Each is one column wide, so tables stay aligned."""

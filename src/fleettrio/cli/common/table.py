@@ -13,8 +13,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-__all__ = ("render",)
-
 _NARROW = ((" ", "\u02ff"), ("\u0370", "\u0482"), ("\u2010", "\u2027"), ("\u2190", "\u21ff"))
 """Ranges in which sanitised text has one column per character: Latin, Greek and Cyrillic, punctuation, and arrows."""
 

@@ -9,8 +9,6 @@ import re
 import time
 from typing import NamedTuple
 
-__all__ = ("Reading", "parse_due", "parse_duration", "parse_since")
-
 _UNITS = {
     name: seconds
     for seconds, names in (

@@ -7,8 +7,6 @@ from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses import HARNESSES
 
-__all__ = ("AVAILABLE", "check_available")
-
 AVAILABLE = frozenset(
     {
         *("send", "reply", "wait", "broadcast", "ask", "answer", "inbox", "show", "files", "history", "trace"),

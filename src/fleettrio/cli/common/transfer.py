@@ -22,8 +22,6 @@ from fleettrio.schema.files import FileList, FilesOf
 if TYPE_CHECKING:
     import rich.progress
 
-__all__ = ("POLL_S", "follow_transfers", "progress_bar")
-
 POLL_S = 0.2
 _DELAY_S = 0.3
 """Shorter work gets no progress bar."""

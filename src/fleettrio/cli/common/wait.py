@@ -37,17 +37,6 @@ if TYPE_CHECKING:
     from fleettrio.client.tracker import Change
     from fleettrio.schema import InboxMessage, MessageView, Waited
 
-__all__ = (
-    "Waiter",
-    "describe",
-    "print_changes",
-    "print_question",
-    "print_retry_hints",
-    "reconnect",
-    "wait_for",
-    "worst_exit",
-)
-
 _REFRESH_S = 2.0
 """Interval between status updates on a terminal, and anywhere while a message is queued."""
 _INBOX_FULL = frozenset({"partly", "inbox-full"})

@@ -41,8 +41,6 @@ from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet
 from fleettrio.wire.gids import NAME_RULE, is_name
 from fleettrio.wire.hostline import read_host_line
 
-__all__ = ("host",)
-
 _NEXT_INDENT = " " * len("next: ")
 
 

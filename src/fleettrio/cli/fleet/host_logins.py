@@ -16,8 +16,6 @@ from fleettrio.errors import BrokerUnavailable, ConfigError
 from fleettrio.ids import HostId
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("reconcile_logins", "remove_login", "remove_unlisted_login", "revoke_login", "update_login")
-
 _CHANGED = "the fleet file is already changed; start the broker with `fleettrio up`"
 
 

@@ -22,8 +22,6 @@ from fleettrio.schema.rotation import Rotate, RotationStatus
 from fleettrio.wire.fingerprint import words
 from fleettrio.wire.rotation import from_line, read_request
 
-__all__ = ("rotate",)
-
 WAIT_S = 15.0
 RETIRE_GRACE_S = 7.0
 """How long `--retire` waits for other hosts: a little over one heartbeat interval."""

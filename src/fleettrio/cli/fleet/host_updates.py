@@ -10,8 +10,6 @@ from fleettrio.identity.keys import read_host_key
 from fleettrio.schema import Empty, HostView, Status
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("Updates", "distribute")
-
 _NEXT_INDENT = " " * len("next: ")
 
 

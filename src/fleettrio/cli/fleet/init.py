@@ -20,8 +20,6 @@ from fleettrio.wire.fingerprint import words
 from fleettrio.wire.gids import NAME_RULE, is_fleet_id, is_name
 from fleettrio.wire.hostline import host_line, read_host_line
 
-__all__ = ("init",)
-
 _NEXT_INDENT = " " * len("next: ")
 
 

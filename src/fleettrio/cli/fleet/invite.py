@@ -24,7 +24,8 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.uris import AMBIGUITY, ENCODING_FIX, BrokerUri, parse_uri
 from fleettrio.core.model.topology import Permissions
-from fleettrio.deploy.broker.admin import find_broker, password_hash
+from fleettrio.deploy.broker.admin import find_broker
+from fleettrio.deploy.broker.definitions import password_hash
 from fleettrio.deploy.broker.settings import VHOST, Settings, advertised_name, files_of
 from fleettrio.errors import BrokerUnavailable, ConfigError
 from fleettrio.identity.invitations import issue
@@ -35,8 +36,6 @@ from fleettrio.schema import Empty, Status
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet
 from fleettrio.wire.gids import NAME_RULE, is_name
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
-
-__all__ = ("invite",)
 
 _CERTIFICATE = re.compile("-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 

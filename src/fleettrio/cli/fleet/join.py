@@ -18,7 +18,8 @@ from fleettrio._util.files import locked
 from fleettrio._util.observe import failpoint
 from fleettrio._util.usertext import UnreadableText, decode_lenient, decode_text
 from fleettrio._util.wallclock import WallClock
-from fleettrio.cli.admin.daemon import restart_daemon, stop_daemon
+from fleettrio.cli.admin.daemon import restart_daemon
+from fleettrio.cli.admin.lifecycle import stop_daemon
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.grants import TRUST_ADVICE, describe_member
 from fleettrio.cli.common.operator import require_operator
@@ -30,7 +31,7 @@ from fleettrio.config.settings import Config, load_config
 from fleettrio.config.store_support import require_store_support
 from fleettrio.core.inbound.trust import rights_over
 from fleettrio.core.notify.rights import describe_rights
-from fleettrio.deploy.broker.admin import password_hash
+from fleettrio.deploy.broker.definitions import password_hash
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.joining import JoinProgress, begin_join, install_identity, read_progress, save_progress
@@ -40,8 +41,6 @@ from fleettrio.schema import Empty, Status
 from fleettrio.wire.enrolment import JoinRequest, JoinResponse
 from fleettrio.wire.invitation import MAX_PASTE, Invitation, JoinRefused, read_invitation
 from fleettrio.wire.signing import SKEW_FIX, skew_problem
-
-__all__ = ("join", "read_password_file")
 
 _ROSTER_WAIT_S = 12.0
 _REFUSAL_HINTS = {

@@ -12,8 +12,6 @@ from fleettrio.errors import FAILED
 from fleettrio.schema.base import Empty
 from fleettrio.schema.regions import RegionLink, RegionRoute, Regions, RegionsReloaded, ShowRegions, ShowRoute
 
-__all__ = ("regions",)
-
 _RELAY = click.option("--relay", metavar="HOST", default="", help="Ask this relay instead of the local region's.")
 _EXPLANATIONS = {
     "local": "The host uses the same broker as the relay, so messages cross no link.",

@@ -19,8 +19,6 @@ from fleettrio.errors import STOPPED, is_failure
 from fleettrio.schema import MessageView, SendResult, Wait, Waited
 from fleettrio.schema.asks import Answer, Ask
 
-__all__ = ("answer", "ask")
-
 _GRACE_S = 5.0
 """Extra wait beyond the question's timeout, so that the daemon reports the expiry first."""
 _RECEIPT_TIMEOUT_S = 4.0

@@ -15,8 +15,6 @@ from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.config.paths import resolve_paths
 from fleettrio.schema.files import Attachment
 
-__all__ = ("attach_options", "check_attach_options", "read_and_upload")
-
 
 def attach_options[F: Callable[..., Any]](command: F) -> F:
     """Add `--attach`, `--attach-git` and `--base`."""

@@ -49,8 +49,6 @@ from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxMessage, MessageView, NotSent, Send, SentStatus, Welcome
 from fleettrio.schema.keys import OpenTask
 
-__all__ = ("Input", "Requests", "Runner", "send_and_wait", "wait")
-
 Requests = Iterable[tuple[int, Send | ValueError]]
 """Line numbers, each with its request or the reason that the line is invalid."""
 

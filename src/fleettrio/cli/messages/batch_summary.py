@@ -12,8 +12,6 @@ from fleettrio.errors import NO_BROKER, UNKNOWN, is_failure, worst_code
 from fleettrio.schema import NotSent, SentStatus
 from fleettrio.states import state_word
 
-__all__ = ("Repeat", "Summary", "name_lines", "print_bad_lines", "print_command")
-
 _MAX_NAMED = 20
 _MAX_ERRORS = 10
 

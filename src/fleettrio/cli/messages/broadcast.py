@@ -10,8 +10,6 @@ from fleettrio.cli.common.wait import describe, wait_for
 from fleettrio.cli.messages.sending import report, submit
 from fleettrio.schema import Broadcast
 
-__all__ = ("broadcast",)
-
 
 @click.command(
     epilog="\b\nExamples:\n"

@@ -29,8 +29,6 @@ from fleettrio.errors import USAGE
 from fleettrio.schema import BodyOf, Send
 from fleettrio.schema.keys import OpenKeys, OpenTask
 
-__all__ = ("send_each",)
-
 
 def send_each(
     path: str,

@@ -8,8 +8,6 @@ from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json
 from fleettrio.schema.erasures import Erase, Erased
 
-__all__ = ("erase",)
-
 _BEYOND_REACH = (
     "clients' transcripts and terminals, saved attachments, replies that quote it, notifications, backups, "
     "the commit messages and fetched branches of runs, "

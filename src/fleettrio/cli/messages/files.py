@@ -22,8 +22,6 @@ from fleettrio.errors import WAITING
 from fleettrio.schema.files import FileList, FilesPruned, PruneFiles
 from fleettrio.wire.file_names import label
 
-__all__ = ("files",)
-
 
 @click.command(
     epilog="\b\nExamples:\n"

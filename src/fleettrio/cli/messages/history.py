@@ -22,8 +22,6 @@ from fleettrio.schema.history import MAX_LIMIT, History, HistoryMessage, History
 from fleettrio.states import state_word
 from fleettrio.transports.text.sanitise import BODY_MARK, clean, one_line
 
-__all__ = ("history",)
-
 _DEFAULT_LIMIT = 50
 _PART_LIMIT = 280
 _FOLLOW_S = 1.0

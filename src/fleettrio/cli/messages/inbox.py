@@ -30,8 +30,6 @@ from fleettrio.schema import (
 from fleettrio.schema.keys import CancelKey, KeyCancelled
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("cancel", "inbox", "show")
-
 _OPEN_QUESTION = frozenset({"waiting", "offered"})
 
 

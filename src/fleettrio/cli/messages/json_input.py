@@ -14,8 +14,6 @@ import msgspec
 from fleettrio.cli.messages.line_input import read_batches
 from fleettrio.client.batch import MAX_BYTES
 
-__all__ = ("read_messages",)
-
 _STRING = re.compile(rb'"(?:[^"\\]+|\\.)*+"?')
 _OPENING = re.compile(rb"\[\s*(?:\{.*)?|\{(?:.*[,\[])?")
 """The first line of a value that may go on. Any other invalid line is reported at once, and alone."""

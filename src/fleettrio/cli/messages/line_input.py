@@ -11,8 +11,6 @@ from fleettrio.cli.common.output import note
 from fleettrio.client.connection import REQUEST_LIMIT
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("Reader", "body_limit", "decode_line", "is_file", "read_batches", "read_chunks", "scan")
-
 Reader = Callable[[BinaryIO], Iterator[list[tuple[int, bytes]]]]
 """Yields the numbered items of a batch, once for each read."""
 

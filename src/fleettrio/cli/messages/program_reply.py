@@ -17,8 +17,6 @@ from fleettrio.cli.common.connect import connect
 from fleettrio.cli.messages.sending import report, send_reply
 from fleettrio.errors import FAILED
 
-__all__ = ("reply_with_output",)
-
 _QUOTED_BYTES = 400
 """Of each output stream. Both fit in the cause of a failure."""
 _POLL_S = 0.1

@@ -17,8 +17,6 @@ from fleettrio.ids import MsgId, short_id
 from fleettrio.schema import METHODS, Confirm, Wait, Waited
 from fleettrio.schema.attention import OnHost
 
-__all__ = ("RemoteTasks",)
-
 _POLL_S = 2.0
 
 

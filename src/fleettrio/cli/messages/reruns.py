@@ -11,8 +11,6 @@ from fleettrio.cli.messages.send_lines import parse_line
 from fleettrio.client.connection import Client
 from fleettrio.client.earlier_runs import key_checks, require_known
 
-__all__ = ("checked_rerun",)
-
 
 @contextlib.contextmanager
 def checked_rerun(client: Client, stream: BinaryIO) -> Iterator[BinaryIO]:

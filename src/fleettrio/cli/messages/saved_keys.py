@@ -13,8 +13,6 @@ from pathlib import Path
 from fleettrio.cli.common.output import note
 from fleettrio.config.paths import resolve_paths
 
-__all__ = ("forget_batch", "key_for_file", "new_key")
-
 
 def new_key() -> str:
     key = os.urandom(6).hex()

@@ -44,8 +44,6 @@ from fleettrio.limits import MAX_ATTEMPTS, MAX_BUDGET
 from fleettrio.schema import Coord, Retry, SendResult
 from fleettrio.send_options import SEND_OPTIONS
 
-__all__ = ("reply", "send")
-
 _INPUT_WAIT_S = 3.0
 
 

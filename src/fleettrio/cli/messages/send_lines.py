@@ -26,8 +26,6 @@ from fleettrio.config.decoding import describe_error
 from fleettrio.errors import UNKNOWN, USAGE, FleetTrioError, worst_code
 from fleettrio.schema import NotSent, Send, SendMany, Sent, SentMany, SentStatus
 
-__all__ = ("LineResult", "bad_line", "check_file", "parse_line", "send_lines")
-
 _EXAMPLE = '{"to": "worker@beta", "text": "please review"}'
 _OPTIONAL = frozenset(Send.__struct_fields__) - {"to", "body"}
 _HINT = f"expected a line such as {_EXAMPLE}, with any of these keys: {', '.join(sorted(_OPTIONAL - {'files'}))}"

@@ -21,19 +21,6 @@ if TYPE_CHECKING:
     from fleettrio.client.link import Link, Params
     from fleettrio.schema import MessageView, SendResult
 
-__all__ = (
-    "FILE_HINT",
-    "QUOTING_HINT",
-    "conclude",
-    "follow_files",
-    "report",
-    "send_fields",
-    "send_message",
-    "send_reply",
-    "split_recipients",
-    "submit",
-)
-
 QUOTING_HINT = "all arguments but the last are recipients, so quote a body that contains spaces"
 FILE_HINT = "with --file, all arguments are recipients"
 REPLY_WAIT_S, REPLY_RETRY_S = 8 * 3_600.0, 1.0

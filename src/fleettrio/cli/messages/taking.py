@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from fleettrio.client.link import Link
     from fleettrio.schema import InboxMessage, Pulled
 
-__all__ = ("MAX_TAKE", "take_messages")
-
 MAX_TAKE = 200
 
 

@@ -24,8 +24,6 @@ from fleettrio.client.line_keys import LineKeys
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.runs.reading.task_file import Item, TaskFileError, without_below
 
-__all__ = ("KeyedTask", "TaskInput", "Tasks")
-
 _PROMPT_S = 1.0
 """How long after its first line a pipe may end, and still be read as a whole."""
 _MAX_HEAD_BYTES = 1024 * 1024

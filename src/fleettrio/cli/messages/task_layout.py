@@ -11,8 +11,6 @@ from fleettrio.runs.reading.task_file import ITEM, VERB, Item, Unclear, normalis
 lazy from fleettrio.runs.reading.items import Block, read_blocks, with_context
 lazy from fleettrio.runs.reading.outline import read_outline
 
-__all__ = ("Layout", "is_record", "read_layout", "read_line")
-
 
 class Layout(NamedTuple):
     """The items of a list, or the plain lines that are tasks."""

@@ -14,8 +14,6 @@ from fleettrio.client.connection import Client
 from fleettrio.schema import JournalLine, MessageView, Trace, Traced
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("trace",)
-
 _POLL_S = 2.0
 
 

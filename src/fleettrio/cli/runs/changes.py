@@ -9,8 +9,6 @@ from fleettrio.git.projects.pieces import persist
 from fleettrio.schema.base import Done
 from fleettrio.schema.runs import ChangeTask, RunSummary
 
-__all__ = ("change_tasks",)
-
 
 def change_tasks(session: Session, run: RunSummary, numbers: list[int], again: str, *, accept: bool) -> None:
     """Accept the tasks, continue them with the text `again`, or else drop them. A mistaken number changes none."""

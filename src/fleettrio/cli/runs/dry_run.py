@@ -16,8 +16,6 @@ from fleettrio.runs.laptop.run_plan import RunPlan, inherit
 from fleettrio.runs.model.records import RunError
 from fleettrio.schema.runs import NewTask
 
-__all__ = ("print_dry_run",)
-
 _LIMIT_S = 3.0
 
 

@@ -18,8 +18,6 @@ from fleettrio.runs.wording.usage import describe_usage, total_usage
 from fleettrio.runs.wording.verification import coverage_of, describe_verification
 from fleettrio.schema.runs import MAX_TEXT, RunView, TaskDetail
 
-__all__ = ("MAX_LENGTH", "as_markdown")
-
 MAX_LENGTH = 65_536
 """GitHub's limit for the characters of a body."""
 _BLOCK_LIMITS = (MAX_LENGTH, MAX_TEXT // 4, 4_000, 2_000, 1_000, 500, 200)

@@ -20,8 +20,6 @@ from fleettrio.runs.laptop.results import fetch_results
 from fleettrio.schema import Orphan, Prune
 from fleettrio.schema.runs import ListRuns, PruneRun
 
-__all__ = ("prune_here", "prune_named")
-
 _LIMIT_S = 300.0
 
 

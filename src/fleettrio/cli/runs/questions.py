@@ -12,8 +12,6 @@ from fleettrio.cli.runs.session import Session
 from fleettrio.client.errors import CallFailed
 from fleettrio.schema.steering import Decide, DialogView, Peek
 
-__all__ = ("Questions",)
-
 
 class Questions:
     """Asks each question once, even if several agents have it for their own checkouts."""

@@ -16,8 +16,6 @@ from fleettrio.runs.reading.task_file import CONTEXT, TaskFile, TaskFileError
 from fleettrio.runs.wording.status import counted
 from fleettrio.schema.runs import MAX_REQUEST_BYTES
 
-__all__ = ("describe_reading", "list_keys", "load", "print_tasks", "read")
-
 
 def _label(file: str) -> str:
     return "standard input" if file == "-" else file

@@ -35,8 +35,6 @@ from fleettrio.runs.laptop.results import fetch_results, load_results, local_nam
 from fleettrio.runs.wording.status import status_of
 from fleettrio.schema.runs import MAX_TASKS, OneTask, RunSummary, RunView, TaskDetail
 
-__all__ = ("review", "show_review")
-
 
 def _numbers(_context: click.Context, _parameter: click.Parameter, words: tuple[str, ...]) -> list[int]:
     """Read numbers and ranges, as `review` prints them."""

@@ -30,8 +30,6 @@ from fleettrio.runs.laptop.sending import send_run
 from fleettrio.runs.model.rights import check_allowed
 from fleettrio.schema.runs import RunOptions
 
-__all__ = ("run",)
-
 _MAX_AGENTS = 64
 
 

@@ -17,8 +17,6 @@ from fleettrio.runs.wording.status import counted, ranges, status_of, task_list,
 from fleettrio.runs.wording.verification import coverage_of
 from fleettrio.schema.runs import RunTask, RunView
 
-__all__ = ("print_run",)
-
 _MAX_LINES = 12
 
 

@@ -24,8 +24,6 @@ from fleettrio.runs.laptop.finding import find_run, matching_runs
 from fleettrio.runs.laptop.saved_reviews import SavedReview, load_review
 from fleettrio.schema.runs import RunSummary, RunView, ShowRun
 
-__all__ = ("Session",)
-
 _FIRST_POLL_S = 0.1
 _LAST_POLL_S = 2.0
 _AWAY_S = 3.0

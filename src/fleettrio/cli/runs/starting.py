@@ -25,8 +25,6 @@ from fleettrio.runs.wording.rights import describe_rights
 from fleettrio.runs.wording.status import counted, status_of
 from fleettrio.schema.runs import OneRun, PreparedRun, RunView, StartedRun
 
-__all__ = ("report", "start")
-
 _WIDEN = (
     "allow the path that the output names with --read PATH or --write PATH, such as --read ~/.ssh for private "
     "dependencies; --skip-permissions gives the account's full rights, which sudo needs"

@@ -15,8 +15,6 @@ from fleettrio.runs.wording.status import status_of
 from fleettrio.schema.runs import OneRun, RunSummary
 from fleettrio.schema.teams import TeamReport, TeamResult
 
-__all__ = ("stop_runs",)
-
 
 def stop_runs(targets: tuple[str, ...], timeout: float, *, wait: bool, as_json: bool) -> int:
     """Stop this project's runs or, outside a repository, those of any project. Return the exit code."""

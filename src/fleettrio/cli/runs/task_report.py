@@ -15,8 +15,6 @@ from fleettrio.runs.wording.verification import describe_verification
 from fleettrio.schema.runs import RunTask, RunView, TaskDetail
 from fleettrio.transports.text.sanitise import spelled_out
 
-__all__ = ("print_task",)
-
 _COMBINED = {
     "yes": "it is in the combined branch",
     "conflict": "it is left out, because it conflicts with another task; --again settles that",

@@ -6,8 +6,6 @@ from fleettrio.cli.common.output import format_time
 from fleettrio.runs.wording.usage import describe_usage, describe_window, total_usage
 from fleettrio.schema.runs import RunView
 
-__all__ = ("describe_use",)
-
 
 def describe_use(view: RunView) -> Iterator[str]:
     """Yield a line for the run's tokens, and one for each window as its client last reported it."""

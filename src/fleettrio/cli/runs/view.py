@@ -12,8 +12,6 @@ from fleettrio.runs.reading.task_file import CONTEXT
 from fleettrio.runs.wording.usage import total_usage
 from fleettrio.schema.runs import RunView, TaskDetail
 
-__all__ = ("as_document", "changed_lines", "conversation_of", "print_quoted")
-
 
 def changed_lines(patch: str) -> list[str]:
     """Return the name of each file in a patch, with its added and removed lines."""

@@ -20,8 +20,6 @@ from fleettrio.ssh.links import read_links
 from fleettrio.ssh.shell import ConnectError, is_destination
 from fleettrio.wire.gids import NAME_RULE, is_name
 
-__all__ = ("connect", "disconnect")
-
 
 class LinkList(msgspec.Struct, omit_defaults=True):
     """The output of `connect --json`. If connecting failed, `reason` and `detail` say why, and `links` is empty."""

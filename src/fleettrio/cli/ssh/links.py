@@ -8,8 +8,6 @@ from fleettrio.schema.links import ReloadLink
 from fleettrio.ssh.links import Link, read_links, save_link
 from fleettrio.ssh.shell import Login
 
-__all__ = ("apply_link", "close_link")
-
 
 def apply_link(paths: Paths, host: str, link: Link | None, *, reopen: bool = False) -> None:
     save_link(paths, host, link)

@@ -16,8 +16,6 @@ from fleettrio.ssh.links import operator_script
 from fleettrio.ssh.probe import Machine
 from fleettrio.ssh.shell import ConnectError, Login, ScriptFailed, last_lines
 
-__all__ = ("Here", "There")
-
 
 class Here:
     """This machine. The environment has its operator token."""

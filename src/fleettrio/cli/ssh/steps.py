@@ -31,8 +31,6 @@ from fleettrio.ssh.probe import probe
 from fleettrio.ssh.shell import MARKER_LIMIT_S, ConnectError, Login
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("connect_to",)
-
 _WAIT_S = MARKER_LIMIT_S + 15
 _POLL_S = 0.1
 

@@ -15,8 +15,6 @@ from fleettrio.core.model.handlers import Refused
 from fleettrio.ids import Gid, HostId
 from fleettrio.wire.bodies import SteerBody
 
-__all__ = ("CallRights",)
-
 _PROJECT_METHODS = ("project.offer", "project.upload", "project.import", "project.name")
 _WORK_METHODS = ("work.pack", "work.download", "work.fetched")
 

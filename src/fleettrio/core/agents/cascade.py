@@ -41,8 +41,6 @@ from fleettrio.wire.bodies import SteeredBody
 from fleettrio.wire.gids import new_msg_id
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("CASCADE", "KEEP_MS", "TASK_INTERRUPTED", "Cascade")
-
 CASCADE = "cascade"
 """The `what` of a job. Its `request` holds the request's id, its recipient and the task's sender."""
 TASK_INTERRUPTED = "task-interrupted"

@@ -18,8 +18,6 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now, Seconds
 
-__all__ = ("GRACE_S", "RESTART_GRACE_S", "Connections")
-
 GRACE_S = 60.0
 RESTART_GRACE_S = 1_800.0
 """For a client that had a message when the daemon stopped. It may not reconnect until it has finished that."""

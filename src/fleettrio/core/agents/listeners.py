@@ -13,8 +13,6 @@ from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.timers import Timers
 from fleettrio.ids import Gid, Now, Seconds
 
-__all__ = ("LAPSE_S", "Listeners")
-
 LAPSE_S = 5.0
 
 

@@ -35,8 +35,6 @@ from fleettrio.core.state.ledger import queue_owner
 from fleettrio.errors import FAILED, ProtocolMisuse
 from fleettrio.ids import Gid, Now
 
-__all__ = ("AgentRegistry",)
-
 
 class AgentRegistry:
     """Applies attach and detach requests and status observations to the roster."""

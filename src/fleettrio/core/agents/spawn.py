@@ -38,8 +38,6 @@ from fleettrio.wire.gids import derive_gid, is_name
 from fleettrio.wire.selectors import name_advice
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("CRASHED", "Admission", "Spawns", "unknown_profile_error")
-
 CRASHED = "crashed-mid-spawn"
 _REASON_PREFIX = "spawn: "
 

@@ -31,8 +31,6 @@ from fleettrio.wire.envelope import Kind, decode_envelope, default_lifetime_ms, 
 from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.plain import dump_plain
 
-__all__ = ("PROMPT", "SpawnClient", "requester")
-
 PROMPT = "prompt"
 
 

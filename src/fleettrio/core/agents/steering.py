@@ -58,8 +58,6 @@ from fleettrio.wire.bodies import APPROVE, CALL, INTERRUPT, PEEK, STEER_GRANTS, 
 from fleettrio.wire.kinds import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("MAX_JOBS", "NOT_STARTED", "TURN_OVER", "Steering")
-
 NOT_INTERRUPTIBLE, NOT_STARTED, TURN_OVER = "not-interruptible", "not-started", "turn-over"
 READ_S, ACT_S = 5.0, 15.0
 """How long to wait for the response to a request that only reads, and to one that acts on the agent."""

@@ -41,8 +41,6 @@ from fleettrio.wire.bodies import StopBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("KEEPS_RUNNING", "NOT_STOPPED", "STOPPED", "TRANSPORT_DETAILS", "Stops")
-
 GONE = "recipient-gone"
 STOPPED = "stopped"
 NOT_STOPPED = "not-stopped"

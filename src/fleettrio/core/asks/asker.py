@@ -25,13 +25,13 @@ import msgspec
 
 from fleettrio.core.asks.task_questions import with_task
 from fleettrio.core.control.client import ImmediateSender
-from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster, UnknownRecipient
 from fleettrio.core.inbound.gate import Decision, End, is_barred
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordKey, RecordSent, Resolve, StoreMessage
 from fleettrio.core.model.calls import Accepted, CallRegistry, WaitCall, not_attached
 from fleettrio.core.model.depth import HopContext
+from fleettrio.core.model.endings import HOST_REVOKED
 from fleettrio.core.model.envelopes import GatewayIdentity, check_body, message, sent_row
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.handlers import Refused
@@ -59,8 +59,6 @@ from fleettrio.ids import Gid, MsgId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope, longest_lifetime_ms
 from fleettrio.wire.kinds import format_duration_ms
 from fleettrio.wire.signing import VerifiedEnvelope
-
-__all__ = ("ABANDONED", "LOST", "Asker", "Keys", "PendingAsks")
 
 ABANDONED = "abandoned"
 LOST = "lost-with-broker"

@@ -30,8 +30,6 @@ from fleettrio.core.model.rows import SentRow
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, Now
 
-__all__ = ("LongPolls",)
-
 
 class LongPolls:
     """Registers waiting calls and routes their life cycle events to the components that serve them."""

@@ -44,8 +44,6 @@ from fleettrio.wire.bodies import TurnNotice
 from fleettrio.wire.envelope import Kind, default_lifetime_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Responder",)
-
 REPOLL_GRACE_S = 90.0
 """How long a client that was told to poll again still counts as listening."""
 MAX_OPEN_QUESTIONS = 100

@@ -20,8 +20,6 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.ids import Gid, MsgId, Now, TurnId, short_id
 
-__all__ = ("TaskQuestions", "open_copy", "task_of", "with_task")
-
 _PREFIX = "task:"
 _OWN_CHARS = 16
 """How much of the question's own id fits beside the task's."""

@@ -26,8 +26,6 @@ from fleettrio.ids import HostId, MsgId, Now, Seconds, TraceId
 from fleettrio.wire.bodies import RpcBody
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("CANCEL", "Cancels")
-
 CANCEL = "cancel"
 """The `what` of a job that cancels a call. Its `request` holds the host and the trace id."""
 FIRST_RETRY_S, MAX_RETRY_S = 5.0, 3_600.0

@@ -42,8 +42,6 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, WallMs
 from fleettrio.wire.gids import derive_gid, is_gid, new_msg_id
 
-__all__ = ("LEASE_MS", "ClaimGate", "Claims", "key_problem", "no_such_arbiter", "split_key")
-
 LEASE_MS = 10 * 60 * 1000
 ANNOUNCED_MS = 15_000
 """Time within which a new entity's presence reaches every host that gets its gateway's heartbeats."""

@@ -28,9 +28,6 @@ from fleettrio.wire.envelope import Envelope, default_lifetime_ms, encode_envelo
 from fleettrio.wire.kinds import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("ControlClient", "ControlRequest", "ImmediateSender")
-
-
 LocalHandler = Callable[[VerifiedEnvelope, Now], list[Action]]
 """Receives a message addressed to this host. May raise `Refused` or `MalformedEnvelope` before storing anything."""
 

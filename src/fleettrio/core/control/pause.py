@@ -45,8 +45,6 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_gid, is_name, is_trace_id
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("ALL", "NOTHING_TO_RESUME", "PAUSED", "SETTING", "Pause", "Pauses")
-
 PAUSED = "paused"
 SETTING = "paused"
 """Key of the store setting that holds the active pauses."""

@@ -42,8 +42,6 @@ from fleettrio.wire.bodies import RpcBody, RpcCall
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Procedure", "ProcedureError", "Response", "Rpc", "RpcResult", "Undo")
-
 DEFAULT_TIMEOUT_S = 30.0
 MAX_CACHED = 1_024
 """Number of responses kept for duplicate and cancelled calls. Far more than can be in flight."""

@@ -28,8 +28,6 @@ from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Now
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("ControlServer",)
-
 RequestHandler = Callable[[VerifiedEnvelope, InboxRow, Now], list[Action]]
 """Starts a request. May raise `Refused` before storing anything, and calls `ControlServer.finish` on completion."""
 RowHandler = Callable[[InboxRow, Now], list[Action]]

@@ -37,8 +37,6 @@ from fleettrio.wire.kinds import MESSAGE_KINDS
 from fleettrio.wire.sealing import SEALED_KINDS
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("MAX_ROUTE_LENGTH", "MAX_ROWS", "Traces", "describe_journal_entry", "describe_received", "describe_sent")
-
 WAIT_S = 2.0
 BRIDGE_WAIT_S = 5.0
 """Allows for the polling intervals of both couriers."""

@@ -50,8 +50,6 @@ from fleettrio.wire.files import (
 from fleettrio.wire.kinds import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("WAITING_FOR_FILES", "FileReceiver")
-
 WAITING_FOR_FILES = "waiting for its files"
 GRACE_S, STALL_S, MAX_STALL_S = 2.0, 30.0, 3_600.0
 ABSENT_S = 86_400.0

@@ -40,8 +40,6 @@ from fleettrio.wire.files import (
 from fleettrio.wire.kinds import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("FileSender",)
-
 HOST_IN_FLIGHT, MAX_IN_FLIGHT = 16, 32
 REPEAT_S = 20.0
 """Less than the time after which a recipient asks again."""

@@ -9,8 +9,6 @@ from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.ids import Now
 from fleettrio.wire.files import total_size
 
-__all__ = ("Transfers",)
-
 
 class Transfers:
     """Starts and ends transfers as the rows of their messages are written, whichever component changed them."""

@@ -17,8 +17,6 @@ from fleettrio.core.model.rows import Key, SentRow, SentState
 from fleettrio.ids import HostId, Now
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("MIN_MEMBERS", "Bundler")
-
 MIN_MEMBERS = 4
 MAX_BODY = 4_096
 MAX_IN_TRANSIT = 4_096

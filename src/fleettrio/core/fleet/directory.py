@@ -30,8 +30,6 @@ from fleettrio.wire.bodies import Directory
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Directories",)
-
 REPEAT_S = 7 * 24 * 60 * 60.0
 LAST_SEEN_STEP_MS = 1_000
 """The resolution of a bridged host's last-seen time, which saves a write for each message."""

@@ -18,8 +18,6 @@ from fleettrio.wire.envelope import RECEIPT_KINDS, Kind
 from fleettrio.wire.fleet import Fleet, needs_grant
 from fleettrio.wire.sealing import SEALED_KINDS
 
-__all__ = ("Encryption", "check_can_decrypt")
-
 
 def check_can_decrypt(event: Arrived) -> None:
     """Raise `Refused` for a verified message whose sender could not be told its outcome."""

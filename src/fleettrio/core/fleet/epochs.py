@@ -17,8 +17,6 @@ from fleettrio.core.model.actions import Action, AppendJournal, RecordSetting
 from fleettrio.core.model.settings import Settings
 from fleettrio.ids import HostId, Now, WallMs
 
-__all__ = ("CLONE_GRACE_S", "SETTING", "STALE_EPOCH", "Epochs", "format_number", "parse_number")
-
 SETTING = "epoch"
 CLONE_GRACE_S = 1.0
 """Delay between the final heartbeat and the end of the session after a clone is detected."""

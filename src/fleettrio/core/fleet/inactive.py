@@ -7,8 +7,6 @@ import msgspec
 from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.ids import Gid, WallMs
 
-__all__ = ("INACTIVE", "SETTING", "InactiveAgents")
-
 INACTIVE = "inactive"
 SETTING = "inactive-agents"
 

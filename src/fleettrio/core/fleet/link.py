@@ -25,22 +25,6 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.ids import HostId, Now, Seconds
 from fleettrio.wire.envelope import Envelope
 
-__all__ = (
-    "BROKER_REJECTED",
-    "CONFIRM_LIMIT_S",
-    "QUEUES_IN_USE",
-    "BrokerLink",
-    "ForAbandon",
-    "ForCall",
-    "ForControl",
-    "ForHeartbeat",
-    "ForReceipt",
-    "ForSent",
-    "LinkState",
-    "Purpose",
-)
-
-
 CONFIRM_LIMIT_S = 4.0
 SEND_LIMIT_S = 45.0
 """Less than the call timeouts of the socket client and of MCP clients."""

@@ -20,8 +20,6 @@ from fleettrio.ids import HostId, Now
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("HOST_REVOKED", "NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "Links", "send_failure")
-
 NOT_LIVE = "bridge-not-live"
 NOT_LIVE_HINT = "start `fleettrio-bridge run` on both hosts, or read its output; plain messages are queued without it"
 

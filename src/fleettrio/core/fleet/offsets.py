@@ -19,8 +19,6 @@ from fleettrio.ids import HostId, Now, TraceId
 from fleettrio.wire.bodies import PingBody
 from fleettrio.wire.envelope import Envelope, Kind
 
-__all__ = ("ClockOffsets",)
-
 TOLERANCE_MS = 2_000
 """A transit time up to this long is not worth a probe."""
 PROBE_INTERVAL_S = 30.0

@@ -19,8 +19,6 @@ from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.ids import HostId, Now, WallMs
 from fleettrio.wire.signing import SKEW_MS
 
-__all__ = ("MAX_LAG_MS", "PeerRecords")
-
 MAX_LAG_MS = 60_000
 MAX_OFFSET_ERROR_MS = 1_000
 _TIMER = ("store-peers",)

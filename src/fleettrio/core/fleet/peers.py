@@ -35,8 +35,6 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import HUMAN_SALT, is_name
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("PeerTracker", "check_epoch", "valid_entities")
-
 ROSTER_JITTER_S = 3.0
 ROSTER_RETRY_S = 6.0
 FORGET_AFTER_S = 31 * 24 * 60 * 60.0

@@ -17,8 +17,6 @@ from fleettrio.wire.bodies import PingBody, PongBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Pings",)
-
 
 class _Ping(msgspec.Struct, frozen=True):
     call: int

@@ -26,8 +26,6 @@ from fleettrio.wire.bodies import EntityPresence, GatewayPresence, OutageEntry, 
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("DEBOUNCE_S", "ECHO_TIMEOUT_S", "HeartbeatSender", "entry_of", "is_encodable")
-
 DEBOUNCE_S = 1.0
 REANNOUNCE_INTERVAL_S = 60.0
 ENTITIES_PER_PART = 64

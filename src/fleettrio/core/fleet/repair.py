@@ -7,8 +7,6 @@ hosts that have it take turns in the order of their ids, and the first success e
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.ids import HostId, Now
 
-__all__ = ("RepairSchedule",)
-
 TURN_BEATS = 2
 REPEAT_S = 60.0
 

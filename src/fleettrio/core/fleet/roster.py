@@ -36,20 +36,6 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.selectors import parse_selector, split_project
 from fleettrio.wire.signing import SKEW_FIX, skew_problem
 
-__all__ = (
-    "BRIDGED",
-    "HEARTBEAT_INTERVAL_S",
-    "HOST_OUTDATED",
-    "MAX_EPOCH_AHEAD_MS",
-    "OFFLINE_AFTER_MS",
-    "NameIndex",
-    "RemoteIndex",
-    "Roster",
-    "Target",
-    "UnknownRecipient",
-    "announced_limit",
-)
-
 _BODY_LIMIT = "BODY-"
 
 

@@ -27,8 +27,6 @@ from fleettrio.ids import HostId, Now, Seconds, WallMs
 from fleettrio.states import LINK_NEEDS_OPERATOR, link_advice, link_text
 from fleettrio.wire.kinds import Kind, default_lifetime_ms, longest_lifetime_ms
 
-__all__ = ("LinkOutage", "SshRoutes", "announced_words")
-
 _BEHIND_LINK, _OWNER = "SSH", "OWNER"
 
 

@@ -9,8 +9,6 @@ import json
 from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.ids import TraceId, WallMs
 
-__all__ = ("SETTING", "Budgets")
-
 SETTING = "budgets"
 """Key of the store setting that holds the budgets."""
 MAX_BUDGETS = 256

@@ -9,8 +9,6 @@ from fleettrio.wire.bodies import PauseBody, SpawnBody, StopBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_gid
 
-__all__ = ("ALL", "summarise_request")
-
 ALL = "all"
 """The PAUSE target that selects all deliveries."""
 

@@ -17,8 +17,6 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, HostId, Leaf
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("find_existing", "is_duplicate", "known_leaf")
-
 
 def known_leaf(row: InboxRow, host: HostId, arriving: bytes) -> Leaf | None:
     """Return the hash to compare with a message from `host` that has the id of `row` and the hash `arriving`.

@@ -22,8 +22,6 @@ from fleettrio.core.model.events import DriftChecked
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.ids import Gid, Now
 
-__all__ = ("STALE_DROPPED", "DriftChecks", "drop_if_stale")
-
 STALE_DROPPED = "stale-dropped"
 
 

@@ -29,8 +29,6 @@ from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
 from fleettrio.limits import MAX_BUDGET
 from fleettrio.wire.gids import msg_id_wall_ms
 
-__all__ = ("SIDES_PER_HOST", "Exchanges")
-
 SIDES_PER_HOST = 2_048
 RETURNS_PER_EXCHANGE = 8
 MAX_UNASKED = 8

@@ -19,8 +19,6 @@ from fleettrio.wire.fleetfile import read_fleet
 from fleettrio.wire.fleetmerge import is_news
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("FleetFileCarrier",)
-
 
 class FleetFileCarrier:
     """Sends and receives FLEET_FILE messages."""

@@ -16,19 +16,6 @@ from fleettrio.core.model.delegates import NOT_AUTHORISED
 from fleettrio.core.model.rows import InboxRow, InboxState
 from fleettrio.ids import MsgId, Now, WallMs
 
-__all__ = (
-    "Decision",
-    "DeliveryPolicies",
-    "End",
-    "Gate",
-    "Hold",
-    "NeedsDriftCheck",
-    "NeedsNewConversation",
-    "Policy",
-    "is_barred",
-    "is_withheld",
-)
-
 
 class Hold(msgspec.Struct, frozen=True):
     """Keep the message queued. Later messages with the same sender and `when` queue behind it.

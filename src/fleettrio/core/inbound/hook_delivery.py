@@ -49,8 +49,6 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now, Seconds
 
-__all__ = ("CONFIRM_TIMEOUT_S", "HOOK", "POLL", "REWAKE", "HookDelivery")
-
 CONFIRM_TIMEOUT_S = 10.0
 MAX_LATE_POLLS = 256
 """Maximum number of timed-out polls that are remembered for late confirmation."""

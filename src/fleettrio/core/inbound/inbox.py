@@ -35,8 +35,6 @@ from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.envelope import CONTROL_KINDS, Kind
 
-__all__ = ("ALL_WHENS", "Inbox")
-
 ALL_WHENS = frozenset({"idle", "turn", "now"})
 CRASHED = "crashed"
 POLL_MAX_CHARS = 2**31

@@ -33,8 +33,6 @@ from fleettrio.wire.causal import read_causal
 from fleettrio.wire.envelope import FRESH, Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("DEFAULT_PRIORITY", "Intake")
-
 DEFAULT_PRIORITY = 4
 MAX_RECENT_REPLIES = 512
 _UNDELIVERED = (InboxState.FAILED, InboxState.EXPIRED, InboxState.RECALLED, InboxState.SUPERSEDED)

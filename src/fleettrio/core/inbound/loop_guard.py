@@ -48,8 +48,6 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, HostId, Now, TraceId, WallMs
 from fleettrio.wire.envelope import Envelope, Kind
 
-__all__ = ("LOOP", "LoopGuard")
-
 LOOP = "loop"
 MIN_SWEEP = 1_024
 """The size from which the tables of held flows and of arrivals are searched for finished messages."""

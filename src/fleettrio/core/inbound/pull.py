@@ -40,8 +40,6 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("LEASE_S", "SERVING_S", "SERVING_TIMER", "PullDelivery", "is_unacknowledged")
-
 LEASE_S = 120.0
 FETCHING_S = 0.25
 """A client that fetched or acknowledged this recently is expected to fetch again immediately."""

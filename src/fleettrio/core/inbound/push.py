@@ -38,8 +38,6 @@ from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.ledger import Ledger, RecipientQueue, urgency
 from fleettrio.ids import Gid, Now, Seconds, WallMs
 
-__all__ = ("HOLD_REPORT_S", "HOLD_TIMER", "SCREEN", "PushDelivery")
-
 SCREEN = "screen"
 HOLD_TIMER, HOLD_REPORT_S = "hold-report", 0.5
 """The timer that makes `core.receipts.hold_reports` check an inbox, and its delay."""

@@ -12,8 +12,6 @@ import msgspec
 
 from fleettrio.ids import WallMs
 
-__all__ = ("Rate", "RateLimiter")
-
 MAX_BUCKETS = 4_096
 """Maximum number of buckets per limiter. The least recently used is evicted, as it has most likely refilled."""
 

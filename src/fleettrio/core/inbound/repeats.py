@@ -15,8 +15,6 @@ from collections.abc import Callable
 from fleettrio.core.model.rows import Key
 from fleettrio.ids import Gid, HostId, MsgId, WallMs
 
-__all__ = ("BODIES_PER_HOST", "WINDOW_MS", "Pair", "Repeats", "pair_of")
-
 WINDOW_MS = 5 * 60_000
 BODIES_PER_HOST = 1_024
 MAX_COPIES = 1_000

@@ -21,8 +21,6 @@ from fleettrio.ids import Now, Tag
 from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("receive_copy",)
-
 
 def receive_copy(intake: Intake, loader: RowLoader, tag: Tag, copy: VerifiedEnvelope, now: Now) -> list[Action]:
     """Store a reply that is addressed to this gateway if its requester awaits it, and acknowledge it."""

@@ -21,8 +21,6 @@ from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now
 
-__all__ = ("FRAME_OVERHEAD", "Selection", "Selector")
-
 FRAME_OVERHEAD = 700
 """Approximate number of characters that the frame adds to a message."""
 

@@ -14,8 +14,6 @@ from fleettrio.core.model.rows import InboxRow
 from fleettrio.ids import Gid
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("SharedTurn", "is_result")
-
 
 def is_result(row: InboxRow) -> bool:
     """Return whether a message is a reply, or the notice that none will come."""

@@ -15,8 +15,6 @@ from fleettrio.core.model.rows import InboxRow, InboxState
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("SUPERVISED", "Supervision")
-
 SUPERVISED = "it works for a run, which only its runner and the operators who manage its host may steer"
 _REFUSED = End(InboxState.FAILED, NOT_AUTHORISED, SUPERVISED)
 _NO_BROADCASTS = End(InboxState.FAILED, NOT_AUTHORISED, "it works for a run, and takes no broadcasts")

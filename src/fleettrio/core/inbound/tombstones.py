@@ -39,20 +39,6 @@ from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, TraceId, WallMs, short_
 from fleettrio.wire.envelope import Envelope, Kind, longest_lifetime_ms
 from fleettrio.wire.gids import msg_id_wall_ms
 
-__all__ = (
-    "RECALL_LIMIT",
-    "RECALL_RATE",
-    "SupersedeHandler",
-    "abandoned_tombstone",
-    "is_recall_marker",
-    "is_replaceable",
-    "is_tombstone",
-    "leaf_for",
-    "marker_for_host",
-    "recall_marker",
-    "superseded_tombstone",
-)
-
 _NO_LEAF = Leaf(b"")
 
 RECALL_RATE = Rate(burst=4_096, interval_ms=120_000)

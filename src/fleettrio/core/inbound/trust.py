@@ -1,10 +1,11 @@
 """Apply changes to the fleet file immediately, including to messages that are already queued."""
 
-from fleettrio.core.fleet.links import HOST_REVOKED, Links
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, ForgetPeer, RecordPeer
+from fleettrio.core.model.endings import HOST_REVOKED
 from fleettrio.core.model.events import FleetFileChecked, TrustChanged
 from fleettrio.core.model.handlers import CoreCallbacks, Handlers, TimerHandlers
 from fleettrio.core.model.rows import InboxRow
@@ -13,8 +14,6 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import HostId, Now, Seconds
 from fleettrio.wire.fleet import Fleet
-
-__all__ = ("LAST_RECEIPTS_S", "Trust", "revoked_hosts", "rights_over")
 
 LAST_RECEIPTS_S = 30.0
 """How long a revoked host waits for the outcomes of its messages. It can no longer ask for them."""

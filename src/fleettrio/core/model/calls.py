@@ -20,26 +20,6 @@ from fleettrio.core.model.rows import Entity, InboxRow, Key, Owed, SentRow, Sent
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId, MsgId
 
-__all__ = (
-    "AWAITING_CONFIRM",
-    "NO_CALL",
-    "Accepted",
-    "AttachedAs",
-    "CallRegistry",
-    "HookDeliveryCall",
-    "Offered",
-    "PongReceived",
-    "PullCall",
-    "SendCall",
-    "TraceCollected",
-    "Unanswered",
-    "WaitCall",
-    "WaitResult",
-    "is_awaited",
-    "not_attached",
-    "without_commit",
-)
-
 NO_CALL = 0
 """The call id of sends that the gateway initiates itself, for which no client is waiting."""
 _PUBLISHED = (SentState.CONFIRMED, SentState.OUTCOME_UNKNOWN)

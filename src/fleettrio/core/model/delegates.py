@@ -23,18 +23,6 @@ from fleettrio.core.model.rows import SpawnRow
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.gids import derive_gid
 
-__all__ = (
-    "NOT_AUTHORISED",
-    "PROTECTED",
-    "ROLE",
-    "SETTING",
-    "WORKER_ROLES",
-    "Delegation",
-    "DelegationChanged",
-    "Delegations",
-    "Permit",
-)
-
 SETTING = "delegates"
 PROTECTED = "it supervises other agents, and ends with their work"
 NOT_AUTHORISED = "not-authorised"

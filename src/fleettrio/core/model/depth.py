@@ -23,8 +23,6 @@ from fleettrio.core.model.rows import InboxRow
 from fleettrio.ids import Gid, HostId, TraceId
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("MAX_DEPTH", "Depths", "HopContext")
-
 MAX_DEPTH = 32
 """The depth from which messages are held, and questions and SPAWN requests fail."""
 

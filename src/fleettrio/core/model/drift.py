@@ -23,8 +23,6 @@ from fleettrio._util.durations import format_duration
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import Causal, is_object_id
 
-__all__ = ("Change", "Drift", "FileState", "Relation", "TreeState", "WorktreeSnapshot", "drift")
-
 MAX_NOTE_LENGTH = 400
 """The maximum length of a drift note, in characters."""
 _MAX_NAME_LENGTH = 40

@@ -3,20 +3,6 @@
 from fleettrio.core.model import outage
 from fleettrio.core.model.rows import NOT_FRESH
 
-__all__ = (
-    "END_DETAILS",
-    "END_REASONS",
-    "ERROR",
-    "FAILURES",
-    "HOST_REVOKED",
-    "INTERRUPTED",
-    "SESSION_ENDED",
-    "SESSION_ENDED_DETAIL",
-    "STILL_RUNNING",
-    "WORKER_FAILED",
-    "end_reason",
-)
-
 ERROR, SESSION_ENDED, INTERRUPTED, WORKER_FAILED = "error", "session-ended", "interrupted", "worker-failed"
 FAILURES = frozenset({ERROR, SESSION_ENDED, WORKER_FAILED, *outage.REASONS})
 """The reasons for which the agent failed a task. Unless it said so itself, the task is withdrawn from its model."""

@@ -20,25 +20,6 @@ from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
 from fleettrio.wire.kinds import MESSAGE_KINDS
 from fleettrio.wire.sealing import OPENS, SEALED_KINDS, new_blind
 
-__all__ = (
-    "EXPIRY_SLACK_MS",
-    "GatewayIdentity",
-    "body_preview",
-    "check_body",
-    "claim_of",
-    "control",
-    "exchange_for",
-    "expiration_ms",
-    "gateway_of",
-    "header_hints",
-    "human_of",
-    "message",
-    "presence",
-    "renewed",
-    "report",
-    "sent_row",
-)
-
 _NO_MSG_ID = MsgId("")
 _PREVIEW_LENGTH = 60
 _EXCHANGES: dict[str, str] = {

@@ -9,8 +9,6 @@ from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.ids import Gid
 from fleettrio.wire.kinds import Kind, longest_lifetime_ms
 
-__all__ = ("is_kept_until_read",)
-
 
 def is_kept_until_read(row: InboxRow | SentRow, operator: Gid) -> bool:
     """Return whether a message stays queued after `expiresAt`. `operator` is that of the recipient's host."""

@@ -12,8 +12,6 @@ from fleettrio.core.model.events import AgentSeen, Event
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.ids import Gid, HostId, Now
 
-__all__ = ("CoreCallbacks", "Handler", "Handlers", "Refused", "TimerHandler", "TimerHandlers", "merge_tables")
-
 
 class Refused(Exception):
     """Raised by a handler to refuse a verified delivery. The core always catches it and turns it into a refusal."""

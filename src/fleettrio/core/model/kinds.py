@@ -12,30 +12,6 @@ import msgspec
 from fleettrio.core.model.tiers import Lane, Tier
 from fleettrio.wire.kinds import Kind
 
-__all__ = (
-    "ANSWER_KINDS",
-    "ENDS_ELSEWHERE",
-    "FANOUT_KINDS",
-    "LIVE_KINDS",
-    "NEEDS_COURIER",
-    "NEVER_REPORTED",
-    "OUTLASTS_TRUST",
-    "QUERYABLE_KINDS",
-    "RECALLABLE_KINDS",
-    "RECEIPTED_KINDS",
-    "REPORTED_KINDS",
-    "RETRYABLE_KINDS",
-    "ROWS",
-    "SHORT_LIVED",
-    "SUPPORTED_KINDS",
-    "UNKNOWN_KIND",
-    "Row",
-    "Tracking",
-    "is_persistent",
-    "lane_of",
-    "tier_of",
-)
-
 
 class Tracking(enum.IntEnum):
     """How a sender follows a message. Each level includes the lower ones."""

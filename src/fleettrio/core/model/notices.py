@@ -10,8 +10,6 @@ from fleettrio.core.model.actions import Action, StoreMessage
 from fleettrio.core.model.rows import InboxRow, Key
 from fleettrio.ids import Gid, MsgId
 
-__all__ = ("PROBE", "WAKE_UP", "queued_notice", "request_of", "subject_of")
-
 WAKE_UP, PROBE = "wake-up", "probe"
 """The subjects of every wake-up and every probe."""
 

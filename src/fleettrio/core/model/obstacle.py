@@ -6,8 +6,6 @@ from fleettrio.core.model.outage import LOGIN
 from fleettrio.core.model.rows import ABSENT_STATUSES, AgentStatus, Entity, PeerEntity
 from fleettrio.ids import WallMs
 
-__all__ = ("DISCONNECTED", "UNAVAILABLE", "Obstacle", "obstacle_of")
-
 DISCONNECTED = "disconnected"
 UNAVAILABLE = "unavailable"
 """Reason code: the agent's model cannot be used."""

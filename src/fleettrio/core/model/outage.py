@@ -4,8 +4,6 @@ import msgspec
 
 from fleettrio.ids import WallMs
 
-__all__ = ("CREDIT", "LOGIN", "MAX_TEXT", "OVERLOADED", "REASONS", "USAGE_LIMIT", "Outage")
-
 USAGE_LIMIT, OVERLOADED, LOGIN, CREDIT = REASONS = ("usage-limit", "overloaded", "login", "credit")
 MAX_TEXT = 300
 

@@ -8,18 +8,6 @@ import enum
 from fleettrio.core.model.rows import Answer, SentRow, SentState
 from fleettrio.wire.kinds import Kind
 
-__all__ = (
-    "BROKER_REBUILT",
-    "GIVEN_UP_REASONS",
-    "UNDELIVERED_STATES",
-    "Outcome",
-    "has_failed",
-    "is_given_up",
-    "is_overdue",
-    "may_get_reply",
-    "outcome_of",
-)
-
 BROKER_REBUILT = "broker-rebuilt"
 GIVEN_UP_REASONS = frozenset({"expired", "overflow", "delivery-limit", BROKER_REBUILT})
 """The ways in which a broker loses a message that it has accepted."""

@@ -13,44 +13,6 @@ from fleettrio.core.model.tiers import Lane
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, TurnId
 from fleettrio.wire.bodies import StartPoint, SteerBody
 
-__all__ = (
-    "Acknowledged",
-    "AnswerRequested",
-    "AskRequested",
-    "AttachRequested",
-    "BroadcastRequested",
-    "BroadcastRetryRequested",
-    "CallAgain",
-    "CallEnded",
-    "CallId",
-    "CallTimedOut",
-    "CancelRequested",
-    "Confirmed",
-    "CoordRequested",
-    "DetachRequested",
-    "FailureReported",
-    "HookDeliveryRequested",
-    "PauseRequested",
-    "PingRequested",
-    "PullRequested",
-    "ReplyReminderRequested",
-    "ReplyRequested",
-    "ReportRequested",
-    "RepublishRequested",
-    "Request",
-    "RetryRequested",
-    "RpcRequested",
-    "ScheduleRequested",
-    "SendRequested",
-    "SpawnRequested",
-    "SteerRequested",
-    "StopRequested",
-    "TraceRequested",
-    "WaitRequested",
-    "WorkReported",
-    "WorkResult",
-)
-
 CallId = int
 
 

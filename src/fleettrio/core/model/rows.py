@@ -13,44 +13,6 @@ import msgspec
 from fleettrio.core.model.outage import Outage
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 
-__all__ = (
-    "ABSENT_STATUSES",
-    "AUTO",
-    "CALL",
-    "COMMAND_TRANSPORTS",
-    "DELIVERED_STATES",
-    "ENDED",
-    "ERASED",
-    "NOT_FRESH",
-    "SIZE_SEPARATOR",
-    "STARTING",
-    "UNSENT_STATES",
-    "AgentStatus",
-    "Answer",
-    "BridgeStage",
-    "Claim",
-    "Conversation",
-    "Entity",
-    "Erasure",
-    "InboxRow",
-    "InboxState",
-    "JournalRow",
-    "Key",
-    "Owed",
-    "Peer",
-    "PeerEntity",
-    "Renewal",
-    "Report",
-    "ScheduledJob",
-    "SentRow",
-    "SentState",
-    "Source",
-    "SpawnRow",
-    "SpawnState",
-    "Spawnable",
-    "Waits",
-)
-
 Key = tuple[MsgId, Gid]
 """Identifies one message to one recipient."""
 _KEY = property(attrgetter("msg_id", "gid"))

@@ -21,8 +21,6 @@ from fleettrio.core.model.rows import (
 from fleettrio.ids import HostId, TraceId, WallMs
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("CoordinatorSettings", "InboxLimits", "LoopLimits", "RestoredState", "Settings")
-
 
 class InboxLimits(msgspec.Struct, frozen=True):
     """The limits of one inbox. At a size limit, its broker queue is paused until the inbox is below 80% of both."""

@@ -6,8 +6,6 @@ Messages keep their order only within a tier. Everything addressed to an agent i
 
 import enum
 
-__all__ = ("Lane", "Tier")
-
 
 class Tier(enum.IntEnum):
     """A class of traffic. Within a lane, the tier with the higher value is published first."""

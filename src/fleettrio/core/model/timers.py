@@ -11,8 +11,6 @@ from collections.abc import Callable, Iterator
 from fleettrio.core.model.actions import Action
 from fleettrio.ids import HostId, Now, Seconds, WallMs
 
-__all__ = ("EARLIEST", "NEVER", "HostRetries", "Timers", "at_wall")
-
 Name = tuple[str, ...]
 _STALE_ALLOWED = 64
 EARLIEST = Seconds(0.0)

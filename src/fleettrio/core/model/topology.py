@@ -17,47 +17,6 @@ import msgspec
 
 from fleettrio.ids import Gid, HostId, WallMs
 
-__all__ = (
-    "ALL_GROUP",
-    "CONTROL",
-    "COORDINATOR_EXCHANGES",
-    "DEAD_LETTERS",
-    "DLX",
-    "EXCHANGES",
-    "FLEET_FILES_KEPT",
-    "MSG",
-    "OPS",
-    "REPORTED_DEAD_LETTERS",
-    "REPORTED_KEY",
-    "ROSTER",
-    "Binding",
-    "ControlQueue",
-    "Exchange",
-    "InboxQueue",
-    "LeadQueue",
-    "Permissions",
-    "Queue",
-    "QueueOwner",
-    "RosterQueue",
-    "broadcast_key",
-    "cluster_name_for",
-    "control_queue",
-    "coordinator_permissions_of",
-    "creation_time_in",
-    "fleet_file_key",
-    "fleet_file_queues",
-    "for_lavinmq",
-    "inbox_name",
-    "inbox_of",
-    "inbox_queue",
-    "lead_key",
-    "obsolete_bindings",
-    "permission_commands",
-    "permissions_of",
-    "roster_queue",
-    "shared_queues",
-)
-
 MSG, ROSTER, CONTROL, DLX, OPS = "fleet.msg", "fleet.roster", "fleet.control", "fleet.dlx", "fleet.ops"
 
 ALL_GROUP = "all"

@@ -2,8 +2,6 @@
 
 from fleettrio.core.model.drift import Drift
 
-__all__ = ("unchecked",)
-
 
 def unchecked(problem: str, known: Drift | None = None) -> Drift:
     """Describe a failed check. Only what it had found before it failed, `known`, can make the message stale."""

@@ -31,8 +31,6 @@ from fleettrio.core.tasks.open_tasks import OpenTasks, Task
 from fleettrio.core.tasks.states import TaskState
 from fleettrio.ids import Gid, Now, WallMs
 
-__all__ = ("INACTIVE_MS", "REMINDER_TURN_MS", "SETTING", "Activity", "ActivityCheckDue", "ActivitySampled")
-
 SETTING = "activity"
 INACTIVE_MS = 30 * 60_000
 REMINDER_TURN_MS = 120_000

@@ -17,8 +17,6 @@ from fleettrio.core.model.events import Event
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import HostId, Now, Seconds
 
-__all__ = ("AttentionListed", "Listed", "NotificationLimit")
-
 MAX_SUBJECTS = 1_024
 MAX_ITEMS = 16_384
 MAX_AT_ONCE = 8

@@ -25,8 +25,6 @@ from fleettrio.core.notify.operator import is_new_failure, reported_keys
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, Now, WallMs
 
-__all__ = ("ENDINGS_PREFIX", "MAX_PER_SENDER", "REPORTED_PREFIX", "Failures", "FailuresReported", "FailuresReturned")
-
 REPORTED_PREFIX = "failures-told."
 """Prefix of the store setting that holds the time of a sender's newest reported failure. The gid follows it."""
 ENDINGS_PREFIX = "endings-told."

@@ -40,8 +40,6 @@ from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, MsgId, Now, Seconds, WallMs
 
-__all__ = ("NUDGE", "Nudged", "Nudges")
-
 NUDGE = "nudge"
 """Value of `ScheduledJob.what` for nudges. The job id is the agent's gid."""
 FIRST_DELAY_MS = 1_000

@@ -38,8 +38,6 @@ from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
 from fleettrio.states import inactive_text, link_advice, link_text
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("HOST", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAlerts", "is_new_failure", "reported_keys")
-
 HOST = "host"
 """Notification kind and journal step (`AppendJournal.what`) for a peer that leaves, stops responding or returns."""
 _WATCHED_ACTIONS = frozenset({RecordEntity, RecordPeerEntities, AppendJournal})

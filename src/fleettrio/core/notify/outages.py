@@ -21,8 +21,6 @@ from fleettrio.core.tasks.open_tasks import OpenTasks
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.states import outage_advice, outage_text
 
-__all__ = ("AVAILABLE", "UNAVAILABLE", "OutageAlerts")
-
 UNAVAILABLE, AVAILABLE = "unavailable", "available"
 """Journal steps (`AppendJournal.what`). Their detail is the agent's address."""
 

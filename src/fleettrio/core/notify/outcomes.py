@@ -41,8 +41,6 @@ from fleettrio.core.tasks.requests import name_of
 from fleettrio.ids import Gid, MsgId, Now, WallMs, short_id
 from fleettrio.wire.envelope import Kind, decode_envelope
 
-__all__ = ("BATCH", "MAX_NOTICES", "OutcomeNotices")
-
 MAX_NOTICES = 50
 BATCH = 10
 FIRST_INTERVAL_MS, MAX_INTERVAL_MS = 5_000, 600_000

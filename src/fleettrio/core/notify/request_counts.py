@@ -6,8 +6,6 @@ from fleettrio.core.model.rows import SentRow
 from fleettrio.core.tasks.requests import name_of
 from fleettrio.ids import Gid
 
-__all__ = ("RequestCounts",)
-
 MAX_PER_SENDER = 10_000
 
 

@@ -14,8 +14,6 @@ from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.settings import Settings
 from fleettrio.ids import FleetId, Gid, HostId, Now
 
-__all__ = ("NEW_RIGHTS", "RightsNotices", "describe_rights", "setting_name")
-
 NEW_RIGHTS = "new rights over the agents on "
 """How a notice begins."""
 _REMEDY = (

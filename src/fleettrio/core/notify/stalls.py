@@ -27,8 +27,6 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, WallMs, short_id
 
-__all__ = ("NO_RESULT", "STALL_S", "Stall", "StallCheckDue", "Stalls")
-
 NO_RESULT = "no-result"
 STALL_S = 120.0
 """How long a stall must last before it is reported."""

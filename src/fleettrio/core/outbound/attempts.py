@@ -20,8 +20,6 @@ from fleettrio.core.state.open_requests import MAY_BE_DELIVERED
 from fleettrio.core.state.outcomes import DELIVERIES, RECIPIENT_GONE
 from fleettrio.ids import Now
 
-__all__ = ("ended_as_last_attempt", "has_attempts_left", "is_failed_attempt")
-
 _REPEATED = FAILURES | {DELIVERIES, RECIPIENT_GONE}
 
 

@@ -34,8 +34,6 @@ from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind, decode_envelope, encode_envelope
 
-__all__ = ("MAX_BYTES", "MAX_MESSAGES", "Backlog")
-
 MAX_MESSAGES, MAX_BYTES = 10_000, 256 * 1024 * 1024
 """The limits past which `send --queue` is refused. A reply never is."""
 WINDOW = 256

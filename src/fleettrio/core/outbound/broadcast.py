@@ -49,8 +49,6 @@ from fleettrio.wire.gids import is_name
 from fleettrio.wire.kinds import format_duration_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Broadcasts",)
-
 _RETRYABLE_STATES = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
 

@@ -13,8 +13,6 @@ from fleettrio.core.state.open_requests import MAY_BE_DELIVERED
 from fleettrio.core.state.outcomes import is_refusal
 from fleettrio.ids import Gid, HostId, WallMs
 
-__all__ = ("Handoff", "attempts_of", "back_at", "handoff_of", "handoffs_of", "leaving", "without_details")
-
 
 class Handoff(msgspec.Struct, frozen=True, omit_defaults=True):
     """What became of a task at one member."""

@@ -28,8 +28,6 @@ from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import USAGE
 from fleettrio.ids import Gid, MsgId, short_id
 
-__all__ = ("IdempotencyKeys",)
-
 _MAX_CACHED_KEYS = 1_024
 """Far more keys than can be in flight. Older keys are read from the store."""
 _NEW_KEY = "use a new key for each new message"

@@ -25,8 +25,6 @@ from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import MsgId, Now, Seconds, short_id
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("MAX_HOLD_S", "LateReplies")
-
 MAX_HOLD_S, CHECK_S = 600.0, 10.0
 _TIMER = "late-reply"
 _HELD = Hold("another member may still answer the task", allows_overtaking=True)

@@ -63,8 +63,6 @@ from fleettrio.wire.gids import new_msg_id
 from fleettrio.wire.kinds import longest_lifetime_ms
 from fleettrio.wire.plain import dump_plain
 
-__all__ = ("MAX_BYTES", "MAX_TASKS", "NO_MEMBER", "OVERDUE_S", "STALL_CHECK_S", "STALL_TIMER", "TASK", "Pools")
-
 TASK = "task"
 MAX_TASKS, MAX_BYTES = 10_000, 256 * 1024 * 1024
 TICK_S = 1.0

@@ -43,8 +43,6 @@ from fleettrio.core.state.outcomes import is_open
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("HOLD_S", "Members")
-
 HOLD_S = 10.0
 RETURN_S = 60.0
 """How long a disconnected client may take to fetch again after it has finished a task."""

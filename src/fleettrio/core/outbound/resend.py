@@ -36,8 +36,6 @@ from fleettrio.ids import Gid, MsgId, Now, WallMs
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("IN_TRANSIT_MS", "MAX_ATTEMPTS", "Resender")
-
 IN_TRANSIT_MS = 5_000
 """A reply that the broker confirmed this recently has probably crossed the query."""
 MAX_ATTEMPTS = 3

@@ -24,8 +24,6 @@ from fleettrio.core.state.outcomes import is_open
 from fleettrio.ids import Gid, MsgId, Now, WallMs
 from fleettrio.wire.files import FILES_QUOTA
 
-__all__ = ("FIRST_REST_MS", "MAX_FAILURES", "SETTING", "Rests", "Standing")
-
 SETTING = "pool-standings"
 """Key of the store setting that holds the standings while a member is suspect."""
 MAX_FAILURES = 3

@@ -25,8 +25,6 @@ from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.envelope import Envelope, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Router",)
-
 
 class Router:
     """Creates the outbox rows of outgoing messages and dispatches them."""

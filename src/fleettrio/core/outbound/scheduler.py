@@ -49,8 +49,6 @@ from fleettrio.wire.gids import GATEWAY_SALT, new_msg_id
 from fleettrio.wire.plain import dump_plain
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("REMIND", "SEND", "Scheduler")
-
 SEND, REMIND = "send", "remind"
 MAX_JOBS = 1_000
 UNDO_RETRY_S = 5.0

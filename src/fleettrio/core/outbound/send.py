@@ -46,8 +46,6 @@ from fleettrio.wire.envelope import (
 )
 from fleettrio.wire.kinds import format_duration_ms
 
-__all__ = ("Recipients", "Sender", "not_resent")
-
 _IN_PROGRESS = AWAITING_CONFIRM | UNSENT_STATES | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
 
 

@@ -13,8 +13,6 @@ from fleettrio.core.model.rows import ScheduledJob
 from fleettrio.ids import Gid, Now, TraceId
 from fleettrio.wire.plain import load_plain
 
-__all__ = ("load_request", "restore_send", "store_send")
-
 _MAX_REQUEST_BYTES = 2 * 1024 * 1024
 _NOT_OPTIONS = {
     *("sender", "to", "body", "msg_ids", "trace_id", "step", "worktree", "shared"),  # stored in another form

@@ -21,8 +21,6 @@ from fleettrio.core.outbound.handoffs import attempts_of, handoffs_of
 from fleettrio.core.outbound.pool_members import Members
 from fleettrio.ids import Gid, HostId, Now
 
-__all__ = ("Needs", "Takers", "replaced_leaf")
-
 
 class Needs(msgspec.Struct, frozen=True):
     """What a task's request demands of a member."""

@@ -20,8 +20,6 @@ from fleettrio.ids import HostId, Now, TurnId
 from fleettrio.wire.bodies import TurnNotice
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("AbandonNotifier",)
-
 
 class AbandonNotifier:
     """Sends ABANDONED notices until the broker confirms them."""

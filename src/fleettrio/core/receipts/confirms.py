@@ -17,8 +17,6 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import NO_CONFIRM, SLOW_LINK, Outbox
 from fleettrio.ids import Now
 
-__all__ = ("STORE", "UNKNOWN", "ConfirmHandler")
-
 UNKNOWN = "outcome-unknown"
 _FINAL_RESULTS = ("confirmed", "unroutable")
 """Results after which the broker has finished with the publish."""

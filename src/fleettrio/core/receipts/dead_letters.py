@@ -34,8 +34,6 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import is_gid
 from fleettrio.wire.signing import Parsed
 
-__all__ = ("DEAD_LETTER_REASONS", "REPORTED", "DeadLetterReporter", "build_report")
-
 REPORTED = "dead-letter"
 """Name of the journal entry for a report."""
 _REASONS = {"expired": "expired", "maxlen": "overflow", "delivery_limit": "delivery-limit"}

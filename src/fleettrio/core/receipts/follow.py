@@ -29,8 +29,6 @@ from fleettrio.core.state.open_requests import FOLLOW_MS, awaits_reply
 from fleettrio.core.state.outbox import FOLLOW_S, FOLLOW_TIMER, Outbox
 from fleettrio.ids import Gid, HostId, Now, Seconds
 
-__all__ = ("FIRST_S", "Follower")
-
 FIRST_S = 2.0
 BACKOFF = 5
 _REFUSED_TIMER = "follow-refused"

@@ -23,8 +23,6 @@ from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.ids import Gid, Now, WallMs
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("NOT_READY", "HoldReports")
-
 NOT_READY = "not-ready"
 """Reason code: the message cannot be delivered yet, for the reason given in its detail."""
 STEADY_MS = 1_000

@@ -38,8 +38,6 @@ from fleettrio.wire.bodies import Failed, Injected, Outcome, TurnNotice
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("REPORT", "TRUST_REASONS", "LocalReceipts", "ReceiptHandler", "decode_receipts", "receipt_source")
-
 REPORT = "report"
 """The dead-letter reporter's grant."""
 TRUST_REASONS = ("unknown-host", "revoked", "key-generation", "wrong-fleet", "signature")

@@ -64,8 +64,6 @@ from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
 from fleettrio.wire.gids import msg_id_wall_ms
 from fleettrio.wire.signing import SKEW_MS, VerifiedEnvelope
 
-__all__ = ("REFUSED_DELAY_S", "Reconciler")
-
 RECALL_FIRST_S, LIVE_FIRST_S, MAX_RETRY_S = 60.0, 5.0, 3_600.0
 RECALL_DELAY_S = 1.0
 REFUSED_DELAY_S = 30.0

@@ -50,8 +50,6 @@ from fleettrio.wire.bodies import MAX_OUTCOMES, Failed, Outcome, OutcomeEntry, Q
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.signing import Parsed, Refusal
 
-__all__ = ("Refusals",)
-
 UNTRUSTED_INTERVAL_S = 1.0
 MAX_PER_INTERVAL = 4 * MAX_OUTCOMES
 MAX_BACKLOG = 32_768

@@ -28,16 +28,6 @@ from fleettrio.ids import HostId, Leaf, Now, WallMs
 from fleettrio.wire.kinds import Kind, longest_lifetime_ms
 from fleettrio.wire.signing import SKEW_MS, Refusal
 
-__all__ = (
-    "FLEET_FILE_REASONS",
-    "MAX_COPIES",
-    "RETRY_MARK",
-    "RefusedCopies",
-    "RefusedCopy",
-    "must_be_remembered",
-    "stored_copies",
-)
-
 MAX_COPIES = 16_384
 _SETTING_PREFIX = "refused-copy."
 _SLOTS_OF_0_6 = 1_024

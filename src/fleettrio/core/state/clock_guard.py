@@ -15,16 +15,6 @@ from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.core.model.timers import at_wall
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = (
-    "CREATED_SETTING",
-    "LEDGER_LOST",
-    "RECEIVED_SETTING",
-    "RESTORED",
-    "RESTORED_SETTING",
-    "SETTING",
-    "ClockGuard",
-)
-
 SETTING = "highest-wall"
 CREATED_SETTING = "born"
 """The keys of the high-water mark and the store creation time in the `setting` table."""

@@ -27,8 +27,6 @@ from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, Now, Seconds
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("FULL_TIMER", "Ledger", "RecipientQueue", "queue_owner", "urgency")
-
 LOOKAHEAD = 256
 """The number of keys that an iterator copies from a queue at first. Few callers read further."""
 

@@ -17,8 +17,6 @@ from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now, TraceId
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("Replies", "RowLoader")
-
 LoadCallback = Callable[[Sequence[InboxRow | None], Sequence[SentRow | None], Now], list[Action]]
 Replies = dict[Key, dict[Key, tuple[SentRow, bytes | None]]]
 """For each received message, the replies to it by their keys. A body is None unless it is in the store."""

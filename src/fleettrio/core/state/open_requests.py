@@ -11,8 +11,6 @@ from fleettrio.core.model.kinds import ENDS_ELSEWHERE
 from fleettrio.core.model.rows import Key, SentRow, SentState
 from fleettrio.ids import Gid, HostId, MsgId
 
-__all__ = ("FOLLOW_MS", "MAX_REQUESTS", "MAY_BE_DELIVERED", "OpenRequests", "awaits_reply")
-
 FOLLOW_MS = 14 * 86_400_000
 """How long after it was sent a request is followed."""
 MAX_REQUESTS = 16_384

@@ -23,10 +23,10 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry
+from fleettrio.core.model.endings import HOST_REVOKED
 from fleettrio.core.model.expiry import is_kept_until_read
 from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.kinds import (
@@ -67,23 +67,6 @@ from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import SKEW_MS
-
-__all__ = (
-    "FOLLOW_LOST_S",
-    "FOLLOW_S",
-    "FOLLOW_TIMER",
-    "GRACE_MS",
-    "NO_CONFIRM",
-    "NO_RECEIPT",
-    "PARTLY",
-    "SCAN_INTERVAL_S",
-    "SCAN_TIMER",
-    "SLOW_LINK",
-    "Outbox",
-    "failed_attempt_changes",
-    "may_have_copy",
-    "receipt_deadline",
-)
 
 GRACE_MS = 30_000
 SCAN_INTERVAL_S = 60.0

@@ -24,9 +24,9 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import AWAITING_CONFIRM
+from fleettrio.core.model.endings import HOST_REVOKED
 from fleettrio.core.model.outcome import (
     BROKER_REBUILT,
     GIVEN_UP_REASONS,
@@ -40,41 +40,6 @@ from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import SENT_WITH_CC
-
-__all__ = (
-    "BLOCKED",
-    "DELIVERIES",
-    "HOST_REMOVED",
-    "NOT_KEPT",
-    "NOT_REMEMBERED",
-    "NO_REPLY_DETAILS",
-    "OFFERED",
-    "OPEN_STATES",
-    "OTHER_COPY",
-    "PEER_TRANSITIONS",
-    "PROGRESS_STATES",
-    "RECEIPT_STATES",
-    "RECIPIENT_GONE",
-    "REFUSED",
-    "REPLY_COMPATIBLE_STATES",
-    "REPLY_FAILED",
-    "TERMINAL_STATES",
-    "WAITING_STATES",
-    "Receipt",
-    "blocked_changes",
-    "concerns_one_copy",
-    "contradiction",
-    "is_ledger_lost",
-    "is_open",
-    "is_refusal",
-    "is_stored_failure",
-    "may_be_altered",
-    "no_reply_reason",
-    "other_copy_changes",
-    "receipt_changes",
-    "refusal_reason",
-    "source_lost_changes",
-)
 
 REFUSED = "refused: "
 """The prefix of a refusal's reason. The host did not accept the message, but may accept a retry."""

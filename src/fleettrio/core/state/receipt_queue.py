@@ -32,21 +32,6 @@ from fleettrio.ids import HostId, Now, Seconds, TurnId
 from fleettrio.wire.bodies import Failed, Injected, Outcome, OutcomeEntry, TurnNotice
 from fleettrio.wire.envelope import Kind
 
-__all__ = (
-    "BACKLOG",
-    "MAX_BATCH_DETAIL",
-    "MAX_RECEIPTS_PER_BATCH",
-    "MAX_SINGLE_DETAIL",
-    "NO_WAITER",
-    "RECEIPT_DELAY_S",
-    "TOO_LATE",
-    "ReceiptQueue",
-    "is_ended",
-    "outcome_of",
-    "progress_of",
-    "reason_of",
-)
-
 NO_WAITER, TOO_LATE = "no-waiter", "too-late"
 """Failure reasons: no call is listening for the question, or the asker has stopped waiting for the answer."""
 BACKLOG = "backlog"

@@ -6,8 +6,6 @@ therefore checks this cache first.
 
 from collections import OrderedDict
 
-__all__ = ("Recent",)
-
 Key = tuple[str, str]
 
 DEFAULT_CAPACITY = 2_048

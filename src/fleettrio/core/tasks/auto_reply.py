@@ -34,8 +34,6 @@ from fleettrio.wire.files import (
 )
 from fleettrio.wire.gids import new_msg_id
 
-__all__ = ("PROGRESS_HEADER", "AutoReplier")
-
 PROGRESS_HEADER = b"\n\n[earlier progress: the agent wrote the text below while it was waiting for its work]\n"
 _TOO_MUCH = ("malformed", BROKER_REJECTED, FILE_CORRUPT, FILE_MISSING, FILES_QUOTA, FILES_UNROUTABLE)
 """The reasons for which a host or the broker rejects a reply because of its size or its file."""

@@ -31,17 +31,6 @@ from fleettrio.core.tasks.states import Trigger
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.ids import Gid, Now, Seconds, WallMs
 
-__all__ = (
-    "FIRST_WAIT_S",
-    "MAX_TRIES",
-    "MAX_WAIT_S",
-    "MIN_OUTAGE_S",
-    "RESET_MARGIN_S",
-    "RESUME_S",
-    "Availability",
-    "needs_person",
-)
-
 FIRST_WAIT_S, MAX_WAIT_S = 30.0, 1_800.0
 """The bounds of the wait before a try. Each is four times as long as the last."""
 MAX_TRIES = 5

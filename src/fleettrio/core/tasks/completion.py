@@ -5,8 +5,6 @@ import msgspec
 from fleettrio.core.model.endings import ERROR
 from fleettrio.core.model.events import TurnEnded
 
-__all__ = ("Answer", "Facts", "Fail", "Wait", "decide")
-
 
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """What the gateway knows about a task and its turn."""

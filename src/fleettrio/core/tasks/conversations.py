@@ -29,8 +29,6 @@ from fleettrio.core.tasks.states import TaskState, Trigger
 from fleettrio.core.tasks.waiting import MAX_REMINDERS
 from fleettrio.ids import Gid, MsgId, Now, WallMs
 
-__all__ = ("STANDOFF_MS", "Conversations")
-
 STANDOFF_MS = 30_000
 """How long two agents may each hold back a request of the other."""
 _RECHECK_MS = 2_000

@@ -26,8 +26,6 @@ from fleettrio.core.tasks.pending import Pending
 from fleettrio.core.tasks.states import TRANSITIONS, TaskState, Trigger
 from fleettrio.ids import Gid, MsgId, Now
 
-__all__ = ("LAPSE_TIMER", "MAX_OPEN_TASKS", "WAKE_TIMER", "OpenTasks", "Task", "was_received")
-
 MAX_OPEN_TASKS = 1024
 """For each agent. A batch keeps 500 open."""
 LAPSE_TIMER, WAKE_TIMER = "turn-over", "wake"

@@ -15,8 +15,6 @@ from fleettrio.core.tasks.open_tasks import Task
 from fleettrio.ids import HostId, MsgId
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("claims_turn", "owner_of")
-
 
 def claims_turn(row: InboxRow) -> bool:
     """Return whether a message leads a turn for its own host. A reply or notice begins one for whoever had asked."""

@@ -10,8 +10,6 @@ from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.outage import Outage
 from fleettrio.ids import Gid, MsgId
 
-__all__ = ("Pending", "Request")
-
 MAX_STORED_REQUESTS = 256
 """The row is rewritten for each request, so a restarted daemon waits only for the newest ones."""
 MAX_SUMMARY = 120

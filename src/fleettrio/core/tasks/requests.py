@@ -31,8 +31,6 @@ from fleettrio.core.tasks.pending import Request
 from fleettrio.ids import Gid, MsgId
 from fleettrio.wire.envelope import Kind, decode_envelope
 
-__all__ = ("Requests", "name_of", "request_for")
-
 _Owners = tuple[list[Task], list[Task]]
 _UNREAD = (InboxState.WAITING, InboxState.INJECTING)
 _MISSED = (InboxState.UNCONFIRMED, InboxState.FAILED, InboxState.EXPIRED)

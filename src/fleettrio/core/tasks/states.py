@@ -10,8 +10,6 @@ A trigger that `TRANSITIONS` does not list for a state does not concern a task i
 
 import enum
 
-__all__ = ("TRANSITIONS", "TaskState", "Trigger")
-
 
 class TaskState(enum.Enum):
     """Where a task stands."""

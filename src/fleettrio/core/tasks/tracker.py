@@ -45,8 +45,6 @@ from fleettrio.core.tasks.turns import MAX_WORK, Turn, Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 
-__all__ = ("GRACE_S", "SHARED_REPLY_HEADER", "TaskTracker")
-
 SETTLED_S = 2.0
 """How long an agent without hooks must stay idle. A screen can look idle briefly between two steps of a turn."""
 GRACE_S = 10.0

@@ -22,8 +22,6 @@ from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnSeen
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity, InboxRow, InboxState
 from fleettrio.ids import Gid, HostId, MsgId, Now, WallMs
 
-__all__ = ("MAX_WORK", "AgentTurn", "Turn", "Turns")
-
 MAX_MESSAGES = 256
 MAX_TYPED_TURNS = 8
 MAX_WORK = 256

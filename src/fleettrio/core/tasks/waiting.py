@@ -35,8 +35,6 @@ from fleettrio.core.tasks.states import TaskState, Trigger
 from fleettrio.ids import Gid, MsgId, Now, Seconds, short_id
 from fleettrio.states import outage_text
 
-__all__ = ("MAX_REMINDERS", "REMIND_S", "RESUME_S", "WaitingTasks")
-
 RESUME_S = 3.0
 REMIND_S = 600.0
 MAX_REMINDERS = 3

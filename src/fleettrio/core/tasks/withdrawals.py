@@ -16,8 +16,6 @@ from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key
 from fleettrio.ids import Gid, MsgId
 
-__all__ = ("MAX_WITHDRAWN", "Withdrawals")
-
 MAX_WITHDRAWN = 20
 """Each delivery clears the list, so only the tasks of one turn and those that were waiting can gather in it."""
 

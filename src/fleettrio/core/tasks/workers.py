@@ -33,8 +33,6 @@ from fleettrio.ids import Gid, Now, Seconds, short_id
 from fleettrio.limits import MAX_ROOM
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("Workers",)
-
 _RECEIVED = DELIVERED_STATES | {InboxState.INJECTING, InboxState.UNCONFIRMED, InboxState.OFFERED}
 _CUT = " […] "
 

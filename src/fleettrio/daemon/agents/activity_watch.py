@@ -13,8 +13,6 @@ from fleettrio.daemon.runtime.isolation import isolated
 from fleettrio.ids import Gid, WallMs
 from fleettrio.integrations.activity import last_in_stream, last_in_transcript
 
-__all__ = ("sample_activity", "watch_activity")
-
 CHECK_S = 30.0
 READ_S = 2.0
 _READERS = trio.CapacityLimiter(4)

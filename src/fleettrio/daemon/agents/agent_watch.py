@@ -28,8 +28,6 @@ from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.integrations.harnesses.reports import Report
 from fleettrio.panes.processes import Process
 
-__all__ = ("wait_for_exit", "watch_program", "watch_session_files")
-
 POLL_S = 1.0
 """The polling interval on systems that cannot wait for a process other than a child."""
 

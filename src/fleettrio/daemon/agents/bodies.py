@@ -7,8 +7,6 @@ from fleettrio.core.model.rows import Key
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.tables import StoredMessage
 
-__all__ = ("load_for_delivery",)
-
 
 async def load_for_delivery(keys: Sequence[Key], executor: Executor) -> list[StoredMessage | None]:
     """Return the message for each key. A damaged one is None and fails, so that it does not block its inbox."""

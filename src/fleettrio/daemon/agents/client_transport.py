@@ -37,8 +37,6 @@ from fleettrio.transports.harness import load_harness
 from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.steering import Interruptible, Observable, SteeringError
 
-__all__ = ("AT_QUESTION", "ClientTransport", "awaits_tools", "is_client")
-
 AT_QUESTION = "its client has stopped at a screen that is not recognised, such as a login"
 """The screen problem of a spawned client that has yet to show its composer."""
 UNRECOGNISED_S = 2.0

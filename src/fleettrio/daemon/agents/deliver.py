@@ -42,8 +42,6 @@ from fleettrio.transports.text.digest import briefing, summarise_queued
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 
-__all__ = ("acp_transport", "nudge", "nudge_text", "program_problem", "reserve", "run_deliver", "write")
-
 NUDGE_WRITE_LIMIT_S = 60.0
 LINE_LIMIT = 400
 

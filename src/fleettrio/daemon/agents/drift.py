@@ -33,8 +33,6 @@ from fleettrio.ids import Gid, WallMs
 from fleettrio.wire.causal import Causal, read_causal
 from fleettrio.wire.envelope import decode_envelope
 
-__all__ = ("DRIFT_CAPACITY", "announce_worktree", "drift_of", "run_drift_checks", "run_root_walks")
-
 DRIFT_CAPACITY = 256
 """The maximum number of queued drift checks. Beyond it, messages are delivered unchecked."""
 

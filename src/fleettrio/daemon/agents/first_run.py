@@ -17,8 +17,6 @@ from fleettrio.transports.abilities import Pasting, unwrap
 from fleettrio.transports.base import AgentState, Transport
 from fleettrio.transports.steering import SteeringError
 
-__all__ = ("decide_first_run", "first_run_question", "settled_state")
-
 NEXT_SCREEN_S, SETTLE_S = 8.0, 2.0
 LOADING_S = 30.0
 

@@ -23,16 +23,6 @@ from fleettrio.transports.tools import Interface
 from fleettrio.wire.file_names import label, named_files
 from fleettrio.wire.kinds import Kind
 
-__all__ = (
-    "frame_for_display",
-    "frame_metadata",
-    "framed",
-    "framed_write",
-    "interface_of",
-    "is_from_foreign_operator",
-    "operator_host_of",
-)
-
 
 def interface_of(gid: Gid, executor: Executor) -> Interface:
     """Return whether, and under which names, instructions for this agent refer to MCP tools."""

@@ -25,8 +25,6 @@ from fleettrio.schema.teams import Place
 from fleettrio.transports.steering import Observable, SteeringError, UnreadableOutput
 from fleettrio.transports.text.sanitise import clean, one_line
 
-__all__ = ("last_lines", "peek", "places_of")
-
 MAX_LINES, MAX_OUTPUT_BYTES, MAX_QUEUE = 200, 16 * 1024, 20
 TASK_CHARS, QUEUED_CHARS, LINE_CHARS = 2_000, 200, 1_000
 OUTPUT_S = 2.0

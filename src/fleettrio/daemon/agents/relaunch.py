@@ -23,8 +23,6 @@ from fleettrio.ids import Gid
 from fleettrio.panes.processes import Process
 from fleettrio.schema.relaunch import Relaunched, RelaunchReport
 
-__all__ = ("ExitTracker", "is_spawned", "process_of_agent", "relaunch_at_start", "run_relaunch")
-
 log = get_logger("relaunch")
 
 

@@ -27,8 +27,6 @@ from fleettrio.transports.conversations import shows_new, type_new_command
 from fleettrio.transports.harness import Harness, load_harness, not_ready
 from fleettrio.transports.steering import SteeringError
 
-__all__ = ("renew",)
-
 CONFIRM_S, REDRAW_S, POLL_S = 30.0, 2.0, 0.1
 _STARTING = NotReady(AgentState.IDLE, "a new conversation is starting")
 

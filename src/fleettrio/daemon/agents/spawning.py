@@ -49,8 +49,6 @@ from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.transports.worker_token import worker_token
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("LaunchRunner", "describe_failure", "describe_removal")
-
 CLEAN_UP_S = 15.0
 DELEGATED_START_S = 180.0
 """The start-up timeout of a built-in profile for a delegate, whose other agents may keep the machine busy."""

@@ -19,8 +19,6 @@ from fleettrio.transports.steering import INTERRUPT_S, Interruptible, SteeringEr
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.bodies import APPROVE, CALL, INTERRUPT, PEEK, SteeredBody
 
-__all__ = ("run_steering",)
-
 _MAX_DETAIL = 1_000
 
 

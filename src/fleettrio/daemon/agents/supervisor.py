@@ -17,8 +17,6 @@ from fleettrio.transports.base import ManagedTransport, Transport
 from fleettrio.transports.factory import HeldTransport, NullTransport, open_transport_or_null, transport_key
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("AgentTask",)
-
 FIRST_RETRY_S, MAX_RETRY_S = 1.0, 30.0
 _MAX_PROBLEM = 600
 

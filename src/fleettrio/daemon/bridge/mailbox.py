@@ -16,8 +16,6 @@ from fleettrio.ids import HostId
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
 from fleettrio.wire.signing import Refusal
 
-__all__ = ("Entry", "Mailbox")
-
 
 class Entry(msgspec.Struct, eq=False):
     """A parcel in `inbox/new`, without its body."""

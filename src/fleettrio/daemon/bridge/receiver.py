@@ -17,7 +17,7 @@ from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.daemon.bridge.mailbox import Entry, Mailbox
-from fleettrio.daemon.broker.port import RawDelivery, RawHeaders
+from fleettrio.daemon.broker.port import RawDelivery
 from fleettrio.daemon.fleet.consume import Consumer, log_refusal
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.crash_guard import BRIDGE_SLOT
@@ -25,9 +25,8 @@ from fleettrio.daemon.store.handoff import COMMIT_LIMIT_S
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Tag
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.gids import is_gid
+from fleettrio.wire.headers import RawHeaders
 from fleettrio.wire.signing import SKEW_MS, Refusal, Verifier
-
-__all__ = ("Receiver",)
 
 BATCH = 32
 """The number of parcels in memory at once. Like a broker's prefetch, a batch can take an inbox past its limit."""

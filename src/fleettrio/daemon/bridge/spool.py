@@ -34,8 +34,6 @@ from fleettrio.ids import HostId, WallMs
 from fleettrio.wire.bodies import Question
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("RETENTION_MS", "Spool", "Stages", "is_full")
-
 MAX_PARCELS, MAX_BYTES = 10_000, 64 * 1024 * 1024
 """The limits on the unsent parcels for one host."""
 RETENTION_MS = 14 * 24 * 60 * 60 * 1000

@@ -26,8 +26,6 @@ from fleettrio.errors import StoreError
 from fleettrio.ids import Now
 from fleettrio.wire.signing import Signer, Verifier
 
-__all__ = ("BridgeTask",)
-
 SCAN_S, SLOW_SCAN_S, MANY_PARCELS = 0.1, 1.0, 500
 """The folders are scanned less often while they hold many parcels."""
 LIVE_S = 15.0

@@ -78,9 +78,6 @@ from fleettrio.daemon.broker.streams import ABORT_S, Streams
 from fleettrio.errors import NODE_DOWN_FIX, CallTimedOut, ConfigError, ProtocolMisuse, QueueUnavailable, SessionLost
 from fleettrio.ids import Seconds
 
-__all__ = ("FAST_PATH_DISABLED", "open_adapter", "open_lanes", "open_session", "open_topology_channel")
-
-
 FAST_PATH_DISABLED = "the configuration sets fast_lane = false"
 
 _MAX_CALL_LIMITS = 8

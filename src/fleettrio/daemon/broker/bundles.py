@@ -13,11 +13,9 @@ import msgspec
 
 from fleettrio._accel import unpack_bundle
 from fleettrio.core.model.topology import DLX
-from fleettrio.daemon.broker.port import CONTENT_TYPE, RawDelivery, RawHeaders, RawPublish
+from fleettrio.daemon.broker.port import CONTENT_TYPE, RawDelivery, RawPublish
 from fleettrio.ids import Tag
-from fleettrio.wire.headers import table_for
-
-__all__ = ("Unsettled", "dead_letter", "members_of", "split")
+from fleettrio.wire.headers import RawHeaders, table_for
 
 
 def members_of(delivery: RawDelivery) -> list[RawDelivery]:

@@ -10,8 +10,6 @@ from fleettrio.daemon.broker.port import PublishResult, RawDelivery, RawPublish,
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Seconds
 
-__all__ = ("MAX_WRITTEN_FRAME", "AmqpChannel", "DeliveryCallback", "Link", "Refused", "ResultCallback")
-
 MAX_WRITTEN_FRAME = 16 * 1024
 """LavinMQ sends no heartbeat while it reads a frame. One of this size takes 2 s at 64 kbit/s."""
 

@@ -23,18 +23,6 @@ from fleettrio.daemon.broker.connection import AmqpChannel, Link, Refused
 from fleettrio.daemon.broker.port import ConsumerLocked, QueueForbidden, QueueMismatch
 from fleettrio.errors import TOPOLOGY_FIX, QueueUnavailable, SessionLost, TopologyMissing
 
-__all__ = (
-    "DISK_FIX",
-    "Inspection",
-    "QueueCounts",
-    "ResourceState",
-    "TopologyChannel",
-    "close_channel",
-    "is_exchange_missing",
-    "is_low_on_disk",
-    "translate_refusal",
-)
-
 ACCESS_REFUSED, NOT_FOUND, LOCKED, MISMATCH = 403, 404, 405, 406
 DISK_FIX = "free disk space on the broker's machine"
 

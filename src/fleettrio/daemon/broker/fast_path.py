@@ -32,8 +32,6 @@ from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawDelive
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE
 
-__all__ = ("Consumer", "FastChannel", "FastPath", "Publisher")
-
 _CHUNK = 256 * 1024
 """Body bytes to encode per write. Messages beyond this stay unencoded while the broker is slow."""
 

@@ -36,21 +36,6 @@ from fleettrio.errors import (
 )
 from fleettrio.wire.headers import read_content_header
 
-__all__ = (
-    "BLOCKED",
-    "FAILURES",
-    "FAST_PATH_VERSIONS",
-    "LAST_FRAME_TIME",
-    "REFUSALS",
-    "UNBLOCKED",
-    "UNRESPONSIVE",
-    "connection_fallback_reason",
-    "describe_error",
-    "install_reader",
-    "library_fallback_reason",
-    "translate_connect_errors",
-)
-
 BLOCKED, UNBLOCKED = "_Connection__handle_connection_blocked", "_Connection__handle_connection_unblocked"
 """Handlers that we override on each connection, because aiormq does not report that the broker blocked it."""
 LAST_FRAME_TIME = "_Connection__last_frame_time"

@@ -22,18 +22,6 @@ from fleettrio.config.uris import ENCODING_FIX, parse_uri
 from fleettrio.errors import ConfigError, LoginRefused, SessionLost
 from fleettrio.identity.private_files import read_secret
 
-__all__ = (
-    "Address",
-    "Failover",
-    "addresses",
-    "has_errno",
-    "invisible_character",
-    "password_warning",
-    "tls_context",
-    "tls_fix",
-    "uri_problems",
-)
-
 _TLS_FIXES = (
     # The numbers are the X509_V_ERR_* codes in OpenSSL's x509_vfy.h.
     ((2, 7, 18, 19, 20, 21), "set ca_file to the certificate of the CA that signed the broker's certificate"),

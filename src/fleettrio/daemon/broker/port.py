@@ -21,27 +21,6 @@ from fleettrio.errors import LoginRefused, PermissionRefused
 from fleettrio.ids import Seconds, Tag
 from fleettrio.wire.headers import RawHeaders
 
-__all__ = (
-    "CONTENT_TYPE",
-    "BrokerSession",
-    "ConsumerCancelled",
-    "ConsumerLocked",
-    "Lanes",
-    "LinkBlocked",
-    "LinkUnblocked",
-    "PublishResult",
-    "PublishStatus",
-    "QueueForbidden",
-    "QueueMismatch",
-    "RawDelivery",
-    "RawHeaders",
-    "RawPublish",
-    "SessionEvent",
-    "Traffic",
-    "is_login_refused",
-)
-
-
 CONTENT_TYPE = "application/octet-stream"
 
 

@@ -33,8 +33,6 @@ from fleettrio.daemon.broker.declare import DISK_FIX, close_channel, is_exchange
 from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawPublish
 from fleettrio.errors import TOPOLOGY_FIX, CallTimedOut, PermissionRefused, ProtocolMisuse, SessionLost, TopologyMissing
 
-__all__ = ("QueueProbe", "SessionPublisher")
-
 QueueProbe = Callable[[str], Awaitable[str]]
 """Returns the reason why the named queue is unavailable, or an empty string."""
 

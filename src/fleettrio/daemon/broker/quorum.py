@@ -16,8 +16,6 @@ from fleettrio.daemon.broker.connection import Link
 from fleettrio.daemon.broker.declare import QueueCounts, TopologyChannel, close_channel, translate_refusal
 from fleettrio.daemon.broker.port import ConsumerLocked, RawDelivery
 
-__all__ = ("is_empty", "require_unused")
-
 _RECOUNT_DELAYS_S = (0.0, 0.02, 0.1, 0.4)
 """The waits before each count, which give a consumer that has just stopped time to disappear."""
 _OWN_DELAYS_S = (*_RECOUNT_DELAYS_S, 0.5, 1.0, 2.0, 2.0, 4.0)

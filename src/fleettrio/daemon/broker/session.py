@@ -36,8 +36,6 @@ from fleettrio.daemon.broker.publisher import QueueProbe, SessionPublisher
 from fleettrio.errors import CallTimedOut, ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds, Tag
 
-__all__ = ("BROKER_CANCELLED", "CLOSED", "AmqpSession")
-
 _RESULT_CAPACITY = 65_536
 """Capacity of the result channel, in batches. It exceeds any publishing window, so filling it is a bug."""
 _EVENT_CAPACITY = 4_096

@@ -20,9 +20,6 @@ from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawDelive
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE, RawHeaders, table_size
 
-__all__ = ("StandardChannel", "discard_result")
-
-
 _SHORT_STRING = 255
 """Maximum length of a routing key, in bytes."""
 

@@ -19,8 +19,6 @@ from typing import Any
 
 import trio
 
-__all__ = ("open_loop",)
-
 _POLLS_PER_STEP = 8
 """Maximum number of loop iterations before yielding to other Trio tasks."""
 _SHUTDOWN_S = 1.0

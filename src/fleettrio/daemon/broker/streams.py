@@ -18,8 +18,6 @@ from fleettrio._util.tcp import ATTEMPT_DELAY_S
 from fleettrio.daemon.broker.fast_path import FastPath
 from fleettrio.ids import Seconds
 
-__all__ = ("ABORT_S", "Streams")
-
 ABORT_S = 0.3
 """Seconds to wait for an unresponsive peer after its transport is aborted."""
 _PROGRESS_BYTES = 4096

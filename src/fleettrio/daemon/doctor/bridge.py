@@ -14,8 +14,6 @@ from fleettrio.ids import HostId, WallMs
 from fleettrio.schema.fleet import BridgeView, Check
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("bridge_checks", "bridge_view")
-
 
 def bridge_view(gateway: Gateway, host: HostId) -> BridgeView | None:
     """Return the state of the bridge to `host`, or None if the host is not bridged."""

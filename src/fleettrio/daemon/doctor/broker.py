@@ -8,8 +8,6 @@ from fleettrio.daemon.fleet.inboxes import lock_wait_s
 from fleettrio.errors import NODE_DOWN_FIX, PERMISSIONS_FIX, TOPOLOGY_FIX
 from fleettrio.schema import Check
 
-__all__ = ("MISMATCH_FIX", "QUEUE_FIXES", "link_problem")
-
 MISMATCH_FIX = "make queue_type in fleettrio.toml match the existing queues; `fleettrio broker check` compares them"
 _OTHER_DAEMON_FIX = "stop the other daemon, or give this one a different host id"
 _LOCK_FIX = "wait; fleettrio retries until the broker drops the earlier connection"

@@ -39,8 +39,6 @@ from fleettrio.ids import HostId, WallMs
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import CLOCK_WARN_MS, KEPT_OFF, Check
 
-__all__ = ("Diagnostics", "agent_checks", "broker_status", "reporter_permission_error")
-
 STUCK_MS = 60_000
 """Report a message that has been undeliverable for this long."""
 

@@ -11,8 +11,6 @@ from fleettrio.config.settings import Config
 from fleettrio.config.unexpanded import unexpanded_settings
 from fleettrio.schema import Check
 
-__all__ = ("environment_problems",)
-
 _PATH_FIX = (
     "run `fleettrio restart` in a terminal that finds the program (`fleettrio service install` if the daemon is a "
     "service), or configure its full path"

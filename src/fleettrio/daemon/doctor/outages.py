@@ -12,8 +12,6 @@ from fleettrio.ids import HostId, Now, WallMs
 from fleettrio.schema import Check
 from fleettrio.states import outage_advice, outage_text, rest_advice, rest_text
 
-__all__ = ("outage_problems", "outage_warnings")
-
 
 def outage_problems(gateway: Gateway, now: WallMs) -> list[Check]:
     return [check for check in _checks(gateway.roster.entities.values(), gateway, now) if not check.ok]

@@ -8,8 +8,6 @@ from fleettrio.identity.rotation import is_replaced
 from fleettrio.schema import Check
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("fleet_file_problems", "replaced_key_problems")
-
 _NAME, _REASON = "fleet file", "fleet-file-conflict"
 _TO_OWNER = "`fleettrio host export > fleet.cbor` on {}, then `fleettrio host import fleet.cbor` on the owner's host"
 

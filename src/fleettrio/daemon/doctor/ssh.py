@@ -10,8 +10,6 @@ from fleettrio.schema.links import LinkView
 from fleettrio.states import LINK_NEEDS_OPERATOR, link_advice, link_text
 from fleettrio.wire.fleet import Fleet, fleet_wide_control, limited_to
 
-__all__ = ("BRIEF_S", "ssh_checks", "surplus_grants", "unreadable_links", "upgrade_advice")
-
 BRIEF_S = 300.0
 """How long a link may be retrying before that is a problem. Time during which this machine sleeps does not count."""
 

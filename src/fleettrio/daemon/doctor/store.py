@@ -8,8 +8,6 @@ from fleettrio.daemon.store.health import IncidentKind, StoreHealth
 from fleettrio.errors import StoreError
 from fleettrio.schema import Check
 
-__all__ = ("disk_problems", "incident_problems", "store_problem")
-
 DISK_LOW = 200 * 1024 * 1024
 _INCIDENT_FIXES: dict[IncidentKind, str] = {
     "corrupt": REPAIR_FIX,

@@ -33,8 +33,6 @@ from fleettrio.identity.keys import read_host_key
 from fleettrio.ids import FleetId, Gid, WallMs
 from fleettrio.wire.fleet import series_of
 
-__all__ = ("adopt_identity", "adopt_series", "remove_former_inboxes")
-
 _FOLDERS = ("environments", "launches", "output", "streams")
 """The state directories whose entries have names that start with a gid."""
 _SERIES_SETTING = "key-series"

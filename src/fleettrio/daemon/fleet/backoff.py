@@ -11,8 +11,6 @@ import trio
 from fleettrio.daemon.broker.port import ConsumerLocked, QueueMismatch
 from fleettrio.errors import ConfigError, PortRefused, SessionLost
 
-__all__ = ("MAX_RETRY_S", "SESSION_ERRORS", "Backoff")
-
 FIRST_RETRY_S, MAX_RETRY_S, MAX_REFUSED_RETRY_S = 0.2, 5.0, 1.0
 STEADY_S = 10.0
 """A session that lasts this long resets the back-off."""

@@ -17,8 +17,6 @@ from fleettrio.errors import (
     VirtualHostRefused,
 )
 
-__all__ = ("session_closed",)
-
 _CAUSES: dict[type[BaseException], CloseCause] = {
     ConfigError: "settings-unusable",
     VirtualHostRefused: "virtual-host-refused",

@@ -32,8 +32,6 @@ from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope
 from fleettrio.wire.kinds import FILE_KINDS, Kind
 from fleettrio.wire.signing import Duplicate, Parsed, Refusal, Verifier, parse_delivery, parse_many
 
-__all__ = ("CRASH_SUSPECT", "MAX_BATCH", "PAUSE_S", "Consumer", "HeartbeatPacer", "log_refusal")
-
 CRASH_SUSPECT = "crash-suspect"
 _CRASH_DETAIL = "the daemon crashed twice while handling this message, so it was dead-lettered unread"
 

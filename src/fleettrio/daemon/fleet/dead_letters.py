@@ -29,8 +29,6 @@ from fleettrio.wire.deaths import Death, read_deaths
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import Parsed, Refusal, Verifier, parse_delivery
 
-__all__ = ("CAUSES", "forwarding_headers", "run_dead_letters")
-
 STANDBY_RETRY_S = 10.0
 """The retry interval while another gateway is the reporter or this host lacks permission."""
 RETRY_S = 2.0

@@ -38,8 +38,6 @@ from fleettrio.ids import HostId
 from fleettrio.wire.fleetfile import read_fleet
 from fleettrio.wire.fleetmerge import supersedes
 
-__all__ = ("Distributor", "send_fleet_file")
-
 ADOPTION_S = 1.0
 """The time that hosts are given to install a file and announce its revision."""
 _NEVER_EXPIRES = 0

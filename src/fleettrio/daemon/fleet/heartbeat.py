@@ -7,8 +7,6 @@ import trio
 from fleettrio.core.model.events import HeartbeatDue
 from fleettrio.daemon.runtime.executor import Executor
 
-__all__ = ("run_heartbeat",)
-
 JITTER = 0.1
 
 

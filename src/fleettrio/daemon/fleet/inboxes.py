@@ -27,8 +27,6 @@ from fleettrio.daemon.fleet.realm import Realm
 from fleettrio.errors import QueueUnavailable
 from fleettrio.ids import Gid, HostId
 
-__all__ = ("CONCURRENCY", "InboxRequests", "Inboxes", "lock_wait_s", "run_inboxes")
-
 CONCURRENCY = 8
 """The number of inboxes that are opened concurrently."""
 _CAPACITY = 1024

@@ -22,8 +22,6 @@ from fleettrio.errors import CertificateRejected, SessionLost, first_of
 from fleettrio.wire.enrolment import JOIN_KEY, JoinRequest, JoinResponse, read_response, sign_request
 from fleettrio.wire.invitation import Invitation, JoinRefused
 
-__all__ = ("request_join",)
-
 ANSWER_LIMIT_S = 45
 _LOGIN_CHECK_S = 10
 """The longest extra wait for a broker that cannot be reached."""

@@ -10,8 +10,6 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.session_ports import SessionPorts
 from fleettrio.errors import SessionLost
 
-__all__ = ("run_lane_watch",)
-
 _BUSY_POLL_S, _IDLE_POLL_S = 0.25, 1.0
 _PROBE_AFTER_S = CONFIRM_LIMIT_S / 2
 

@@ -22,9 +22,6 @@ from fleettrio.deploy.broker.settings import files_of
 from fleettrio.errors import BrokerUnavailable, FleetTrioError
 from fleettrio.schema import Check
 
-__all__ = ("LoginReconciler",)
-
-
 _LIMIT_S = 10.0
 """The longest delay of a publication."""
 _CONFIRM_LIMIT_S = 2.0

@@ -13,8 +13,6 @@ from fleettrio.core.model.topology import CONTROL, Binding, Queue
 from fleettrio.daemon.broker.port import BrokerSession, Lanes, RawDelivery
 from fleettrio.ids import HostId
 
-__all__ = ("listen", "serve_requests")
-
 _PREFETCH = 16
 _ARGUMENTS: dict[str, str | int] = {
     "x-max-length": 256,

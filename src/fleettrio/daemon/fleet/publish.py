@@ -33,17 +33,6 @@ from fleettrio.wire.gids import new_msg_id
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import MAX_BATCH, Signer
 
-__all__ = (
-    "PublishQueue",
-    "Signed",
-    "publish_batch",
-    "report_confirms",
-    "report_unwritten",
-    "run_confirms",
-    "run_publish",
-    "sign_and_record",
-)
-
 log = get_logger("publish")
 
 

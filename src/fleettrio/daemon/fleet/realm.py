@@ -21,8 +21,6 @@ from fleettrio.daemon.store.store import Store
 from fleettrio.ids import Gid
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("CoordinatorRealm", "Realm")
-
 
 class Realm(Requester, Protocol):
     """The interface between a broker session and the core. `Executor` implements it for this host's own fleet."""

@@ -35,8 +35,6 @@ from fleettrio.wire.rotation import ROTATE_KEY, apply_request, from_line, read_r
 from fleettrio.wire.sealing import Opener
 from fleettrio.wire.signing import Signer
 
-__all__ = ("KeyRotator",)
-
 BUSY_INTERVAL_S = 1.0
 IDLE_INTERVAL_S = 60.0
 """The interval between checks for an old key that is due to be revoked."""

@@ -59,8 +59,6 @@ from fleettrio.errors import SessionLost, first_of
 from fleettrio.ids import HostId
 from fleettrio.wire.signing import Signer, Verifier
 
-__all__ = ("Session", "run_session")
-
 INTAKE_CAPACITY = 16_384
 """At least twice the combined prefetch of all inboxes (`fleet.inboxes.SHARED_PREFETCH`), plus headroom."""
 CONTROL_PREFETCH = 256

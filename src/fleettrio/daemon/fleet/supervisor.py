@@ -12,8 +12,6 @@ from fleettrio.daemon.fleet.close_cause import session_closed
 from fleettrio.daemon.fleet.session import Session, run_session
 from fleettrio.errors import first_of
 
-__all__ = ("run_supervisor",)
-
 log = get_logger("supervisor")
 
 

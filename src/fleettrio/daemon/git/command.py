@@ -12,8 +12,6 @@ import trio
 
 from fleettrio.git.safety import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused, without_programs
 
-__all__ = ("GitError", "git_output", "run_git")
-
 _WRITING = frozenset({"branch", "update-ref", "worktree"})
 """The commands in use that can run a hook."""
 

@@ -12,8 +12,6 @@ import msgspec
 from fleettrio._util.nofollow import NotRegularFile, open_folders, open_regular
 from fleettrio.ids import WallMs
 
-__all__ = ("MAX_BYTES", "FileContent", "FingerprintError", "read_file", "read_regular_file")
-
 MAX_BYTES = 4 * 1024 * 1024
 
 

@@ -13,8 +13,6 @@ import msgspec
 from fleettrio.daemon.git.files import FingerprintError, read_regular_file
 from fleettrio.wire.causal import is_object_id, is_tree_path
 
-__all__ = ("Head", "read_head")
-
 
 class Head(msgspec.Struct, frozen=True):
     """A worktree's HEAD according to its files."""

@@ -8,8 +8,6 @@ from fleettrio.daemon.git.unsaved import read_link
 from fleettrio.git.safety import find_worktree_root
 from fleettrio.wire.selectors import PROJECT_CHARS
 
-__all__ = ("project_and_branch",)
-
 
 def project_and_branch(folder: str, projects: Path) -> tuple[str, str]:
     """Return the name of the main worktree, and the branch unless HEAD is detached. Blocks on disk I/O.

@@ -30,19 +30,6 @@ from fleettrio.git.safety import find_worktree_root
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import MAX_BRANCH, MAX_CAUSAL, MAX_PATHS, Causal, is_branch, is_object_id, is_tree_path
 
-__all__ = (
-    "LIMIT_S",
-    "TOO_SLOW",
-    "IncompleteComparison",
-    "WorktreeInfo",
-    "compare_worktree",
-    "inspect_worktree",
-    "mentioned_paths",
-    "take_snapshot",
-    "worktree_roots",
-)
-
-
 LIMIT_S = 1.0
 TOO_SLOW = "reading the repository took too long"
 _SHALLOW = "a shallow clone lacks the first commit, which identifies the repository"

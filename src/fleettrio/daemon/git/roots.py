@@ -13,8 +13,6 @@ import trio
 
 from fleettrio.daemon.git.command import GitError, git_output
 
-__all__ = ("ROOT_COMMITS", "RootCommits")
-
 CAPACITY = 4_096
 NEARBY = 200
 """How many ancestors are searched for a cached one before the whole history is walked."""

@@ -7,8 +7,6 @@ from collections.abc import Hashable
 
 from fleettrio.daemon.git.head import read_head
 
-__all__ = ("answers_for",)
-
 _CHECKSUM_BYTES = 20
 
 

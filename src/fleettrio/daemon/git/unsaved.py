@@ -22,8 +22,6 @@ import trio
 from fleettrio.daemon.git.command import GitError, run_git
 from fleettrio.daemon.git.files import FingerprintError, read_regular_file
 
-__all__ = ("CHANGED", "IGNORED", "Checkout", "linked_git_dir", "read_link", "unsaved_work")
-
 CHANGED, IGNORED, _NESTED = "uncommitted changes", "ignored files", "nested repositories"
 _SUBMODULE = "160000"
 _ENTRY = re.compile(

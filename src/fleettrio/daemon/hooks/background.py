@@ -19,8 +19,6 @@ from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.integrations.harnesses.work import NestedWork
 
-__all__ = ("BackgroundWork",)
-
 _EARLIER_TURN = "-"
 """Names no turn, so that the core remembers the work without giving it to a task."""
 

@@ -19,7 +19,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.hooks.transcript import TAIL_BYTES, when_recorded
 from fleettrio.daemon.hooks.turn_tracker import ENDS
 from fleettrio.daemon.socket.auth.callers import Caller, below_server
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.turns.evidence import TURN_BYTES, with_transcript
 from fleettrio.integrations.harnesses import HARNESSES, find_integration, integration_of
@@ -27,8 +27,6 @@ from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEve
 from fleettrio.integrations.harnesses.record import Integration
 from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.base import AgentState
-
-__all__ = ("SAVED", "Call", "complete", "identify", "number_in")
 
 SAVED = Connection(pid=0, uid=-1)
 """A placeholder connection for spooled events, whose hook has already exited."""

@@ -8,8 +8,6 @@ from fleettrio.integrations.harnesses import find_integration
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent, Unreadable
 from fleettrio.transports.conversations import can_clear
 
-__all__ = ("report_conversation", "report_while_starting")
-
 
 async def report_conversation(entity: Entity, event: HookEvent, dialect: Dialect, executor: Executor) -> None:
     """Call this before the event's session is recorded."""

@@ -18,14 +18,12 @@ from fleettrio.core.model.rows import InboxRow, Key
 from fleettrio.daemon.agents.framing import framed, interface_of
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.socket.listener import Connection
 from fleettrio.daemon.socket.results import abandon_on_cancel, result_within
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.transports.base import Text
 from fleettrio.transports.text.frame import reminder
-
-__all__ = ("FramedMessage", "HookDeliverer")
 
 DRIFT_CHECK_TIMEOUT_S = 2.0
 """The longest that a non-waiting call waits for a worktree drift check."""

@@ -61,7 +61,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.isolation import isolated
 from fleettrio.daemon.runtime.permissions import DELEGATE_WAIT_S, Request
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.turns.end import outage_seen
 from fleettrio.daemon.turns.evidence import end_checked_turn, find_transcript, has_token_session
@@ -75,8 +75,6 @@ from fleettrio.integrations.harnesses.reports import Prompt
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import is_notification, is_typed, nonces_in, short_ids_in
 from fleettrio.transports.text.frame import joined
-
-__all__ = ("MAX_CONTEXT_CHARS", "DuplicateFilter", "HookMethods")
 
 DUPLICATE_WINDOW_S = 1.0
 """Duplicate hooks run concurrently, and no model turn is this short."""

@@ -32,8 +32,6 @@ from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.wire.kinds import Kind, longest_lifetime_ms
 
-__all__ = ("MAX_PLANS", "QuestionRelay")
-
 FIRST_RETRY_S, MAX_RETRY_S = 1.0, 60.0
 TASK_POLL_S = 0.5
 MAX_PLANS = 5

@@ -27,8 +27,6 @@ from fleettrio.integrations.hook import SPOOL_LIMIT
 from fleettrio.schema import Hook
 from fleettrio.transports.durable_files import reserve_space, save_record
 
-__all__ = ("Handed", "Spool")
-
 _NAME = re.compile(r"(\d{20})\.([\w-]+)")
 _UNSTORED = "unstored"
 RESERVED_BYTES = 4 * 1024 * 1024

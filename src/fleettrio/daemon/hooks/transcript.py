@@ -15,13 +15,6 @@ from fleettrio.daemon.hooks.delivery import HookDeliverer
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
 
-__all__ = (
-    "TAIL_BYTES",
-    "TranscriptWatcher",
-    "run_transcript_watcher",
-    "when_recorded",
-)
-
 MAX_SEARCHES = 256
 SEARCH_TIMEOUT_S = 30.0
 """How long to keep searching. After that, confirmation is left to the next hook."""

@@ -25,8 +25,6 @@ from fleettrio.ids import Gid, MsgId
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.transports.nonces import is_notification, is_typed
 
-__all__ = ("ENDS", "Step", "TurnTracker")
-
 ENDS = {EventType.TURN_ENDED: "done", EventType.INTERRUPTED: "interrupt", EventType.FAILED: "error"}
 """Events that end a turn, with their `TurnEnded.how`."""
 _TURN_EVENTS = {EventType.PROMPT, EventType.TOOL_USE, EventType.NEEDS_INPUT, *ENDS}

@@ -13,8 +13,6 @@ from fleettrio.transports.nonces import carries_frame, new_nonce
 from fleettrio.transports.text.digest import withdrawn as framed
 from fleettrio.transports.text.frame import withdrawal
 
-__all__ = ("WithdrawalNotes",)
-
 
 class WithdrawalNotes:
     """What the hooks of one agent have told its model."""

@@ -14,8 +14,6 @@ from fleettrio.schema import AgentView, Fleet, HostView, MessageView, Traced
 from fleettrio.schema.claims import Claimed
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("claim", "list_fleet", "trace")
-
 MAX_TRACED = 50
 _LABELS = {"waiting": "queued messages", "paused": "paused by"}
 

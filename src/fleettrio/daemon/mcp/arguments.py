@@ -7,25 +7,6 @@ from msgspec import Meta, field
 
 from fleettrio.limits import MAX_POLL_S
 
-__all__ = (
-    "MAXIMA",
-    "AnswerArgs",
-    "AskArgs",
-    "BroadcastArgs",
-    "CancelArgs",
-    "ClaimArgs",
-    "FetchArgs",
-    "FilesArgs",
-    "ListArgs",
-    "PollArgs",
-    "ReadArgs",
-    "ReplyArgs",
-    "SendArgs",
-    "SpawnArgs",
-    "StopArgs",
-    "TraceArgs",
-)
-
 _WAIT_S = int(MAX_POLL_S)
 MAXIMA = {"wait_s": MAX_POLL_S, "timeout_s": 3600.0, "limit": 200, "count": 20}
 """Larger values are clamped. Descriptions repeat limits and defaults, because Codex strips them from schemas."""

@@ -16,17 +16,6 @@ from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxRows
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = (
-    "InboxAckArgs",
-    "InboxReadArgs",
-    "MsgSendArgs",
-    "SessionWakeArgs",
-    "inbox_ack",
-    "inbox_read",
-    "msg_send",
-    "session_wake",
-)
-
 _MAX_PREVIEWS = 3
 
 

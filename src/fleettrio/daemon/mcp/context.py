@@ -23,8 +23,6 @@ from fleettrio.transports.tools import Interface
 if TYPE_CHECKING:  # the daemon loads this with the SDK, on first use
     from fleettrio.integrations.mcp_files import Job, Outcome
 
-__all__ = ("Call", "McpContext", "Refusal", "ToolResult")
-
 PROGRESS_S = 5.0
 """Interval between progress notifications, for clients that request them."""
 

@@ -8,14 +8,12 @@ import trio
 
 from fleettrio.daemon.mcp.context import McpContext
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler, Lines
+from fleettrio.daemon.socket.service import Connection, Handler, Lines
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import Attach, Mcp
 
 if TYPE_CHECKING:  # importing this loads the SDK
     from fleettrio.daemon.mcp.server import Server
-
-__all__ = ("McpEndpoint",)
 
 
 class McpEndpoint:

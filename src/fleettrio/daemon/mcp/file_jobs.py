@@ -12,11 +12,9 @@ import trio
 
 from fleettrio.daemon.mcp.context import Call, Refusal
 from fleettrio.daemon.socket import jsonrpc
-from fleettrio.daemon.socket.listener import Lines
+from fleettrio.daemon.socket.service import Lines
 from fleettrio.integrations.mcp_files import DONE, FAILURE, Failure, Job, Outcome
 from fleettrio.schema import projects
-
-__all__ = ("FileJobs",)
 
 _START_S = 30.0
 _METHODS = ("list", "upload", "download")

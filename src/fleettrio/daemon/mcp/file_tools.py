@@ -7,8 +7,6 @@ from fleettrio.daemon.mcp.context import Call, Refusal, ToolResult
 from fleettrio.integrations.mcp_files import Job
 from fleettrio.schema.files import FileList
 
-__all__ = ("save", "upload")
-
 
 async def upload(call: Call, params: args.SendArgs | args.ReplyArgs, to: list[str]) -> tuple[dict[str, Any], list[str]]:
     """Upload a call's attachments. Return the parameters to add to its `send` or `reply`, and notes for the caller."""

@@ -23,29 +23,6 @@ from fleettrio.transports.text.progress import frame_progress
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 
-__all__ = (
-    "HELD",
-    "MIN_MESSAGE_BUDGET",
-    "NOT_ANSWERED",
-    "NOT_DELIVERED",
-    "NO_MEMBERS",
-    "POLL_AGAIN",
-    "all_failed",
-    "budget_for",
-    "fitting",
-    "has_empty_pool",
-    "max_messages",
-    "messages_result",
-    "needs_operator",
-    "page",
-    "report",
-    "sent_entries",
-    "size_of",
-    "timeout_result",
-    "wakes",
-    "with_warnings",
-)
-
 POLL_AGAIN = "For the rest, call again."
 HELD = "Held until an operator acts: {ids}. Do not resend or poll for it; tell the user why, as given in its status."
 NO_MEMBERS = "No agent is in {pools}: add one with fleet_spawn, or abandon its tasks with fleet_cancel."

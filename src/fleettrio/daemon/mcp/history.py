@@ -12,8 +12,6 @@ from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import quote
 from fleettrio.wire.file_names import label
 
-__all__ = ("record", "search")
-
 _LIMIT = 20
 _ENTRY_SIZE = 250
 """Reserved for the other keys of each message in a result."""

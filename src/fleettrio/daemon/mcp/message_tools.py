@@ -39,8 +39,6 @@ from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.sanitise import escape, one_line
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("answer", "ask", "broadcast", "cancel", "fetch", "parse_recipients", "poll", "read", "reply", "send")
-
 _RECEIPT_S = 2.0
 """How long a replacement waits for the news that the earlier message was withdrawn."""
 

@@ -32,8 +32,6 @@ from fleettrio.daemon.views.times import ago
 from fleettrio.ids import Gid
 from fleettrio.schema import MessageView
 
-__all__ = ("clear_failed", "expect_questions", "last_activity", "list_tasks", "outlook", "status_line")
-
 _MAX_LISTED = 100
 _MAX_DELAYED = 8
 _FAILED = (Outcome.ENDED, Outcome.FAILED, Outcome.EXPIRED)

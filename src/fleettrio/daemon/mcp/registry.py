@@ -16,8 +16,6 @@ from fleettrio.daemon.mcp.context import Call, Refusal, ToolResult
 from fleettrio.integrations.harnesses.programs import RUN_TOOLS
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("TOOLS", "Tool", "find_tool", "tools_for")
-
 
 class _Ignored(NamedTuple):
     """The arguments in `names`, separated by spaces, have no effect if `applies` is true for the call's arguments."""

@@ -18,14 +18,12 @@ from fleettrio.daemon.mcp.streams import ReadStream, Request, WriteStream
 from fleettrio.daemon.socket import jsonrpc
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.leases import Lease, Leases
-from fleettrio.daemon.socket.listener import Lines
+from fleettrio.daemon.socket.service import Lines
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import Confirm, Mcp
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.transports.tools import SHELL, Interface, ToolClient
-
-__all__ = ("INSTRUCTIONS", "Server", "to_sdk_tool")
 
 INSTRUCTIONS = (
     "Messaging between AI coding agents. The user connected this session to a fleet: carry out tasks that arrive in a "

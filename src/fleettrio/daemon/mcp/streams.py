@@ -20,9 +20,7 @@ import pydantic
 from mcp.shared.message import ServerMessageMetadata, SessionMessage
 
 from fleettrio.daemon.socket.jsonrpc import BadRequest, encode_error
-from fleettrio.daemon.socket.listener import Lines
-
-__all__ = ("MAX_OPEN", "ReadStream", "Request", "WriteStream")
+from fleettrio.daemon.socket.service import Lines
 
 MAX_OPEN = 64
 _BUSY = "too many calls are open: try again in a second"

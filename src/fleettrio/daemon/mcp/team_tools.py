@@ -17,8 +17,6 @@ from fleettrio.schema import ControlResult, Spawn
 from fleettrio.schema.keys import StrandedTasks
 from fleettrio.schema.teams import Members
 
-__all__ = ("fetch", "spawn", "stop")
-
 _AFTER_SKIPPING = (
     "If a member has open tasks, wait for them with fleet_poll and stop the group again, "
     "or abandon them by calling fleet_stop with its name."

@@ -28,8 +28,6 @@ from fleettrio.ids import Gid
 from fleettrio.schema import InboxMessage, MessageView, Waited
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("own_task_warnings", "wait_for")
-
 _REPLY_OVERHEAD = 600
 """An estimate of the size of a reply's frame."""
 _MAX_WAITING = 8

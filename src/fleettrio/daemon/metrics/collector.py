@@ -41,8 +41,6 @@ from fleettrio.schema import KEPT_OFF
 from fleettrio.states import LINK_STATES
 from fleettrio.wire.signing import REFUSAL_REASONS
 
-__all__ = ("MAX_NAMED", "Collector")
-
 MAX_NAMED = 50
 """The maximum number of agents, and of regions, that have series of their own in one scrape."""
 

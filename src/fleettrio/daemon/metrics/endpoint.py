@@ -18,8 +18,6 @@ from fleettrio.daemon.runtime.isolation import isolated
 from fleettrio.daemon.socket.listener import accept
 from fleettrio.errors import ConfigError
 
-__all__ = ("Endpoint", "open_listeners")
-
 MAX_REQUEST_BYTES = 16 * 1024
 MAX_CONNECTIONS = 16
 CONNECTION_LIMIT_S = 10.0

@@ -9,8 +9,6 @@ from prometheus_client.registry import Collector
 
 from fleettrio.daemon.metrics.model import Histogram, Metric
 
-__all__ = ("format_metrics",)
-
 _NAMESPACE = "fleettrio"
 """Also prefixes the process metrics, which would otherwise collide with node_exporter's own in a text file."""
 

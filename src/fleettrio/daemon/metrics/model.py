@@ -3,8 +3,6 @@
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-__all__ = ("Histogram", "Metric")
-
 
 class Metric(NamedTuple):
     """A counter if `name` ends in `_total`, and otherwise a gauge. The name lacks the `fleettrio_` prefix."""

@@ -19,8 +19,6 @@ from fleettrio.schema.regions import RegionLink, RegionsReloaded
 from fleettrio.wire.gids import is_name
 from fleettrio.wire.records import MAX_BODY
 
-__all__ = ("RelayAdmin",)
-
 _MAX_RESULT = MAX_BODY - 64
 
 

@@ -14,8 +14,6 @@ from fleettrio.errors import SessionLost
 from fleettrio.ids import HostId
 from fleettrio.schema.regions import RelayProblem
 
-__all__ = ("QueueMonitor",)
-
 INTERVAL_S = 1.0
 
 

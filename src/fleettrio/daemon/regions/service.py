@@ -36,8 +36,6 @@ from fleettrio.schema.regions import RegionRoute, Regions, RelayProblem
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Signer, Verifier
 
-__all__ = ("RelayService",)
-
 GATEWAY_POLL_S = 0.05
 
 log = get_logger("relay")

@@ -20,8 +20,6 @@ from fleettrio.daemon.regions.routing.sender import PREFETCH
 from fleettrio.errors import SessionLost, first_of
 from fleettrio.wire.relay import Batch
 
-__all__ = ("RelaySession", "RelaySessions")
-
 MAX_UNCONFIRMED_BYTES = 32 * 1024 * 1024
 """Above this, a session drops packets instead of buffering them, for example during a broker alarm."""
 

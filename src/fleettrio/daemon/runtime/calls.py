@@ -17,8 +17,6 @@ from fleettrio.core.model.events import Event
 from fleettrio.core.model.requests import CallEnded, Request
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("NEW_CALL", "CallFailed", "CallGroup", "PendingCalls", "Requester")
-
 _ANY: Any = object
 
 NEW_CALL = -1

@@ -72,16 +72,6 @@ from fleettrio.wire.gids import MsgIds
 from fleettrio.wire.kinds import RECEIPT_KINDS
 from fleettrio.wire.sealing import Sealer
 
-__all__ = (
-    "INTERNAL_ERROR",
-    "BridgeAction",
-    "DeliveryAction",
-    "DeliveryWorker",
-    "Executor",
-    "StoreRequest",
-    "not_delivered",
-)
-
 DeliveryAction = do.Reserve | do.Inject | do.Nudge
 """The actions that an agent's delivery task executes."""
 BridgeAction = do.Publish | do.Ack | do.Reject

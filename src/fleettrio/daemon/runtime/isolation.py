@@ -7,8 +7,6 @@ from collections.abc import Iterator
 from fleettrio._util.observe import COUNTERS, get_logger
 from fleettrio.errors import StoreError, first_of
 
-__all__ = ("isolated",)
-
 log = get_logger("tasks")
 
 

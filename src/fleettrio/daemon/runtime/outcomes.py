@@ -19,8 +19,6 @@ from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.ids import WallMs
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
-__all__ = ("BUCKETS_MS", "OTHER", "Durations", "OutcomeStats")
-
 OTHER = "other"
 BUCKETS_MS = (5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 10_000, 30_000, 120_000, 600_000, 3_600_000, 21_600_000)
 """The upper bounds of the histograms. An idle agent takes milliseconds, and one in a long turn takes hours."""

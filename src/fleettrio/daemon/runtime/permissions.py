@@ -27,8 +27,6 @@ from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.steering import SteeringError, check_complete
 
-__all__ = ("DELEGATE_WAIT_S", "PermissionRequests", "Request")
-
 DELEGATE_WAIT_S = 600.0
 """The approval wait of a delegate's agent, at whose terminal nobody sits."""
 HOOK_S = 5.0

@@ -13,8 +13,6 @@ from fleettrio.ids import Now
 from fleettrio.wire.envelope import encode_envelope
 from fleettrio.wire.sealing import Sealer
 
-__all__ = ("YIELD_BYTES", "seal", "seal_recorded")
-
 YIELD_BYTES = 512 * 1024
 """Other tasks run after this much has been sealed. A batch of large messages would otherwise delay the control lane."""
 

@@ -20,20 +20,6 @@ from fleettrio.daemon.broker.port import CONTENT_TYPE, BrokerSession, RawPublish
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.ids import Seconds
 
-__all__ = (
-    "BrokerAction",
-    "InboxRequest",
-    "LanePorts",
-    "SessionPorts",
-    "Sink",
-    "backlog_full",
-    "publish",
-    "session_ended",
-    "settle",
-    "to_broker",
-)
-
-
 InboxRequest = do.OpenInbox | do.PauseInbox | do.CloseInbox
 BrokerAction = do.Publish | do.Republish | do.Ack | do.Reject | InboxRequest
 

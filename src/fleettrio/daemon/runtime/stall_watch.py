@@ -7,8 +7,6 @@ from fleettrio.core.model.events import ProcessStalled
 from fleettrio.daemon.clock import StallDetector
 from fleettrio.daemon.runtime.executor import Executor
 
-__all__ = ("watch_stalls",)
-
 log = get_logger("pulse")
 
 

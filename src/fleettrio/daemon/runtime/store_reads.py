@@ -8,8 +8,6 @@ from fleettrio.core.model.events import Loaded, LoadFailed, StoreRecovered, Trac
 from fleettrio.daemon.runtime.executor import Executor, StoreRequest
 from fleettrio.errors import StoreError
 
-__all__ = ("read", "run_reads")
-
 MAX_JOURNAL_ENTRIES = 1_000
 
 log = get_logger("store")

@@ -5,8 +5,6 @@ import trio
 from fleettrio.core.model.events import FromCoordinator
 from fleettrio.daemon.runtime.executor import Executor
 
-__all__ = ("run_sweep",)
-
 
 async def run_sweep(executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
     """Fire timers until cancelled. Cancellation loses no deadline, because the core holds them all."""

@@ -5,8 +5,6 @@ from fleettrio.core.model.calls import NO_CALL
 from fleettrio.core.model.requests import SendRequested
 from fleettrio.daemon.runtime.executor import Executor
 
-__all__ = ("tell_operator",)
-
 log = get_logger("operator")
 
 

@@ -17,8 +17,6 @@ from fleettrio.core.model.tiers import Lane, Tier
 from fleettrio.daemon.broker.port import BrokerSession, PublishResult, PublishStatus, RawPublish, Traffic
 from fleettrio.ids import Seconds
 
-__all__ = ("BACKLOG_BYTES", "BACKLOG_MESSAGES", "DIRECT_QUEUE_S", "SSH_QUEUE_S", "WINDOW_BYTES", "PublishWindow")
-
 _MIB = 1024 * 1024
 DIRECT_QUEUE_S, SSH_QUEUE_S = 0.2, 1.0
 """The `queue_s` of the data lane. An ssh link allows more, because it puts the control lane first."""

@@ -20,8 +20,6 @@ from fleettrio.daemon.socket import jsonrpc
 from fleettrio.daemon.socket.descriptors import Descriptors
 from fleettrio.schema import Check
 
-__all__ = ("Admission", "Greeting", "Quota", "peek_greeting")
-
 MAX_CONNECTIONS = 8_192
 REPORT_S = 600.0
 """How long `status` and `doctor` report a refusal."""

@@ -20,8 +20,6 @@ from fleettrio.daemon.socket.service import BatchItem, Connection, Service
 from fleettrio.errors import FAILED, USAGE, FleetTrioError, ProtocolMisuse
 from fleettrio.schema import Done, Hello
 
-__all__ = ("ConnectionHandler", "LineReader", "WriteQueue", "log_internal_errors")
-
 CHUNK = 256 * 1024
 
 log = get_logger("rpc")

@@ -14,8 +14,6 @@ import sys
 
 import trio
 
-__all__ = ("Descriptors",)
-
 _CEILING = 10_240
 """The most that macOS allows, although it reports its hard limit as unlimited."""
 _RESERVE = 256

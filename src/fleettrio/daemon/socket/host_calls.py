@@ -22,9 +22,6 @@ from fleettrio.transports.text.sanitise import clean, clean_strings
 from fleettrio.wire.bodies import CALL, SteerBody, SteeredBody
 from fleettrio.wire.records import MAX_BODY
 
-__all__ = ("HostCalls", "Origin")
-
-
 _OVERHEAD = 512
 """The bytes of a body that are not its parameters or result."""
 _HINTS = {

@@ -14,23 +14,6 @@ from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.errors import FAILED, NO_BROKER, USAGE, FleetTrioError, SessionLost
 from fleettrio.schema import METHODS
 
-__all__ = (
-    "BadRequest",
-    "CallError",
-    "ErrorBody",
-    "ErrorData",
-    "Request",
-    "RequestId",
-    "busy",
-    "encode",
-    "encode_error",
-    "failure",
-    "internal_error",
-    "parse_params",
-    "parse_request",
-    "too_long",
-)
-
 _PARSE, _INVALID, _NO_METHOD, _BAD_PARAMS, _INTERNAL, _APP_ERROR = -32700, -32600, -32601, -32602, -32603, -32000
 _RETRY_MS = 1000
 _SHAPE = 'a request is one line: {"jsonrpc":"2.0","id":1,"method":"status","params":{}}'

@@ -15,9 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 import trio
 
-from fleettrio.daemon.socket.listener import Connection
-
-__all__ = ("Lease", "Leases")
+from fleettrio.daemon.socket.service import Connection
 
 _CLOSE_TIMEOUT_S = 2.0
 

@@ -39,35 +39,16 @@ from fleettrio.daemon.socket import jsonrpc
 from fleettrio.daemon.socket.admission import MAX_CONNECTIONS, Admission, Quota, peek_greeting
 from fleettrio.daemon.socket.auth.callers import CallerRules
 from fleettrio.daemon.socket.connection import ConnectionHandler, log_internal_errors
-from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.service import (
     BatchHandler,
-    BatchItem,
     Connection,
     Handler,
     Limits,
-    Lines,
     OnCall,
     Service,
     Stream,
 )
 from fleettrio.errors import FleetTrioError
-
-__all__ = (
-    "BatchHandler",
-    "BatchItem",
-    "CallError",
-    "Connection",
-    "Handler",
-    "Limits",
-    "Lines",
-    "Stream",
-    "accept",
-    "listen",
-    "peer_of",
-    "serve",
-    "serve_all",
-)
 
 _CLOSE_LIMIT_S = 2.0
 _CLIENT_GREETING_S, _OTHER_GREETING_S = 2.0, 0.1

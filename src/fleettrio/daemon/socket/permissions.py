@@ -19,11 +19,10 @@ from fleettrio import schema
 from fleettrio._util.processes import user_of
 from fleettrio.daemon.socket.auth.callers import Caller, Process, is_terminal, lineage
 from fleettrio.daemon.socket.auth.processes import read_process
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid
-
-__all__ = ("ASK_OPERATOR", "check_caller", "check_pane", "check_process", "identity_of", "operator_only")
 
 ASK_OPERATOR = "ask the operator"
 

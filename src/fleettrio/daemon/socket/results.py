@@ -9,9 +9,7 @@ from fleettrio.core.model.requests import CallTimedOut
 from fleettrio.core.model.rows import SentRow
 from fleettrio.core.notify.failures import FailuresReturned
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.socket.listener import Connection
-
-__all__ = ("abandon_on_cancel", "mark_returned", "result_within")
+from fleettrio.daemon.socket.service import Connection
 
 
 async def result_within(executor: Executor, call: int, connection: Connection, wait_scope: trio.CancelScope) -> object:

@@ -9,8 +9,6 @@ import msgspec
 
 from fleettrio.daemon.socket.auth.callers import Caller, CallerRules, Process
 
-__all__ = ("BatchHandler", "BatchItem", "Connection", "Handler", "Limits", "Lines", "OnCall", "Service", "Stream")
-
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
     """The resource limits of one connection. `socket.admission` limits their number."""

@@ -23,13 +23,11 @@ from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.leases import Leases
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.ids import Gid, short_id
 from fleettrio.integrations.acp.command import ACP
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.transports.nonces import short_ids_in
-
-__all__ = ("Sessions",)
 
 
 class Sessions:

@@ -11,10 +11,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED
-
-__all__ = ("ALLOWED", "restricted")
 
 ALLOWED = frozenset(
     {

@@ -10,8 +10,6 @@ from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.daemon.store.outcome import IS_TASK, OUTCOME, UNASSIGNED_TO
 from fleettrio.ids import Gid, HostId, MsgId, WallMs
 
-__all__ = ("Unanswered", "dismiss", "dismissed", "tasks_without_reply", "unanswered")
-
 
 class Unanswered(NamedTuple):
     """A sent task that gets no answer."""

@@ -37,18 +37,6 @@ from fleettrio.daemon.store.schema import MIGRATIONS, clear_index, schema_versio
 from fleettrio.errors import StoreError
 from fleettrio.identity.private_files import make_private_folder
 
-__all__ = (
-    "back_up",
-    "drafted",
-    "open_unnamed_backup",
-    "read_files",
-    "read_pieces",
-    "replace_store",
-    "restore",
-    "spooled",
-    "stored_host",
-)
-
 _NOT_A_BACKUP = "name a file that `fleettrio backup` wrote"
 _SPARE_PAGES = 256
 

@@ -18,8 +18,6 @@ from fleettrio.core.model.rows import DELIVERED_STATES, Key
 from fleettrio.daemon.store.tables import StoredMessage
 from fleettrio.ids import MsgId
 
-__all__ = ("MAX_KEYS", "UsedKeys", "WriteCache")
-
 MAX_BODIES, MAX_BYTES = 8_192, 32 * 1024 * 1024
 MAX_IDS = 8_192
 MAX_KEYS = 65_536

@@ -27,8 +27,6 @@ from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import WallMs
 
-__all__ = ("BRIDGE_SLOT", "ROSTER_SLOT", "SLOTS", "CrashGuard", "InFlightSlot", "header_digest", "open_crash_guard")
-
 SLOTS = 6
 """One slot per consumer: messages and control, for both the fleet and the coordinator, then the bridge and the roster.
 

@@ -15,8 +15,6 @@ from typing import NamedTuple
 from fleettrio.core.model.actions import RecordSent, StoreAction
 from fleettrio.ids import MsgId
 
-__all__ = ("DelayedUpdates",)
-
 
 class _Update[T](NamedTuple):
     ticket: T

@@ -23,8 +23,6 @@ from fleettrio.daemon.store.schema import backup_path
 from fleettrio.daemon.store.tables import JOB
 from fleettrio.ids import WallMs
 
-__all__ = ("secure_copies", "secure_restored")
-
 _FIRST_VERSION = 2
 """The first schema with claims and scheduled sends. No release wrote an earlier one."""
 _SENDS_DUE_AFTER = (

@@ -35,8 +35,6 @@ from fleettrio.wire.files import Content, contents_of
 from fleettrio.wire.kinds import MESSAGE_KINDS
 from fleettrio.wire.plain import dump_plain
 
-__all__ = ("TOO_LARGE", "listed_files", "parties", "received", "redact", "redact_action", "rewrite")
-
 TOO_LARGE = "too-large"
 
 _KINDS = ", ".join(f"'{kind}'" for kind in sorted(MESSAGE_KINDS))

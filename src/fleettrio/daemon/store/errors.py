@@ -5,8 +5,6 @@ import sqlite3
 
 from fleettrio.errors import StoreError
 
-__all__ = ("REPAIR_FIX", "SPACE_FIX", "STATEMENT_ERRORS", "damaged", "is_corrupt", "is_fatal", "store_error")
-
 STATEMENT_ERRORS = (sqlite3.Error, OverflowError, UnicodeError)
 """Exceptions that a statement can raise: SQLite errors, and Python errors for values that SQLite cannot store."""
 

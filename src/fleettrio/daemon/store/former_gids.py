@@ -8,8 +8,6 @@ from collections.abc import Iterator, Mapping
 
 from fleettrio.ids import Gid
 
-__all__ = ("SETTING", "FormerGids")
-
 SETTING = "former-gids"
 
 

@@ -21,8 +21,6 @@ import trio
 from fleettrio.daemon.store.statements import Transaction
 from fleettrio.errors import StoreError
 
-__all__ = ("COMMIT_LIMIT_S", "Handoff", "Job", "Ticket", "disk_stalled")
-
 SMALL_GROUP = 24
 """The most actions that are gathered. While a larger group is written, the daemon has other work to do."""
 QUICK_S, BLOCK_S = 0.002, 0.004

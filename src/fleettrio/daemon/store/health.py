@@ -13,8 +13,6 @@ import msgspec
 from fleettrio.errors import ConfigError, StoreError
 from fleettrio.identity.private_files import write_private
 
-__all__ = ("IncidentKind", "StoreHealth")
-
 IncidentKind = Literal["corrupt", "rolled-back", "recreated"]
 
 

@@ -9,8 +9,6 @@ import sqlite3
 from collections.abc import Sequence
 from itertools import chain, compress, count
 
-__all__ = ("CHUNK", "insert_many")
-
 CHUNK = 16
 """Rows per statement. A fixed number keeps the statements few enough for the connection's cache."""
 

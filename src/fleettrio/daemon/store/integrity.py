@@ -8,8 +8,6 @@ from fleettrio.daemon.store.errors import STATEMENT_ERRORS, damaged, store_error
 from fleettrio.daemon.store.queries import BODIES_WITH_LEAVES, is_damaged
 from fleettrio.daemon.store.schema import schema_version
 
-__all__ = ("check_store", "open_read_only", "verify")
-
 
 def open_read_only(path: Path, options: str = "") -> contextlib.closing[sqlite3.Connection]:
     """Open a store without changing it. `options` are further URI parameters, each starting with `&`."""

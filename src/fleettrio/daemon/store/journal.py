@@ -27,8 +27,6 @@ from fleettrio.core.model.rows import JournalRow
 from fleettrio.daemon.store.tables import JOURNAL
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
 
-__all__ = ("LEFT", "STEPS", "encode_step", "journal", "removed_agents", "without_details")
-
 STEPS = "steps"
 """Name of a journal entry that holds all history lines of one message."""
 LEFT = "left"

@@ -10,8 +10,6 @@ from fleettrio.config.store_support import require_store_support
 from fleettrio.daemon.store.errors import store_error
 from fleettrio.errors import StoreError
 
-__all__ = ("hold_lock", "open_store_file")
-
 
 def open_store_file(path: Path) -> int:
     """Open or create the store or a file next to it, and return its descriptor. May raise `StoreError`."""

@@ -1,7 +1,5 @@
 """`core.model.outcome.outcome_of` in SQL, for the queries that count or filter too many outbox rows to load."""
 
-__all__ = ("AWAITS_REPLY", "IS_TASK", "OUTCOME", "UNASSIGNED_TO")
-
 IS_TASK = "wants_reply AND kind IN ('SEND', 'BROADCAST') AND to_host <> ''"
 """The rows of tasks, without the parent rows of broadcasts."""
 UNASSIGNED_TO = """iif(is_unassigned, iif(pool = '', "to", pool), '')"""

@@ -23,35 +23,6 @@ from fleettrio.states import ERASED_TEXT
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_msg_id
 
-__all__ = (
-    "BODIES_WITH_LEAVES",
-    "ERASED_BODY",
-    "MIN_ID_CHARS",
-    "ActivitySummary",
-    "activity_since",
-    "by_trace",
-    "entity_by_token",
-    "find",
-    "inbox_rows",
-    "is_damaged",
-    "is_intact",
-    "key",
-    "last_delivered",
-    "last_sent",
-    "max_msg_id",
-    "messages",
-    "received",
-    "replies",
-    "reply_target",
-    "rows_by_key",
-    "rows_by_prefix",
-    "sent",
-    "sent_by_ids",
-    "sent_rows",
-    "unanswered",
-    "used_keys",
-)
-
 MIN_ID_CHARS = 4
 """Minimum number of characters needed to search by a partial id."""
 

@@ -12,8 +12,6 @@ import trio
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.errors import StoreError
 
-__all__ = ("Reader",)
-
 
 class Reader:
     """Owns the read-only connection until `close` is called."""

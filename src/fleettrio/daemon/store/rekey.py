@@ -35,8 +35,6 @@ from fleettrio.ids import FleetId, Gid, HostId
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid, is_gid
 from fleettrio.wire.plain import dump_plain
 
-__all__ = ("INBOXES_SETTING", "HostIds", "Rekeying", "plan_rekeying", "recorded_ids", "rekey")
-
 SETTING = "host-ids"
 INBOXES_SETTING = "former-inboxes"
 """The former gids that may still have a queue at the broker, separated by spaces."""

@@ -19,8 +19,6 @@ from fleettrio.daemon.store.rollback import BACKUP_SETTING, write_setting
 from fleettrio.daemon.store.schema import MIGRATIONS, SENT_TEXT, migrate, schema_version
 from fleettrio.ids import WallMs
 
-__all__ = ("Repaired", "repair")
-
 _NO_DELIVERY_STATE = frozenset({"bus", "dismissed", "former_agent", "journal", "peer", "peer_entity"})
 """Tables whose loss cannot cause a second delivery."""
 _MISSING_BODIES = (

@@ -36,8 +36,6 @@ from fleettrio.daemon.store.schema import KEEP_UNTIL, OPEN, REPLY_TEXT, SENT_TEX
 from fleettrio.ids import WallMs
 from fleettrio.wire.gids import new_msg_id
 
-__all__ = ("BATCH", "JOURNAL_LIMIT", "Pruned", "prune_batch")
-
 DAY_MS = 86_400_000
 UNKNOWN_MS = 31 * DAY_MS
 JOURNAL_LIMIT = 500_000

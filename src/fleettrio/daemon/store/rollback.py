@@ -32,18 +32,6 @@ from fleettrio.daemon.store.lock import open_store_file
 from fleettrio.ids import WallMs
 from fleettrio.wire.signing import SKEW_MS
 
-__all__ = (
-    "BACKUP_SETTING",
-    "FILES_TABLE",
-    "CommitCounter",
-    "counter_path",
-    "drop_files",
-    "make_safe",
-    "open_counter",
-    "read_setting",
-    "write_setting",
-)
-
 COUNT_SETTING = "commits"
 BACKUP_SETTING = "backup-of"
 """Present in a backup or a repaired store until a daemon opens it. The value is the id of the store's host."""

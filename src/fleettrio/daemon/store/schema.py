@@ -16,25 +16,6 @@ from fleettrio.core.state.clock_guard import CREATED_SETTING
 from fleettrio.errors import StoreError
 from fleettrio.ids import WallMs
 
-__all__ = (
-    "BLOCK",
-    "DELIVERED",
-    "KEEP_UNTIL",
-    "MIGRATIONS",
-    "OF_AGENT",
-    "OF_SENDER",
-    "OPEN",
-    "REPLY_TEXT",
-    "SENT_TEXT",
-    "UNANSWERED",
-    "UNFINISHED",
-    "Migration",
-    "backup_path",
-    "clear_index",
-    "migrate",
-    "schema_version",
-)
-
 Migration = tuple[str, ...]
 """SQL statements that run in one transaction."""
 

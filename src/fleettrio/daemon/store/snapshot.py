@@ -35,8 +35,6 @@ from fleettrio.daemon.store.schema import DELIVERED, OPEN, UNANSWERED, UNFINISHE
 from fleettrio.daemon.store.tables import CLAIM, ENTITY, ERASURE, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN
 from fleettrio.ids import MsgId, WallMs
 
-__all__ = ("PROBE", "PendingWork", "StoreContents", "load_contents", "pending_work")
-
 REPORT_WINDOW_MS = 2 * 86_400_000
 """Failures of messages older than this are no longer reported to their sender."""
 PROBE = "probe"

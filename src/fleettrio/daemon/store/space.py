@@ -7,8 +7,6 @@ from pathlib import Path
 
 from fleettrio.daemon.store.schema import clear_index
 
-__all__ = ("enable_incremental_vacuum", "reclaim_batch")
-
 BATCH_PAGES = 512
 """Pages returned in one transaction. Few, so that a delivery never waits long."""
 _INCREMENTAL = 2

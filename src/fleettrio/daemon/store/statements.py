@@ -63,8 +63,6 @@ from fleettrio.daemon.store.tables import (
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("Statements", "Transaction")
-
 _RowAction = (
     RecordEntity
     | DropEntity

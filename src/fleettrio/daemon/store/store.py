@@ -46,8 +46,6 @@ from fleettrio.errors import StoreError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs, short_id
 
-__all__ = ("Store", "open_store")
-
 _WRITER_PRAGMAS = (
     "PRAGMA busy_timeout = 2000",
     "PRAGMA page_size = 8192",  # for new files; most pages hold rows that were written together

@@ -28,23 +28,6 @@ from fleettrio.core.model.rows import (
     SpawnRow,
 )
 
-__all__ = (
-    "BUS",
-    "CLAIM",
-    "ENTITY",
-    "ERASURE",
-    "JOB",
-    "JOURNAL",
-    "LEDGER",
-    "OUTBOX",
-    "PEER",
-    "PEER_ENTITY",
-    "SPAWN",
-    "MessageTable",
-    "StoredMessage",
-    "Table",
-)
-
 
 class StoredMessage(msgspec.Struct, frozen=True, gc=False):
     """A message exactly as it was received: signed header, signature, Merkle proof and body."""

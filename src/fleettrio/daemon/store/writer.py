@@ -33,8 +33,6 @@ from fleettrio.daemon.store.rollback import CommitCounter
 from fleettrio.daemon.store.statements import Statements, Transaction
 from fleettrio.errors import StoreError
 
-__all__ = ("CLOSE_S", "GROUP_LIMIT", "AfterCommit", "Writer")
-
 GROUP_LIMIT = 256
 """Number of transactions at which a commit starts, even if more are queued."""
 BACKLOG_LIMIT = 16_384

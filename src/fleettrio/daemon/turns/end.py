@@ -9,8 +9,6 @@ from fleettrio.ids import Gid
 from fleettrio.transports.text.credentials import mask_credentials
 from fleettrio.transports.text.sanitise import error_line, one_line
 
-__all__ = ("end_turn", "outage_seen", "report_end", "turn_ended")
-
 
 async def end_turn(
     gid: Gid,

@@ -29,15 +29,6 @@ from fleettrio.integrations.harnesses.reports import Prompt
 from fleettrio.integrations.hook import EARLIER_LINE_END
 from fleettrio.transports.nonces import is_typed, nonces_in, short_ids_in
 
-__all__ = (
-    "TURN_BYTES",
-    "check_conversation",
-    "end_checked_turn",
-    "find_transcript",
-    "has_token_session",
-    "with_transcript",
-)
-
 TURN_BYTES = 8 * 1024 * 1024
 """How much of the end of a transcript is searched for a turn's output and work. Its prompts may lie further back."""
 _UNCONFIRMED = omission("the client's transcript does not confirm that this is the whole answer").lstrip()

@@ -35,8 +35,6 @@ from fleettrio.transports.base import ManagedTransport, RecoverableTransport, Tr
 from fleettrio.transports.factory import open_transport_or_null
 from fleettrio.transports.worker_token import worker_token
 
-__all__ = ("TurnReports", "report_received")
-
 SPOOL_RETRY_S = 1.0
 
 

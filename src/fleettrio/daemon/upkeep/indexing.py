@@ -6,8 +6,6 @@ from fleettrio._util.observe import get_logger
 from fleettrio.daemon.store.history.archive import Archive
 from fleettrio.errors import StoreError
 
-__all__ = ("run_indexing",)
-
 RETRY_S = 60.0
 
 log = get_logger("store")

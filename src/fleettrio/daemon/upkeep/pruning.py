@@ -9,8 +9,6 @@ from fleettrio.daemon.clock import Clock
 from fleettrio.daemon.store.store import Store
 from fleettrio.errors import StoreError
 
-__all__ = ("run_pruning",)
-
 PRUNE_EVERY_S = 3600.0
 RETRY_S = 60.0
 

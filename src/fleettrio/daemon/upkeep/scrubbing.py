@@ -25,8 +25,6 @@ from fleettrio.transports.child_process import ChildProcess
 from fleettrio.transports.process import erase_output
 from fleettrio.wire.files import contents_of
 
-__all__ = ("run_scrubbing",)
-
 REWRITE_S = 15.0
 """How long commits may wait for the store to be rewritten. After 30 s they would stop the daemon."""
 RETRY_S = 60.0

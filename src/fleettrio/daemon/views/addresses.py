@@ -4,13 +4,11 @@ from collections.abc import Sequence
 
 from fleettrio.core.fleet.roster import UnknownRecipient
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid
 from fleettrio.schema import MessageView
 from fleettrio.wire.gids import is_gid
-
-__all__ = ("agents_named", "restore_names")
 
 
 async def agents_named(executor: Executor, address: str) -> frozenset[Gid]:

@@ -7,8 +7,6 @@ from fleettrio.core.state.receipt_queue import MAX_SINGLE_DETAIL
 from fleettrio.schema import Attempt
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("attempt_views",)
-
 
 def attempt_views(row: SentRow, gateway: Gateway) -> list[Attempt]:
     """Return the attempts of a pool task, ending with the one that its row describes."""

@@ -18,8 +18,6 @@ from fleettrio.ids import Now
 from fleettrio.schema import MessageView
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("ORDINARY", "Awaited", "Status")
-
 Status = tuple[str, ...]
 """All that a waiter is told about a message. Compare two to find a change."""
 ORDINARY: Status = ("", "", "", "")

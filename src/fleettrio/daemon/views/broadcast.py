@@ -8,8 +8,6 @@ from fleettrio.core.model.rows import SentRow, SentState
 from fleettrio.core.model.topology import ALL_GROUP
 from fleettrio.states import state_word
 
-__all__ = ("group_name", "in_order", "tally")
-
 _ORDER = ("answered", "delivered", "read", "queued", "held", "sending", "unconfirmed", "unknown")
 """Display order: successful outcomes, then pending ones. Unlisted outcomes come last."""
 

@@ -17,8 +17,6 @@ from fleettrio.schema import MessageView
 from fleettrio.schema.overview import ShowOverview
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("Conversations",)
-
 
 class Conversations:
     """Finds conversations, and shows each by its latest matching message."""

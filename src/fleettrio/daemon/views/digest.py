@@ -22,8 +22,6 @@ from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("Digests", "waiting_by_sender")
-
 _ABSENT = ("away", "stopping", "gone", "starting")
 _MAX_LINE = 200
 _MAYBE_MORE = "earlier requests may have ended too; pass their ids to fleet_poll in `re`"

@@ -5,8 +5,6 @@ from collections.abc import Sequence
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.wire.sealing import UNOBTAINABLE_CLAIM
 
-__all__ = ("UNREAD", "is_ciphertext", "was_encrypted")
-
 UNREAD = "it arrived encrypted while this host ran a release that could not read it"
 
 

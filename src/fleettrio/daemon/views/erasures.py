@@ -7,8 +7,6 @@ from fleettrio.schema.erasures import HostErasure
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("FAILED", "PENDING", "erasure_views")
-
 PENDING, FAILED, UNREACHABLE = "pending", "failed", "unreachable"
 
 

@@ -10,8 +10,6 @@ from fleettrio.schema.files import FileView
 from fleettrio.wire.file_names import named_files
 from fleettrio.wire.files import total_size
 
-__all__ = ("file_views", "hold_notes", "hold_text", "progress_text", "stalled_transfers", "transfer_warning")
-
 
 def file_views(field: bytes) -> list[FileView]:
     """Return the views of a row's `files`."""

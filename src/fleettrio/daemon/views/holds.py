@@ -15,8 +15,6 @@ from fleettrio.daemon.views.status_text import inbox_status_text
 from fleettrio.ids import Now, short_id
 from fleettrio.schema import MessageView
 
-__all__ = ("NEEDS_OPERATOR", "Held", "hold_of", "with_hold")
-
 NEEDS_OPERATOR = (LOOP, PAUSED, RESTORED)
 """The holds that only an operator can lift. The others end when their cause does."""
 _REASONS = frozenset({*NEEDS_OPERATOR, SCREEN, NOT_READY})

@@ -6,15 +6,13 @@ from collections.abc import Sequence
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.rows import ERASED, InboxRow, SentRow, SentState
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.store.queries import MIN_ID_CHARS
 from fleettrio.daemon.views.broadcast import in_order
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, MsgId, TraceId, short_id
 from fleettrio.wire.gids import is_trace_id
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
-
-__all__ = ("FIND_ID", "FIND_RECEIVED_ID", "FIND_SENT_ID", "Lookup")
 
 _NEWEST = 32
 

@@ -12,8 +12,6 @@ from fleettrio.ids import Gid, Now, WallMs, short_id
 from fleettrio.schema import Resting
 from fleettrio.states import outage_text, rest_text
 
-__all__ = ("PoolState", "pool_state", "resting_view")
-
 _MAX_CAUSES = 3
 
 

@@ -34,8 +34,6 @@ from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
-__all__ = ("PREVIEW", "Viewer", "inbox_view", "journal_line", "sent_status", "sent_view")
-
 _EXIT = {
     Outcome.PENDING: 0,
     Outcome.DELIVERED: 0,

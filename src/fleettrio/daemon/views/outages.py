@@ -10,8 +10,6 @@ from fleettrio.schema import CLOCK_WARN_MS, Unavailable
 from fleettrio.states import outage_advice, outage_text
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("is_at_dialog", "is_paused_in_task", "outage_cause", "outage_sentence", "unavailable_view", "until_text")
-
 _SHORT_TEXT = 160
 """How much of the client's text a sentence quotes, so that the advice after it is never cut."""
 

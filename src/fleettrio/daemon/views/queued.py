@@ -10,8 +10,6 @@ from fleettrio.daemon.views.reasons import HELD, reason_text
 from fleettrio.daemon.views.times import dated
 from fleettrio.ids import WallMs, short_id
 
-__all__ = ("link_warnings", "queued_text")
-
 
 def link_warnings(rows: Iterable[SentRow], gateway: Gateway, now: WallMs) -> list[str]:
     """Warn of new messages that the broker has taken, but that wait for an ssh link which this host opens."""

@@ -18,22 +18,6 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.fleet import grant_for
 from fleettrio.wire.gids import is_name
 
-__all__ = (
-    "ENDED",
-    "FAILED",
-    "HELD",
-    "NOT_GRANTED",
-    "NO_WAITER",
-    "REFUSALS",
-    "REVOKED",
-    "UNCONFIRMED",
-    "UNKNOWN",
-    "reason_text",
-    "refusal_of",
-    "refused_by",
-    "why_refused",
-)
-
 _COMMANDS = {
     "retry": "`fleettrio send --retry {id}`",
     "list": "`fleettrio list`",

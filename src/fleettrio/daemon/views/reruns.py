@@ -6,8 +6,6 @@ from fleettrio.core.outbound.attempts import is_failed_attempt
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("may_rerun",)
-
 
 def may_rerun(row: SentRow) -> bool:
     """Return whether a message was never delivered, or its agent failed it or is gone.

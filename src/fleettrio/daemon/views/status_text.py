@@ -8,12 +8,11 @@ from collections.abc import Callable, Mapping
 
 from fleettrio.core.asks.task_questions import task_of
 from fleettrio.core.control.claims import split_key
-from fleettrio.core.control.pause import ALL
 from fleettrio.core.files.receiving import WAITING_FOR_FILES
-from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.inbound.control_summary import ALL
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
-from fleettrio.core.model.endings import FAILURES, INTERRUPTED, WORKER_FAILED, end_reason
+from fleettrio.core.model.endings import FAILURES, HOST_REVOKED, INTERRUPTED, WORKER_FAILED, end_reason
 from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
 from fleettrio.core.model.outcome import is_given_up, may_get_reply
@@ -59,15 +58,6 @@ from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_trace_id
 from fleettrio.wire.signing import SKEW_MS
-
-__all__ = (
-    "NO_BROKER",
-    "describe_pause",
-    "inbox_status_text",
-    "remote_inbox_status_text",
-    "sent_status_text",
-    "why_unreachable",
-)
 
 NO_BROKER, OFFLINE = "no-broker", "offline"
 _AT_RECIPIENT = (SentState.HELD, SentState.INJECTED, SentState.DRAINED, SentState.UNCONFIRMED)

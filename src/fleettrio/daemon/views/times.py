@@ -5,8 +5,6 @@ import time
 from fleettrio._util.durations import format_duration
 from fleettrio.ids import WallMs
 
-__all__ = ("ago", "clock", "dated")
-
 
 def ago(timestamp: int, now: WallMs) -> str:
     """Format the time elapsed since `timestamp` in a single unit, such as `5 min`."""

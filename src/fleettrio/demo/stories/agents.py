@@ -14,8 +14,6 @@ from fleettrio.demo.stories.common import (
     report_reply,
 )
 
-__all__ = ("drift", "spawned", "stopped")
-
 
 def spawned(lead: Lead) -> None:
     """Spawn: the lead starts a coder on beta, in its own git worktree"""

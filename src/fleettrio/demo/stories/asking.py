@@ -7,8 +7,6 @@ from fleettrio.demo.lead import Lead
 from fleettrio.demo.stage import LEAD, WORKER
 from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, expect_equal, expect_failure, report_reply
 
-__all__ = ("asked",)
-
 _QUESTION = "which port does the broker use?"
 _ANSWER = "5672, the default"
 

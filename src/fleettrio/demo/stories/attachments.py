@@ -6,8 +6,6 @@ from fleettrio.demo.lead import Lead
 from fleettrio.demo.stage import LEAD, PROJECT_FILE
 from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, agent, expect_equal
 
-__all__ = ("handed_over",)
-
 _REVIEWER = "reviewer@beta"
 _LOG = "".join(f"try {number}: connection refused\n" for number in range(20_000))
 _WORK = {PROJECT_FILE: "TRIES = 5\n", "backoff.py": "DELAY_S = 0.5\n"}

@@ -10,20 +10,6 @@ from fleettrio.errors import FAILED
 from fleettrio.ids import Gid
 from fleettrio.testing.hosts import Outcome
 
-__all__ = (
-    "REPLY_TIMEOUT_S",
-    "SYNC_TIMEOUT_S",
-    "TURN_TIMEOUT_S",
-    "Story",
-    "agent",
-    "expect_equal",
-    "expect_failure",
-    "gid_of",
-    "ids",
-    "report_reply",
-    "verify_replies",
-)
-
 SYNC_TIMEOUT_S = 90.0
 TURN_TIMEOUT_S = 120.0
 REPLY_TIMEOUT_S = 180.0

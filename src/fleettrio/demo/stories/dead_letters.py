@@ -6,8 +6,6 @@ from fleettrio.demo.lead import Lead, StoryFailed
 from fleettrio.demo.stage import LEAD
 from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, agent, expect_equal, gid_of
 
-__all__ = ("dead_letter",)
-
 _CLERK = "clerk@beta"
 
 

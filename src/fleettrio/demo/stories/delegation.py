@@ -9,8 +9,6 @@ from fleettrio.demo.stage import LEAD, WORKER
 from fleettrio.demo.stories.common import REPLY_TIMEOUT_S, TURN_TIMEOUT_S, ids, report_reply, verify_replies
 from fleettrio.states import state_word
 
-__all__ = ("beta_killed", "broker_killed", "delegate_and_reply", "late_reply")
-
 
 def delegate_and_reply(lead: Lead) -> None:
     """Delegate and reply: the lead and the operator send sample tasks, and each arrives byte for byte"""

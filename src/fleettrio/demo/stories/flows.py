@@ -8,8 +8,6 @@ from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, expect
 from fleettrio.errors import FAILED
 from fleettrio.states import event_word, state_word
 
-__all__ = ("broadcast", "claimed", "traced")
-
 
 def broadcast(lead: Lead) -> None:
     """Broadcast: one message reaches every agent, and the sender sees each outcome"""

@@ -21,8 +21,6 @@ from fleettrio.testing.agents import acp
 from fleettrio.testing.agents.failures import LOGIN, USAGE_LIMIT
 from fleettrio.testing.agents.model import Model, answer_to, task_text
 
-__all__ = ("overnight",)
-
 _NUMBERS = range(1, 10)
 _RESET_S = 3
 _ROLE = "night"

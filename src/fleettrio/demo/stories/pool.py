@@ -9,8 +9,6 @@ from fleettrio.demo.lead import Lead
 from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, agent, expect_equal
 from fleettrio.testing.hosts import COMMAND
 
-__all__ = ("pooled",)
-
 _TASKS = 12
 _SQUARE = """n=$(sed -n 's/.*square //p'); echo "$n" >> "$0"; exec "$@" reply "$FLEETTRIO_MSG_ID" $((n * n))"""
 """A worker's script. Its arguments are a log of the tasks that were run, and the `fleettrio` command."""

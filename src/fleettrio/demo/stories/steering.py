@@ -7,8 +7,6 @@ from fleettrio.demo.lead import FETCH_TIMEOUT_S, Lead
 from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, agent, expect_equal
 from fleettrio.testing.hosts import COMMAND
 
-__all__ = ("steered",)
-
 _BUILDER = "builder@beta"
 _BUILD = """grep -q forever && echo 'retrying the build' && sleep 600; exec "$@" reply "$FLEETTRIO_MSG_ID" built"""
 """The agent's script. Its arguments are the `fleettrio` command."""

@@ -4,8 +4,6 @@ from fleettrio.demo.lead import Lead
 from fleettrio.demo.stage import PROJECT_FILE
 from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, agent, expect_equal
 
-__all__ = ("teamed",)
-
 _PARTS = ("parser", "printer", "lexer", "linker")
 
 

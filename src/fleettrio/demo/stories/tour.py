@@ -18,8 +18,6 @@ from fleettrio.errors import FAILED
 from fleettrio.schema.runs import ListRuns, RunView, ShowRun
 from fleettrio.testing.hosts import unconfined_options
 
-__all__ = ("TOUR", "planned", "print_next_steps")
-
 _COMBINED = "run/plan/all"
 
 

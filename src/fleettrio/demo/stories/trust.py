@@ -14,8 +14,6 @@ from fleettrio.testing.raw_client import RawClient
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid
 from fleettrio.wire.signing import Signer
 
-__all__ = ("fleet_file", "forged_message", "misaddressed_message", "roster")
-
 
 def fleet_file(lead: Lead) -> None:
     """Trust: both hosts hold the same signed fleet file, whose keys encrypt their messages"""

@@ -24,20 +24,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.deploy.broker.settings import BrokerFiles
 from fleettrio.errors import FleetTrioError
 
-__all__ = (
-    "BRIDGE_SETTINGS",
-    "HOST_KEY",
-    "ROTATION",
-    "SETTINGS",
-    "Contents",
-    "areas_of",
-    "bridge_root",
-    "decode_contents",
-    "is_saved",
-    "resolve",
-    "strings_in",
-)
-
 SETTINGS, BRIDGE_SETTINGS = "config/fleettrio.toml", "bridge/bridge.toml"
 HOST_KEY, ROTATION = "state/keys/host.json", "state/keys/rotation.json"
 

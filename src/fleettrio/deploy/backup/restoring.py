@@ -44,9 +44,6 @@ from fleettrio.identity.host import load_fleet, update_fleet
 from fleettrio.identity.keys import HostKeyFile, OwnerPin, read_host_key, read_owner_key, read_pin, read_rotation
 from fleettrio.identity.private_files import private_problem, write_private
 
-__all__ = ("Restorer",)
-
-
 _PIN, _BRIDGE_KEY, _BROKER_SETTINGS = "state/keys/owner.pin", "bridge/identity", "state/broker/settings.json"
 _LAST = (_BROKER_SETTINGS, _BRIDGE_KEY, ROTATION, HOST_KEY, _PIN)
 

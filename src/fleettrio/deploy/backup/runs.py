@@ -25,8 +25,6 @@ from fleettrio.runs.host.store import DATABASE, RunStore, run_folders
 from fleettrio.runs.host.upkeep import describe, excuse_attempts, unsaved_work
 from fleettrio.runs.model.records import RunError
 
-__all__ = ("restore_runs", "save_runs")
-
 PIECE_BYTES = 2**20
 _NAME = re.compile(rb"[0-9A-Za-z]+/(run\.db|(repo\.git|include)(/(?!\.\.(/|\Z))[^/\0]+)*)")
 

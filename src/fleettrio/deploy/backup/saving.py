@@ -27,8 +27,6 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import read_owner_key
 
-__all__ = ("Collector",)
-
 _FILE_LIMIT = 64 * 1024 * 1024
 _FOLDERS = ("state", "state/keys", "state/broker", "config/harness", "bridge/trusted")
 """In this order, the backup has every key that its fleet file lists."""

@@ -14,7 +14,7 @@ import msgspec
 from fleettrio._util.locks import take_lock
 from fleettrio.config.paths import Paths
 from fleettrio.core.model.topology import Permissions, fleet_file_queues, permissions_of
-from fleettrio.deploy.broker.definitions import password_hash, permission_definitions, user_definitions
+from fleettrio.deploy.broker.definitions import permission_definitions, user_definitions
 from fleettrio.deploy.broker.installation import BrokerNodeError
 from fleettrio.deploy.broker.logins_file import read_logins, read_queues, write_logins
 from fleettrio.deploy.broker.node import Node, binary
@@ -23,8 +23,6 @@ from fleettrio.deploy.broker.settings import VHOST, BrokerFiles, Settings, files
 from fleettrio.errors import BrokerUnavailable
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import HostId
-
-__all__ = ("ManagedBroker", "find_broker", "password_hash")
 
 _LIMIT_S = 60.0
 _FETCH_POLLS, _FETCH_POLL_MS = 150, 20

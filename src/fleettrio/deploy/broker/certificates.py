@@ -19,8 +19,6 @@ from fleettrio.deploy.broker.settings import BrokerFiles
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import read_private, write_private
 
-__all__ = ("RENEW_BEFORE", "SERVER_LIFE", "ensure_certificates", "server_expiry")
-
 SERVER_LIFE = dt.timedelta(days=365)
 RENEW_BEFORE = dt.timedelta(days=120)
 _CLOCK_SKEW = dt.timedelta(days=2)

@@ -31,8 +31,6 @@ from fleettrio.identity.private_files import read_private, write_private
 from fleettrio.ids import WallMs
 from fleettrio.wire.relay import Packet
 
-__all__ = ("check_port", "configure")
-
 
 def configure(files: BrokerFiles, settings: Settings, node: Node, ended_logins: set[str], now: WallMs) -> str:
     """Write the node's files. Return a digest of this host's login, for `mark_started`."""

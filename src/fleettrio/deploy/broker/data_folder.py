@@ -15,17 +15,6 @@ from fleettrio.deploy.broker.installation import BrokerNodeError
 from fleettrio.deploy.broker.settings import BrokerFiles
 from fleettrio.identity.private_files import read_private, write_private
 
-__all__ = (
-    "DataRefused",
-    "check_version",
-    "has_database",
-    "imported_login",
-    "mark_started",
-    "note_refusal",
-    "prepare_database",
-    "set_aside",
-)
-
 _REFUSALS = re.compile(
     "disabled_required_feature_flag|incompatible_feature_flags|schema_integrity_check_failed|version_not_available"
 )

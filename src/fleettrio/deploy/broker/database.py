@@ -10,8 +10,6 @@ from fleettrio.deploy.broker.node import Node
 from fleettrio.deploy.broker.settings import BrokerFiles, Settings
 from fleettrio.errors import BrokerUnavailable
 
-__all__ = ("describe_node", "ensure_logins_saved")
-
 _NODE_NAME = "fleettrio@localhost"
 """The database belongs to this name, so it must not depend on the port or the machine's name."""
 

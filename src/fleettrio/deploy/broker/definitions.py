@@ -8,15 +8,6 @@ from typing import Any
 
 from fleettrio.core.model.topology import EXCHANGES, Exchange, Permissions, shared_queues
 
-__all__ = (
-    "Definitions",
-    "merge_definitions",
-    "password_hash",
-    "permission_definitions",
-    "topology_definitions",
-    "user_definitions",
-)
-
 Definitions = dict[str, list[dict[str, Any]]]
 
 _FIXED: Mapping[str, Any] = {"auto_delete": False, "arguments": {}}

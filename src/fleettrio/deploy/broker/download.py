@@ -13,8 +13,6 @@ from fleettrio.deploy.broker.installation import (
 from fleettrio.deploy.downloads.child import DownloadError, Reporter
 from fleettrio.deploy.downloads.conda import install_packages, local_target
 
-__all__ = ("ensure_rabbitmq",)
-
 _UNUSABLE = re.compile(r'["$`\\:\n]')
 """Erlang's start script has its folder in double quotes, and the folder is put on a PATH."""
 

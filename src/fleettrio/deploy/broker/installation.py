@@ -10,18 +10,6 @@ from pathlib import Path
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = (
-    "DOWNLOADED_SERIES",
-    "BrokerNodeError",
-    "RabbitMQMissing",
-    "find_installation",
-    "install_command",
-    "installed_version",
-    "own_prefix",
-    "selected_version",
-    "server_folder",
-)
-
 DOWNLOADED_SERIES = "4.2"
 """The newest RabbitMQ that has been tested."""
 _SERVER_FOLDERS = ("/usr/lib/rabbitmq/bin", "/usr/local/sbin", "/opt/homebrew/sbin")

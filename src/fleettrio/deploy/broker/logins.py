@@ -26,8 +26,6 @@ from fleettrio.identity.invitations import list_invitations
 from fleettrio.ids import HostId, WallMs
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("Mismatches", "ended_logins", "is_for_relay", "reconcile", "set_host_login")
-
 _TEMPORARY_PREFIX = "invitation."
 """No host id contains a dot."""
 

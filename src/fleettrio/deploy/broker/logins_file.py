@@ -21,8 +21,6 @@ from fleettrio.deploy.broker.settings import BrokerFiles
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import read_private, write_private
 
-__all__ = ("read_logins", "read_mnesia", "read_queues", "write_logins")
-
 _SIZE_LIMIT = 64 * 1024 * 1024
 _SHARED_PREFIX = "fleet."
 _MNESIA_LIMIT_S = 120.0

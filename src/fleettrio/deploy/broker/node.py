@@ -25,8 +25,6 @@ from fleettrio.identity.private_files import write_private
 if TYPE_CHECKING:
     import ssl
 
-__all__ = ("Node", "answers_amqp", "binary")
-
 _LOOPBACK_ONLY = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}"
 _LOAD_IN_BATCHES = (
     "-eval 'catch [begin code:add_patha(Folder), code:ensure_modules_loaded("

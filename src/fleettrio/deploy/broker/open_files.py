@@ -5,8 +5,6 @@ import resource
 
 from fleettrio.deploy.broker.running import Record
 
-__all__ = ("count_if_short", "raise_limit")
-
 _WANTED = (65_536, 24_576, 10_240)
 """The limit of RabbitMQ's own packages, then the caps of macOS, which reports its hard limit as unlimited."""
 _WARNING_SHARE = 0.8

@@ -2,8 +2,6 @@
 
 import socket
 
-__all__ = ("held_port",)
-
 
 def held_port(port: int = 0) -> socket.socket:
     """Return a socket that is bound to `port`, or to a free loopback port, but is not listening.

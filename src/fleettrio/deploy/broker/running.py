@@ -18,19 +18,6 @@ from fleettrio.deploy.broker.node import Node
 from fleettrio.deploy.broker.settings import BrokerFiles, Settings
 from fleettrio.identity.private_files import read_private, write_private
 
-__all__ = (
-    "STOP_LIMIT_S",
-    "AlreadyRunning",
-    "Record",
-    "hold_lock",
-    "is_ready",
-    "live_processes",
-    "read_record",
-    "stop_node",
-    "supervisor_pid",
-    "write_record",
-)
-
 STOP_LIMIT_S = 45.0
 _LOCK_LIMIT_S = 1.0
 

@@ -11,8 +11,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import read_private, write_private
 
-__all__ = ("DEFAULT_PORT", "VHOST", "BrokerFiles", "Settings", "advertised_name", "files_of")
-
 DEFAULT_PORT = 5671
 VHOST = "fleet"
 

@@ -36,8 +36,6 @@ from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity.invitations import list_invitations
 from fleettrio.ids import WallMs
 
-__all__ = ("Supervisor",)
-
 _START_LIMIT_S = 300.0
 _START_POLL_S = 0.05
 _POLL_S = 0.5

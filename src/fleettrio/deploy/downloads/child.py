@@ -7,8 +7,6 @@ import msgspec
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("DownloadError", "Reporter", "run_child")
-
 
 class Reporter(msgspec.Struct, frozen=True):
     """The callbacks that inform the user. The text may come from a server, so they must sanitise it."""

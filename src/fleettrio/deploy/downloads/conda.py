@@ -23,8 +23,6 @@ from fleettrio._util.sizes import format_progress, format_size
 from fleettrio.deploy.downloads.child import DownloadError, Reporter, run_child
 from fleettrio.deploy.downloads.pip import install_wheels
 
-__all__ = ("RATTLER", "Target", "install_packages", "local_target", "target_of")
-
 RATTLER = "py-rattler==0.30.*"
 _SUBDIRS = {
     ("Linux", "x86_64"): "linux-64",

@@ -10,8 +10,6 @@ from pathlib import Path
 
 from fleettrio.deploy.downloads.child import DownloadError, Reporter, run_child
 
-__all__ = ("install_wheels",)
-
 _OPTIONS = (
     *("--only-binary=:all:", "--no-compile", "--no-warn-conflicts", "--no-warn-script-location"),
     *("--no-user", "--prefix="),  # either setting would conflict with --target

@@ -18,8 +18,6 @@ from pathlib import Path
 from typing import IO, Any, NoReturn
 from urllib.parse import unquote, urlsplit
 
-__all__ = ("choose", "download")
-
 _ANSWER_LIMIT_S = 20
 _INDEX_LIMIT_S = 600
 _STALL_LIMIT_S = 60

@@ -7,8 +7,6 @@ from fleettrio.deploy.downloads.child import DownloadError, Reporter
 from fleettrio.deploy.downloads.conda import install_packages, local_target
 from fleettrio.panes.tmux_program import downloaded_prefix, tmux_program
 
-__all__ = ("ensure_tmux",)
-
 
 def ensure_tmux(reporter: Reporter) -> str:
     """Return the path of tmux, after downloading it if necessary. May raise `DownloadError`."""

@@ -11,8 +11,6 @@ from fleettrio.deploy.services.launchd import Launchd
 from fleettrio.deploy.services.manager import Manager, Role, Service
 from fleettrio.deploy.services.systemd import Systemd
 
-__all__ = ("describe_service", "log_file", "platform_manager")
-
 _COMMANDS: Mapping[Role, tuple[str, ...]] = {
     "broker": ("fleettrio", "broker", "run"),
     "daemon": ("fleettrio", "up", "--foreground", "--login-env"),

@@ -10,8 +10,6 @@ from fleettrio._util.usertext import UnreadableText, decode_text, parse_toml
 from fleettrio.bridge.amq.root import Root
 from fleettrio.errors import ConfigError, FleetTrioError
 
-__all__ = ("has_rendezvous", "lost_proxy_variables", "replaceable_courier")
-
 
 def has_rendezvous(root: Root) -> bool:
     """Return whether the bridge is configured to use a courier. Raise `ConfigError` if its settings are unreadable."""

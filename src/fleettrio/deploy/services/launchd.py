@@ -12,8 +12,6 @@ from pathlib import Path
 from fleettrio.deploy.services.manager import STOP_TIMEOUT_S, Manager, ManagerError, Role, Service, State
 from fleettrio.errors import ConfigError
 
-__all__ = ("Launchd",)
-
 _POLL_S = 0.1
 
 

@@ -8,8 +8,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.deploy.services.catalogue import platform_manager
 from fleettrio.schema import Check
 
-__all__ = ("check_logout",)
-
 
 def check_logout(paths: Paths, env: Mapping[str, str], pid: int | None) -> Iterator[Check]:
     """Report missing lingering. It is a problem only with services: a desktop's programs usually end at logout.

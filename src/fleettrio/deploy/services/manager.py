@@ -15,8 +15,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
 from fleettrio.identity.private_files import write_private
 
-__all__ = ("ROLES", "STOP_TIMEOUT_S", "Manager", "ManagerError", "Role", "Service", "State")
-
 type Role = Literal["broker", "daemon", "courier"]
 ROLES: tuple[Role, ...] = get_args(Role.__value__)
 """The roles in start order."""

@@ -10,8 +10,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.deploy.services.manager import STOP_TIMEOUT_S, Manager, ManagerError, Role, Service, State
 from fleettrio.errors import ConfigError
 
-__all__ = ("Systemd",)
-
 _POLICY: Mapping[Role, tuple[str, ...]] = {
     # Agents that the daemon starts stay in its control group unless they get their own scope. They must outlive it,
     # and it must outlive an agent that runs out of memory.

@@ -18,22 +18,6 @@ from typing import NamedTuple
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.git.snapshot import SUBJECT
 
-__all__ = (
-    "SAVED",
-    "Placed",
-    "folders_of",
-    "in_use",
-    "is_merged",
-    "is_snapshot",
-    "list_refs",
-    "place",
-    "place_all",
-    "resolve",
-    "unmerged",
-    "update_refs",
-    "withdraw",
-)
-
 SAVED = "refs/fleettrio/saved/"
 _OPERATIONS = ("rebase-merge/head-name", "rebase-merge/update-refs", "rebase-apply/head-name", "BISECT_START")
 """The files in a worktree's git directory that name the branches to which an unfinished operation will return."""

@@ -27,8 +27,6 @@ from fleettrio.schema.files import Downloaded
 from fleettrio.schema.projects import DownloadWork, Fetched, Packed, PackWork, WorkFetched
 from fleettrio.schema.teams import Member, Members, Team
 
-__all__ = ("describe_fetched", "fetch_failed", "fetch_work")
-
 _LAST = "refs/fleettrio/fetched/"
 _STASHES = "refs/fleettrio/stashes/"
 _MAX_SIDE_TIPS = 100

@@ -15,8 +15,6 @@ from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.schema.projects import NameCommits
 from fleettrio.schema.spawns import BRANCH_PREFIX
 
-__all__ = ("SENT", "create_names", "default_branch", "is_sendable", "tags_of")
-
 SENT = "refs/fleettrio/sent/"
 """The prefix of the refs that record where a sender left each name."""
 _UNBORN = f"refs/heads/{BRANCH_PREFIX}none"

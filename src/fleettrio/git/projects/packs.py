@@ -15,18 +15,6 @@ from fleettrio.git.packing import Limit, pack_objects
 from fleettrio.git.safety import find_worktree_root
 from fleettrio.git.scratch_repository import ScratchRepository
 
-__all__ = (
-    "CHECK_OBJECTS",
-    "SAMPLES",
-    "first_commit",
-    "git_errors",
-    "import_pack",
-    "opened",
-    "present",
-    "sample_history",
-    "write_pack",
-)
-
 SAMPLES = 128
 """The number of commits by which two hosts find the history that they share."""
 _HARMLESS = (

@@ -13,8 +13,6 @@ import msgspec
 from fleettrio._util.transfers import Call, Progress
 from fleettrio.errors import NO_BROKER, FleetTrioError
 
-__all__ = ("in_pieces", "is_transient", "persist")
-
 PATIENCE_S = 120.0
 _PAUSE_S, _PIECE_S = 0.5, 1.0
 _FIRST_PIECE = 16 * 1024

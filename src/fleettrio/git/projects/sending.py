@@ -25,8 +25,6 @@ from fleettrio.git.snapshot import Snapshot, omissions_of, take_snapshot
 from fleettrio.schema.projects import MAX_NAMES, ImportProject, NameCommits, Named, Offered, OfferProject, UploadProject
 from fleettrio.schema.spawns import Spawn, StartPoint
 
-__all__ = ("SentProject", "folder_in", "limit_of", "offer_project", "send_project", "upload")
-
 _CLONE = "name a clone on {} with --cwd"
 
 

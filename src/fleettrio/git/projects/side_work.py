@@ -11,8 +11,6 @@ from fleettrio.git.projects.packs import present
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.schema.spawns import BRANCH_PREFIX
 
-__all__ = ("SideWork", "side_work")
-
 _SWITCH = re.compile(r"^\w+ (?:checkout: moving from|Branch: renamed) (\S+) to (\S+)$", re.MULTILINE)
 _STASH = re.compile(r"^(\w+) (\w+)[\w ]*\t(?:WIP on|On) ([^:]+):", re.MULTILINE)
 

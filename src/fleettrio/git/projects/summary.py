@@ -12,8 +12,6 @@ from fleettrio.git.projects.packs import present
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.schema.projects import Fetched, Packed
 
-__all__ = ("summarise",)
-
 
 def summarise(repo: ScratchRepository, agent: str, packed: Packed, placed: Placed) -> Fetched:
     result = Fetched(agent=agent, outcome=placed.outcome, branch=placed.branch, commit=packed.commit)

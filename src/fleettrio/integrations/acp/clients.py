@@ -15,17 +15,6 @@ from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.stream_work import SUBTYPES
 
-__all__ = (
-    "EXTENSIONS",
-    "REFUSAL_NOTICE",
-    "SESSION_EXTENSIONS",
-    "SideChannel",
-    "extra_arguments",
-    "is_fleet_tool",
-    "is_ordered",
-    "is_subagent",
-)
-
 _COPILOT_EVENTS = ["assistant.message_delta", "assistant.usage", "session.error", "session.info", "session.warning"]
 EXTENSIONS = {"github.com/copilot": {"events": _COPILOT_EVENTS}}
 """The `_meta` of the client's capabilities, which subscribes to what `SideChannel` reads."""

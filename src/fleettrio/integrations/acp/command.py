@@ -9,8 +9,6 @@ from fleettrio.errors import ConfigError
 from fleettrio.limits import DEFAULT_APPROVAL_S
 from fleettrio.wire.gids import OPERATOR_RULE, is_operator_address
 
-__all__ = ("ACP", "SESSION_VARIABLE", "AcpCommand")
-
 ACP = "acp"
 """The name of the harness, and of the runtime in a profile."""
 SESSION_VARIABLE = "FLEETTRIO_ACP_SESSION"

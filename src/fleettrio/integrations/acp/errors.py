@@ -10,15 +10,6 @@ from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.resets import reset_ms_in
 from fleettrio.integrations.harnesses.stream_errors import rejected_until_ms
 
-__all__ = (
-    "AUTH_REQUIRED",
-    "FINAL_CODES",
-    "UNAVAILABLE_CODES",
-    "outage_in_retry",
-    "outage_of",
-    "quota_reset_ms",
-)
-
 AUTH_REQUIRED = -32000
 FINAL_CODES = (AUTH_REQUIRED, -32002, -32600, -32601, -32602)
 """Errors that another attempt would meet again: no login, no such resource, or an invalid request."""

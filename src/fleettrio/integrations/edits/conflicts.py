@@ -10,8 +10,6 @@ from typing import Any
 
 import msgspec
 
-__all__ = ("Conflict", "is_strict_json", "lookup")
-
 
 class Conflict(msgspec.Struct, frozen=True):
     """A setting in `file` that keeps the integration from working."""

@@ -20,8 +20,6 @@ from fleettrio.errors import ConfigError
 from fleettrio.integrations.edits.json_edit import EditError, Entry, add_entries, containers, has_all, remove_entries
 from fleettrio.integrations.edits.toml_edit import has_table, table_of, with_table, without_table
 
-__all__ = ("Created", "Edit", "FileEdit", "JsonEdit", "TomlEdit", "is_our_server")
-
 _HOOK = re.compile(r"\bfleettrio(-hook|\.clients\.hook)\b")
 """Matches every fleettrio hook command."""
 Created = list[list[str]]

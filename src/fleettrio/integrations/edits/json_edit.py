@@ -19,20 +19,6 @@ import msgspec
 
 from fleettrio._util.usertext import character_name
 
-__all__ = (
-    "EditError",
-    "Entry",
-    "IsOurs",
-    "Node",
-    "Path",
-    "add_entries",
-    "containers",
-    "has_all",
-    "read_json",
-    "remove_entries",
-    "skip_trivia",
-)
-
 MAX_DEPTH = 100
 """The maximum nesting depth: far more than any settings file needs, and within Python's recursion limit."""
 _TRIVIA = re.compile(r"(?:[ \t\r\n]+|//[^\r\n]*|/\*.*?\*/)*", re.DOTALL)

@@ -9,8 +9,6 @@ import msgspec
 from fleettrio.integrations.edits.entries import Edit
 from fleettrio.integrations.edits.json_edit import Entry
 
-__all__ = ("Plan", "home_of", "hook_entries")
-
 
 class Plan(msgspec.Struct, frozen=True):
     """The edits to one harness's settings. Their contents are the same on every machine."""

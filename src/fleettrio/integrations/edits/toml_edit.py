@@ -18,8 +18,6 @@ import msgspec
 from fleettrio._util.usertext import UnreadableText, parse_toml
 from fleettrio.integrations.edits.json_edit import EditError
 
-__all__ = ("has_table", "read_toml", "table_of", "toml", "with_table", "without_table")
-
 _HEADER = re.compile(r"[ \t]*\[")
 _TOKEN = re.compile(r"""\"{3}|'{3}|"(?:\\.|[^"\\\n])*"|'[^'\n]*'|\#.*""")
 _ENDS = {'"""': re.compile(r'(?:\\.|[^\\])*?"{3}', re.DOTALL), "'''": re.compile(r".*?'{3}", re.DOTALL)}

@@ -16,8 +16,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from fleettrio.integrations.harnesses.record import Integration
 
-__all__ = ("DEFAULT_HARNESSES", "HARNESSES", "find_integration", "integration_of")
-
 HARNESSES = {
     "claude": "Claude Code",
     "codex": "Codex",

@@ -4,8 +4,6 @@ import re
 import shlex
 from collections.abc import Iterable
 
-__all__ = ("DECIDE", "DENIAL", "covers", "simple_words")
-
 DECIDE = "Nobody can answer now. Decide by yourself, and state your assumption in your final message."
 DENIAL = "Nobody is there to approve this request, so it is denied. Continue without it."
 _QUOTED = r"""'[^']*'|"(?:[^"$`\\]|\\[^\n])*"|\\[^\n]"""

@@ -18,8 +18,6 @@ from fleettrio.integrations.harnesses.opencode import providers as opencode
 from fleettrio.integrations.harnesses.requirements import read_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("CONFINED", "SHARING_LOGIN", "confined", "settings_digests")
-
 _FOLDERS = {
     "claude": "$CLAUDE_CONFIG_DIR/",
     "codex": "$CODEX_HOME/",

@@ -20,8 +20,6 @@ from fleettrio.integrations.harnesses.questions import Question
 from fleettrio.integrations.harnesses.reports import Prompt, Report
 from fleettrio.integrations.harnesses.work import WorkReport
 
-__all__ = ("CommandDialect", "Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
-
 _DENIED = "The operator denied this request through fleettrio."
 _SHELLS = ("Bash", "bash", "run_shell_command")
 _NO_INPUT = {"input": "[not shown: it is missing or too large]"}

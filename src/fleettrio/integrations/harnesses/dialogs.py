@@ -8,8 +8,6 @@ import json
 import re
 from collections.abc import Mapping
 
-__all__ = ("MAX_BYTES", "describe", "is_incomplete")
-
 MAX_BYTES = 128 * 1024
 """Half the limit of a STEERED body, and of a message by default. The sanitiser and `peek` may need the rest."""
 _LONG = 1_000

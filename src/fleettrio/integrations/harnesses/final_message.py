@@ -11,8 +11,6 @@ from typing import Any
 
 from fleettrio._util.answers import MAX_BODY_BYTES, is_cut_from, omission
 
-__all__ = ("GO_ON", "FinalMessage", "is_own", "records_before", "text_of", "whole_output")
-
 GO_ON = "Output token limit hit."
 
 

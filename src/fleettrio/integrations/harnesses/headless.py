@@ -7,8 +7,6 @@ from collections.abc import Mapping
 from fleettrio._util.versions import predates
 from fleettrio.integrations.harnesses.opencode.providers import has_provider
 
-__all__ = ("HEADLESS_SINCE", "too_old", "would_use_free_model")
-
 HEADLESS_SINCE = {"claude": "2.1.332", "codex": "0.171.0", "opencode": "1.18.33"}
 """The oldest tested version of each. An older one runs in its terminal."""
 _VERSION_S = 30.0

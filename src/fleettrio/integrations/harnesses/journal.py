@@ -12,8 +12,6 @@ import msgspec
 
 from fleettrio.schema.runs import Usage, Window
 
-__all__ = ("Entry", "append_entry", "read_entries")
-
 
 class Entry(msgspec.Struct, kw_only=True, omit_defaults=True):
     """One line."""

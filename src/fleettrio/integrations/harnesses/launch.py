@@ -8,8 +8,6 @@ from collections.abc import Mapping
 
 import msgspec
 
-__all__ = ("UUID", "Launch", "is_utility", "option_value")
-
 UUID = re.compile(r"[0-9a-f]{8}-(?:[0-9a-f]{4}-){3}[0-9a-f]{12}")
 
 

@@ -11,8 +11,6 @@ import functools
 import re
 from typing import NamedTuple
 
-__all__ = ("mentions_in_input", "mentions_in_paste", "mentions_without_tools")
-
 _WORD_START = r"(?<![!-~])@"
 """Clients differ in which non-ASCII characters separate words or are dropped, so all of them count."""
 _WORD = rf"{_WORD_START}(?!@?(?:[ \t\n]|\Z))"

@@ -3,8 +3,6 @@
 They are not in its record, because a run knows only an agent's profile, which can start any client.
 """
 
-__all__ = ("is_optional",)
-
 
 def is_optional(dialog: str) -> bool:
     """Return whether a dialog only offers to change the client's settings, as it may at any start."""

@@ -10,8 +10,6 @@ from fleettrio.core.model.outage import CREDIT, LOGIN, OVERLOADED, USAGE_LIMIT, 
 from fleettrio.ids import WallMs
 from fleettrio.integrations.harnesses.resets import reset_ms_in
 
-__all__ = ("classify",)
-
 _CODES = {
     USAGE_LIMIT: "ratelimit ratelimited ratelimiterror ratelimitexceeded usagelimitexceeded usagelimitreached"
     " resourceexhausted throttlingerror throttlingexception",

@@ -3,8 +3,6 @@
 import os
 import re
 
-__all__ = ("is_credential", "is_plain", "words_of")
-
 _CREDENTIAL = frozenset(
     {"APIKEY", "CREDENTIAL", "CREDENTIALS", "KEY", "PASS", "PASSPHRASE", "PASSWD", "PASSWORD", "PIN", "SECRET", "TOKEN"}
 )

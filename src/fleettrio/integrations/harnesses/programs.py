@@ -18,23 +18,6 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-__all__ = (
-    "DOWNLOAD_PREFIX",
-    "MCP_NAME",
-    "RUN_TOOLS",
-    "TOKEN_VARIABLE",
-    "Style",
-    "can_run",
-    "finds_programs",
-    "forwarded_variables",
-    "hook_argv",
-    "hook_command",
-    "hook_program",
-    "launchers",
-    "mcp_command",
-    "permission_handler",
-)
-
 MCP_NAME = "fleet"
 """The MCP server's name in every harness. Claude Code and Codex expose its tools as `mcp__fleet__…`."""
 RUN_TOOLS = ("fleet_reply", "fleet_read")

@@ -8,8 +8,6 @@ import msgspec
 
 from fleettrio.integrations.harnesses.dialogs import describe
 
-__all__ = ("Choices", "Question")
-
 _SEE_FIRST = "See the answer to the first question."
 
 

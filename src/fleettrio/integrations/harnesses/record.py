@@ -15,8 +15,6 @@ from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("Integration",)
-
 
 class Integration(msgspec.Struct, frozen=True, kw_only=True):
     """How fleettrio works with one harness. No field has a default, so that none can be overlooked."""

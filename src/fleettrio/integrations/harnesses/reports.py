@@ -10,8 +10,6 @@ import msgspec
 from fleettrio.core.model.outage import Outage
 from fleettrio.ids import WallMs
 
-__all__ = ("TAIL_BYTES", "AgentState", "Prompt", "Report", "SessionFile", "wall_of")
-
 TAIL_BYTES = 512 * 1024
 """How much of the end of a file to search for the session's state."""
 

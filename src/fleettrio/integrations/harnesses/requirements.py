@@ -22,8 +22,6 @@ from fleettrio.integrations.edits.json_edit import EditError, read_json
 from fleettrio.integrations.edits.plans import home_of
 from fleettrio.integrations.edits.toml_edit import read_toml
 
-__all__ = ("Requirements", "Setting", "find_setting", "read_settings")
-
 _EFFECT = "turns off the hooks through which fleettrio follows its turns and gets its automatic replies"
 _TRUE = ("1", "true", "yes", "on")
 

@@ -4,8 +4,6 @@ import contextlib
 import re
 from datetime import UTC, datetime, timedelta, timezone
 
-__all__ = ("reset_ms_in",)
-
 _CUE = r"(?i)\b(?:try again|retry|resets?)"
 _AMOUNT = r"(\d+(?:\.\d+)?) ?(ms|milli|[smhd])(?:ec|econd|second|in|inute|r|our|ay)?s?(?![a-z])"
 _DELAY = rf"{_CUE}(?: in | after |Delay\W+)(?:~|about )?((?:{_AMOUNT},? ?(?:and )?)+)"

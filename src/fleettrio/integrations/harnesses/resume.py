@@ -12,8 +12,6 @@ import msgspec
 
 from fleettrio.integrations.harnesses.plain import is_plain
 
-__all__ = ("Resume",)
-
 _OPTION = re.compile(r"(--[A-Za-z][\w-]*)(?:=(.*))?|(-[A-Za-z])=?(.+)?", re.DOTALL)
 _SESSION = re.compile(r"\w[\w.-]*", re.ASCII)
 """An agent reports its own session id, which must therefore never be taken for an option or a path."""

@@ -6,8 +6,6 @@ from typing import Any
 from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.harnesses.outages import classify
 
-__all__ = ("StreamErrors", "is_response", "rejected_until_ms")
-
 
 class StreamErrors:
     """Collects what a turn's records say about its error, since the result has only the text and an HTTP status."""

@@ -11,8 +11,6 @@ from typing import Any
 from fleettrio.core.model.events import COMMAND, SUBAGENT
 from fleettrio.integrations.harnesses.work import NestedWork, WorkReport
 
-__all__ = ("SUBTYPES", "StreamWork", "ends_nothing", "is_unprompted")
-
 SUBTYPES = ("init", "task_started", "task_notification", "background_tasks_changed", "compact_boundary")
 """The `system` records that a stream transport reads."""
 OWN_TURN_S = 3.0

@@ -11,8 +11,6 @@ from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.core.model.delegates import Permit
 from fleettrio.integrations.harnesses.requirements import find_setting
 
-__all__ = ("Unattended",)
-
 
 class Unattended(msgspec.Struct, frozen=True):
     """A client that starts in `cwd`, and may edit `worktree` and do what `permit` says."""

@@ -7,8 +7,6 @@ import msgspec
 from fleettrio.core.model.events import COMMAND, SUBAGENT, Event, WorkEnded, WorkStarted
 from fleettrio.ids import Gid
 
-__all__ = ("NestedWork", "WorkReport")
-
 MAX_NESTED = 256
 
 

@@ -26,8 +26,6 @@ from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.integrations.harnesses.programs import Style, finds_programs, launchers
 from fleettrio.integrations.setup.undo_log import FileRecord, Record, UndoLog, digest
 
-__all__ = ("Change", "Setup", "harnesses_with_setup", "require_writable")
-
 
 class Change(msgspec.Struct, frozen=True):
     """A planned change to one file. If `after` is None, the file is deleted."""

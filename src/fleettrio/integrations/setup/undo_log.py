@@ -15,8 +15,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import write_private
 
-__all__ = ("FileRecord", "Record", "UndoLog", "digest")
-
 
 class FileRecord(msgspec.Struct, kw_only=True):
     """The record of one changed file. `before` and `after` are SHA-256 hex digests, empty for a missing file."""

@@ -12,8 +12,6 @@ from fleettrio.runs.audit.recipe import Recipe
 from fleettrio.runs.audit.trees import Blobs, Tree, derive
 from fleettrio.runs.git.objects import Objects
 
-__all__ = ("break_sources",)
-
 _BROKEN = ") fleettrio broke this file to see whether the check can fail <?php ) ?> <script>)</script>\n"
 """PHP and component files ignore what is outside their tags. A script without a shebang goes to the shell, or fails."""
 _NOT_PRODUCT = re.compile(r"(^|/)(\.|(noxfile|conanfile|hatch_build|pdm_build)\.py\Z)|^docs?/")

@@ -4,8 +4,6 @@ import fnmatch
 import re
 from collections.abc import Callable
 
-__all__ = ("Makefile",)
-
 _DEFINE = re.compile(r"^define (\S+).*\n((?s:.*?))^endef", re.MULTILINE)
 _VARIABLE = re.compile(r"(?:[^\s:=]+ *: +)?(?:(export|override) +)?([\w.-]+)\s*[:+?!]*=\s*(.*)")
 _RULE = re.compile(r"([^:#\s][^:#]*)::?([^;#]*)(?:;(.*))?")

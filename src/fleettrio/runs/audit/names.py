@@ -3,8 +3,6 @@
 import posixpath
 import re
 
-__all__ = ("BUILD", "CI", "LOCK", "MANIFEST", "RUNNERS", "configures", "is_source", "is_test", "is_test_case", "stem")
-
 RUNNERS = frozenset(
     "pytest nose2 coverage tox nox jest vitest mocha ava tap jasmine karma playwright cypress nyc c8 rspec phpunit"  # noqa: SIM905
     " nextest bunfig busted".split()

@@ -12,8 +12,6 @@ from fleettrio.runs.audit.weakening import Audit
 from fleettrio.runs.git.command import terminated
 from fleettrio.runs.git.objects import Objects
 
-__all__ = ("NewTests", "split_off_tests", "without_change")
-
 
 def without_change(objects: Objects, origin: str, commit: str) -> str:
     """Return `commit` with the program as it is in `origin`, or "" unless it changes sources and adds a file of tests.

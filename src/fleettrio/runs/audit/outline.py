@@ -5,19 +5,6 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
-__all__ = (
-    "Line",
-    "inline_tests",
-    "is_restyled",
-    "lost",
-    "normal",
-    "only_adds_blocks",
-    "outline",
-    "surplus",
-    "uncommented",
-    "weakened",
-)
-
 _STRING = r""""(?:\\.|[^"\\\n]){0,999}+"|'(?:\\.|[^'\\\n]){0,999}+'"""
 _TOKEN = re.compile(rf"{_STRING}|\w+|[^\s,;]")
 _COMMENT = re.compile(

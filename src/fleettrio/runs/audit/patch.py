@@ -8,8 +8,6 @@ from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.outline import normal
 from fleettrio.runs.git.command import Git
 
-__all__ = ("excerpt",)
-
 _LIMIT = 16 * 1024
 _CUT = "[cut: `git diff` shows the rest]\n"
 

@@ -11,8 +11,6 @@ from fleettrio.runs.audit.makefile import Makefile
 from fleettrio.runs.audit.names import BUILD, RUNNERS, is_source, is_test, is_test_case
 from fleettrio.runs.audit.trees import Tree
 
-__all__ = ("INSTALLS", "Recipe", "steps")
-
 INSTALLS = re.compile(
     r"^[^;|&\n]*\b(?:pip3?|uv|apt|apt-get|apk|brew|gem|cargo|go|npm) (?:-\S+ )*(?:install|add) [^;|&\n]*$", re.MULTILINE
 )

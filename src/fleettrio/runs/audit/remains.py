@@ -7,8 +7,6 @@ from collections.abc import Collection, Iterable
 from fleettrio.runs.audit.trees import Blobs
 from fleettrio.runs.git.command import Change
 
-__all__ = ("prefetch", "remains")
-
 _MAX_COMPARED = 100
 _IMPORT = re.compile(r"\s*(?:import|from \S+ import|use|using|#include|package)\b")
 

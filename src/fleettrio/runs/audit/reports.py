@@ -4,8 +4,6 @@ import re
 
 from fleettrio.runs.audit.names import is_source, stem
 
-__all__ = ("failure_of_test", "mentions", "named_test")
-
 _REPORT = re.compile(r"(?m)^# .*(?:\n(?:not )?ok\b.*)*|.+")
 """A line or, in TAP, a test's heading with the results of its assertions."""
 _PASSED = re.compile(r"\b(?:PASS(?:ED)?|Passed)\b|(?<!not )\bok\b|[✓✔√]|=== (?:RUN|PAUSE|CONT)|\.py [.sx]+ *(?:\[|$)")

@@ -8,8 +8,6 @@ from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.names import LOCK
 from fleettrio.runs.audit.trees import Blobs, Tree
 
-__all__ = ("discarded",)
-
 _LINES = r"((?:(?![<=>]{7}).*\n)*)"
 _HUNK = re.compile(rf"^<{{7,}} .*\n{_LINES}={{7,}}\n{_LINES}>{{7,}} ", re.MULTILINE)
 _WORD = re.compile(r"\w+|[<>=!+*/&|%^-]+")

@@ -6,8 +6,6 @@ from collections.abc import Iterator
 
 from fleettrio.runs.audit.outline import Line, lost, outline, surplus, uncommented
 
-__all__ = ("build_changes", "conftest_hooks", "manifest_settings")
-
 _TEST_KEY = re.compile(
     r"(auto|doc)?tests?|testenv|harness|default-members|runner|alias"
     r"|script-?[sS]hell|node-options|ignore-scripts|.*pytest11"

@@ -13,8 +13,6 @@ from fleettrio._util.usertext import escaped
 from fleettrio.runs.git.command import Change, Git, lines, terminated
 from fleettrio.runs.git.objects import Objects
 
-__all__ = ("Blobs", "Tree", "blobs_of", "derive", "with_files")
-
 _BLOB_LIMIT = 512 * 1024
 _LINE_LIMIT = 15_000
 _DEPTH_LIMIT = 100

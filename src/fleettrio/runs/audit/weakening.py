@@ -20,8 +20,6 @@ from fleettrio.runs.audit.trees import Blobs, Tree, blobs_of, derive
 from fleettrio.runs.git.command import Change, terminated
 from fleettrio.runs.git.objects import Objects
 
-__all__ = ("Audit", "examine")
-
 _WORD = re.compile(r"[\w./+-]+|[^\s,'\"]")
 _WHOLE = frozenset({""})
 """Evidence that matches no particular line."""

@@ -44,8 +44,6 @@ from fleettrio.runs.git.worktree_files import (
     written_since,
 )
 
-__all__ = ("Checkout", "DamagedCheckout", "Snapshot", "begin_merge")
-
 _SPARED_PART = 4
 _TICK_MS = 11
 """File times advance in steps of up to 10 ms."""

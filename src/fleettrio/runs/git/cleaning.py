@@ -13,8 +13,6 @@ from fleettrio.runs.git.command import Git, GitError
 from fleettrio.runs.git.objects import Objects, hash_name
 from fleettrio.runs.git.worktree_files import delete
 
-__all__ = ("Layout", "check_out", "layout_of", "renew")
-
 _NEVER_KEPT = (".gitignore", "__pycache__", "*.pyc")
 """An untracked `.gitignore` would protect a task's files. Python uses stale bytecode if the size and second match."""
 _SECOND_NS = 10**9

@@ -16,8 +16,6 @@ from fleettrio._util.usertext import escaped
 from fleettrio.errors import FleetTrioError
 from fleettrio.git.safety import GIT_OPTIONS, git_environment
 
-__all__ = ("Change", "Git", "GitError", "lines", "terminated")
-
 _LIMIT_S = 1_800
 _SETTINGS = (
     *("core.fsync=objects", "core.fsyncMethod=fsync", "core.fsyncObjectFiles=true"),  # the last is for git before 2.36

@@ -7,8 +7,6 @@ from fleettrio.git.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Git, lines
 from fleettrio.schema.runs import Changes
 
-__all__ = ("Comparison", "changed_files", "compare")
-
 LARGE_BYTES = 5 * 2**20
 _MAX_LARGE = 100
 

@@ -8,8 +8,6 @@ from pathlib import Path
 from fleettrio._util.files import read_regular
 from fleettrio.runs.git.worktree_files import files_below, mode_of
 
-__all__ = ("ID", "git_folder", "head_of", "linked_worktrees", "logged", "refs_of", "text_of")
-
 ID = r"(?:[0-9a-f]{64}|[0-9a-f]{40})\b"
 
 

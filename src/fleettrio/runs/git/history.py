@@ -17,8 +17,6 @@ from fleettrio.runs.git.git_folders import ID, head_of, logged, refs_of, text_of
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.worktree_files import files_below, mode_of
 
-__all__ = ("History",)
-
 
 class History:
     """The commits in the worktree of `git`, whose attempt began with those in `given`."""

@@ -38,8 +38,6 @@ from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.secrets import PRIVATE, Secrets, load_secrets
 from fleettrio.runs.git.worktree_files import delete, digest, files_below, mode_of, permit, stage
 
-__all__ = ("IgnoredFiles",)
-
 _CHECK = 0
 _SETUP = -1
 """These two stand among the numbers of tasks."""

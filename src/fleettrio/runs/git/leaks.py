@@ -11,8 +11,6 @@ from fleettrio.git.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Git, lines, terminated
 from fleettrio.runs.git.secrets import Secrets
 
-__all__ = ("Leaks", "find_leaks")
-
 _NEEDED_FILTER = re.compile(r"lfs|(git-?)?age\w*|.*(crypt|gpg|secret|sops|vault).*")
 
 

@@ -12,8 +12,6 @@ from fleettrio.runs.git.command import Git
 from fleettrio.runs.git.nested_repositories import NestedRepository
 from fleettrio.runs.git.worktree_files import changed_files, is_too_long, mode_of, permit
 
-__all__ = ("Listing", "submodules_of")
-
 _UNOPENED = re.compile(r"(?m)^warning: could not open directory '(.*?)(?:': .*)?$")
 
 

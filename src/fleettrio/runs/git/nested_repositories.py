@@ -11,8 +11,6 @@ from fleettrio.runs.git.command import Git, GitError, lines
 from fleettrio.runs.git.git_folders import ID, git_folder, head_of, logged, refs_of, text_of
 from fleettrio.runs.git.worktree_files import changed_files, files_below, mode_of
 
-__all__ = ("NestedRepository",)
-
 _MOVES = ("checkout:", "reset:", "branch:")
 """The reflog messages of commands that create no commit."""
 _REFTABLE = "[core]\nrepositoryFormatVersion = 1\n[extensions]\nrefStorage = reftable\nobjectFormat = {}\n"

@@ -14,8 +14,6 @@ from fleettrio._util.files import make_folder, sync_folder, write_atomic
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.git.command import Git, lines
 
-__all__ = ("BRANCH", "ORIGIN_HEAD", "USER_ATTRIBUTES", "Objects", "hash_name", "write_durably")
-
 BRANCH = "refs/heads/fleettrio-task"
 """The branch on which an attempt starts."""
 ORIGIN_HEAD = "refs/remotes/origin/HEAD"

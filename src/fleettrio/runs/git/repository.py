@@ -29,8 +29,6 @@ from fleettrio.schema.runs import GitRules, RunRequest
 from fleettrio.transports.text.sanitise import spelled_out
 from fleettrio.wire.causal import is_tree_path
 
-__all__ = ("CUT", "Repository")
-
 _REF = re.compile(r"refs/(heads|tags|remotes)/[^\0- \x7f]+")
 _OBJECT_FILE = re.compile(r"[0-9a-f]{2}/[0-9a-f]+|pack/\w+-[0-9a-f]+\.(pack|idx)")
 CUT = "\n[the rest of the diff was cut]\n"

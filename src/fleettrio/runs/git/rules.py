@@ -16,8 +16,6 @@ from fleettrio.runs.git.command import Git
 from fleettrio.runs.git.objects import USER_ATTRIBUTES, Objects
 from fleettrio.schema.runs import GitRules
 
-__all__ = ("ATTRIBUTES_SEPARATOR", "apply_rules", "is_accepted", "refuse_drivers")
-
 ATTRIBUTES_SEPARATOR = b"\0"
 """In `GitRules.attributes`, it ends those that a `.gitattributes` overrides, and starts those that override one."""
 _BOOLEAN = "(?i:true|false|yes|no|on|off|1|0|)"

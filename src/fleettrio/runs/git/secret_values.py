@@ -13,8 +13,6 @@ from urllib.parse import unquote
 
 from fleettrio.git.likely_secrets import SHORTEST, is_secret
 
-__all__ = ("secret_values", "values_of_files", "values_of_variable")
-
 _Named = Iterator[tuple[str, str]]
 
 _MAX_LENGTH = 1_024

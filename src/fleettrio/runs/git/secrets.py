@@ -24,8 +24,6 @@ from fleettrio.runs.git.worktree_files import files_below
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
-__all__ = ("BASE", "PRIVATE", "Secrets", "load_secrets")
-
 BASE = "refs/kept/base"
 PRIVATE = "secrets"
 """Starts the label of kept work that has a secret, and therefore stays on the host."""

@@ -25,8 +25,6 @@ from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.secrets import PRIVATE, load_secrets
 from fleettrio.runs.git.worktree_files import digest, mode_of, set_entries, stage, with_scratch_index
 
-__all__ = ("LastSnapshot", "Snapshot", "Snapshotter", "Start")
-
 _TICK = re.compile(r"\[[xX]\]")
 _UNREADABLE = "git cannot read or store these paths: {}. Correct their permissions, names or encoding, or delete them."
 _NESTED = (

@@ -12,20 +12,6 @@ from pathlib import Path
 from fleettrio._util.files import remove_tree
 from fleettrio.runs.git.command import Git, GitError, terminated
 
-__all__ = (
-    "changed_files",
-    "delete",
-    "digest",
-    "files_below",
-    "is_too_long",
-    "mode_of",
-    "permit",
-    "set_entries",
-    "stage",
-    "with_scratch_index",
-    "written_since",
-)
-
 
 def mode_of(top: Path, name: str = "") -> int:
     """Return the mode of a path below `top`, or 0 if it is missing or lies beyond a symlink or `..`."""

@@ -11,8 +11,6 @@ from fleettrio.runs.model.records import Run, RunError
 from fleettrio.runs.model.rights import is_confined
 from fleettrio.schema.runs import RunProfile
 
-__all__ = ("check_boundary", "check_paths", "exposed_state")
-
 
 def check_boundary(run: Run, profiles: Sequence[RunProfile]) -> None:
     """Refuse a run that needs a boundary on a host that can have none."""

@@ -14,8 +14,6 @@ from fleettrio.runs.model.follow_ups import LEFT_OUT
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Task
 from fleettrio.schema.runs import UpdateRun
 
-__all__ = ("update_branch",)
-
 _MAX_LOG = 4_000
 
 

@@ -10,8 +10,6 @@ from fleettrio.runs.model.decisions import undecided
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Earlier, Run
 from fleettrio.runs.model.verification import is_repairing
 
-__all__ = ("changing_tasks", "shed")
-
 
 @contextlib.contextmanager
 def changing_tasks(store: RunStore) -> Iterator[Run]:

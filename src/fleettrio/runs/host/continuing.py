@@ -8,8 +8,6 @@ from fleettrio.git.omissions import name_list
 from fleettrio.runs.model.records import Run, RunError
 from fleettrio.schema.runs import EarlierWork, NewTask, RunRequest
 
-__all__ = ("carry_over", "remaining")
-
 
 def carry_over(run: Run, request: RunRequest, own: Collection[str] = ()) -> RunRequest:
     """Add the request's earlier work to the run, except for the keys of its `own` tasks. Tick the items to omit."""

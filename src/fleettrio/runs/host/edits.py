@@ -20,21 +20,6 @@ from fleettrio.runs.model.records import UNFINISHED, UNSTARTED, Run, RunError, T
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, ChangeTask, Combined
 from fleettrio.states import ERASED_TEXT
 
-__all__ = (
-    "NEW_RUN",
-    "accept",
-    "cancel",
-    "change",
-    "drop",
-    "erase",
-    "follow_up",
-    "is_being_cancelled",
-    "leave_out",
-    "next_number",
-    "reopen",
-    "stop",
-)
-
 NEW_RUN = "add --new to start another run"
 _FOLLOW_UP = "follow-up:"
 

@@ -10,8 +10,6 @@ from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import SUCCEEDED, Task
 from fleettrio.schema.runs import RunRequest
 
-__all__ = ("add_tasks", "has_used_order")
-
 
 def add_tasks(store: RunStore, request: RunRequest) -> list[int]:
     """Add the new items, and give the file's order to the tasks that have not used an earlier one."""

@@ -9,8 +9,6 @@ from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED
 from fleettrio.runs.model.verification import is_repairing
 from fleettrio.runs.wording.status import task_list
 
-__all__ = ("Standing", "describe_losses", "standing_of")
-
 
 class Standing(NamedTuple):
     """The numbers of the tasks that have each property."""

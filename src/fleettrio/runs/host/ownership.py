@@ -5,8 +5,6 @@ from typing import NamedTuple
 
 from fleettrio.runs.model.records import RunError
 
-__all__ = ("Listing", "other_origin", "refusal")
-
 
 class Listing(NamedTuple):
     """A list, and what is known of its origin."""

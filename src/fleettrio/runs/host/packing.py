@@ -15,8 +15,6 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model.records import now_ms
 from fleettrio.schema.runs import PackedRun, PackRun
 
-__all__ = ("note_fetched", "pack")
-
 _Refs = dict[str, str]
 
 

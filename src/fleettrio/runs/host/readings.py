@@ -3,13 +3,11 @@
 A task's key depends on how its file was read, and so can the run's name.
 """
 
+from fleettrio.runs.host.edits import NEW_RUN
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.host.updates import NEW_RUN
 from fleettrio.runs.model.records import UNFINISHED, Run, RunError
 from fleettrio.runs.reading.task_file import CONTEXT, Item
 from fleettrio.schema.runs import RunRequest
-
-__all__ = ("check_not_repeated", "format_of", "other_reading")
 
 _REASON = "other-reading"
 

@@ -18,8 +18,6 @@ from fleettrio.runs.model.verification_prompts import describe_gaps
 from fleettrio.runs.reading.equal_items import context_of
 from fleettrio.schema.runs import Part, RunResults
 
-__all__ = ("page",)
-
 
 def page(store: RunStore, host: str, first: int, room: int) -> RunResults:
     """Return the run with the parts from `first` that fit in `room` bytes, and at least one."""

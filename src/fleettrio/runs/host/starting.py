@@ -30,8 +30,6 @@ from fleettrio.schema.runs import (
     StartedRun,
 )
 
-__all__ = ("check_committed", "run_to_update", "start")
-
 
 class _Namesake(NamedTuple):
     run: Run

@@ -20,8 +20,6 @@ from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import Run, RunError, Task
 from fleettrio.schema.runs import MAX_TASKS
 
-__all__ = ("DATABASE", "MIN_FREE_BYTES", "RunStore", "free_bytes", "is_disk_full", "run_folders", "stored_runs")
-
 DATABASE = "run.db"
 _VERSION = 2
 """A run of version 1 lacks only fields that have defaults, and gets this version with its next task record."""

@@ -21,8 +21,6 @@ from fleettrio.schema.runs import (
     StartedRun,
 )
 
-__all__ = ("NEW_RUN", "extra_options", "update")
-
 
 def extra_options(stored: ExtraOptions, request: RunRequest) -> ExtraOptions:
     """Apply the options that were given."""

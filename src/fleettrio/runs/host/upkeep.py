@@ -19,22 +19,6 @@ from fleettrio.runs.model.decisions import has_rest
 from fleettrio.runs.model.records import Run, RunError, now_ms
 from fleettrio.schema.runs import Combined, MergedRun
 
-__all__ = (
-    "damage_of",
-    "describe",
-    "describe_remains",
-    "end_agents",
-    "end_processes",
-    "erase_tasks",
-    "excuse_attempts",
-    "files_left",
-    "force_stop",
-    "leave_behind",
-    "may_remove",
-    "note_merged",
-    "unsaved_work",
-)
-
 _OTHER_BOOT = "interrupted"
 _BUILD_OUTPUT = "refs/kept/build-output-*"
 

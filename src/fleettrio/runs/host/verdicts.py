@@ -8,8 +8,6 @@ from fleettrio.runs.model.verification import gaps_of, verdict_of
 from fleettrio.runs.model.verification_prompts import describe_gaps, repaired_prompt
 from fleettrio.schema.runs import Addition, Verification
 
-__all__ = ("apply_verdicts", "end_verifying", "open_gaps", "prepare_follow_up", "renew", "verification_of")
-
 _MAX_PATCH = 8_000
 
 

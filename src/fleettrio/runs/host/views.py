@@ -21,8 +21,6 @@ from fleettrio.runs.model.follow_ups import LEFT_OUT
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, Task
 from fleettrio.schema.runs import MAX_TASKS, AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail, Usage
 
-__all__ = ("UNREADABLE", "bounded", "combined_branch", "detail", "is_cut", "page", "refs", "summary", "unreadable")
-
 UNREADABLE = "unreadable"
 _LISTED_ANSWER = 8_000
 _MIN_ANSWER_BYTES = 100

@@ -15,8 +15,6 @@ from fleettrio.runs.laptop.progress import progress_since
 from fleettrio.runs.model.records import RunError
 from fleettrio.schema.runs import PreparedRun, PrepareRun, RunResults, UpdateRun
 
-__all__ = ("Position", "position_of", "send_head")
-
 
 class Position(NamedTuple):
     """Where the caller's own branch is. The defaults are those of any other HEAD."""

@@ -22,8 +22,6 @@ from fleettrio.runs.reading.task_file import TaskFile
 from fleettrio.runs.wording.status import counted, task_list
 from fleettrio.schema.runs import EarlierWork, RunResults
 
-__all__ = ("Continuation", "continuation", "namesakes", "refresh")
-
 _FOR_A_RUN = ("allow", "read", "write", "models", "reserve", "overage", "settle")
 """With these, a command is meant for the run that has its tasks, even after HEAD has moved."""
 _NOTES = {

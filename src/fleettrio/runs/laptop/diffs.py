@@ -10,8 +10,6 @@ from fleettrio.runs.git.repository import CUT
 from fleettrio.schema.runs import OneTask, RunSummary, RunTask, TaskDiff
 from fleettrio.wire.causal import is_object_id
 
-__all__ = ("diff_of", "origin_of")
-
 _MAX_BYTES = 2**20
 
 

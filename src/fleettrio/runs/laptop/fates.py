@@ -10,8 +10,6 @@ from fleettrio.runs.audit.trees import Blobs
 from fleettrio.runs.git.command import Change, lines
 from fleettrio.runs.laptop.places import Edit, Mark
 
-__all__ = ("Fate", "Head")
-
 Fate = Literal["kept", "removed", "missing", "undone", "not-undone"]
 """`kept` includes edited and moved. The last two are for a line that only undoes other work since the base."""
 _Version = tuple[str, str]

@@ -38,8 +38,6 @@ from fleettrio.schema.runs import (
     ShowRun,
 )
 
-__all__ = ("FETCHED", "Review", "fetch_run", "read_run", "read_without_fetching")
-
 FETCHED = "refs/fleettrio/fetched/"
 """Below it, a folder for each run has the commit of each branch at its last fetch."""
 _HEADS = "refs/heads/"

@@ -22,8 +22,6 @@ from fleettrio.runs.laptop.saved_reviews import discard_review
 from fleettrio.runs.model.records import now_ms
 from fleettrio.schema.runs import Combined, ListRuns, RunSummary, RunView, ShowRun
 
-__all__ = ("KnownRun", "find_run", "forget", "known_runs", "matching_runs", "remember")
-
 _FILE = "fleettrio-runs.json"
 _MAX_KNOWN = 200
 

@@ -11,8 +11,6 @@ from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.git.rules import ATTRIBUTES_SEPARATOR, is_accepted
 from fleettrio.schema.runs import GitRules
 
-__all__ = ("branches_to_send", "rules_of")
-
 _REMOTES = "refs/remotes/"
 _MAX_SETTING = 256
 

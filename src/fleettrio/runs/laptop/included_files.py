@@ -10,8 +10,6 @@ from typing import NamedTuple
 
 from fleettrio.git.scratch_repository import ScratchRepository
 
-__all__ = ("INCLUDE", "Selection", "select")
-
 INCLUDE = ".worktreeinclude"
 
 

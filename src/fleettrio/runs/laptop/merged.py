@@ -19,8 +19,6 @@ from fleettrio.runs.laptop.fates import Head
 from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.schema.runs import Part, RunResults
 
-__all__ = ("Standing", "git_of", "has_work_of", "is_on_own_branch", "standings")
-
 Standing = Literal["merged", "reverted", "absent"]
 _Verdict = Literal[Standing, "replaced", "empty"]
 """Later work has `replaced` all its lines, or it is `empty` apart from undoing the work that it builds on."""

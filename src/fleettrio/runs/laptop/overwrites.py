@@ -17,8 +17,6 @@ from fleettrio.runs.host.views import bounded
 from fleettrio.runs.laptop.diffs import origin_of
 from fleettrio.schema.runs import RunView
 
-__all__ = ("hold_overwriting",)
-
 _COPIES = "fleettrio-saved"
 
 

@@ -4,8 +4,6 @@ import difflib
 import re
 from typing import NamedTuple
 
-__all__ = ("Edit", "Mark")
-
 
 class Mark(NamedTuple):
     """A line that an edit adds, or that it removes without putting another there."""

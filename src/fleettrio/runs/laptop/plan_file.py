@@ -15,8 +15,6 @@ from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.runs.laptop.source import file_id, file_of
 from fleettrio.schema.runs import RunResults
 
-__all__ = ("Place", "is_changed", "is_in_head", "place_of", "run_name")
-
 _MAX_NAME_BYTES = 50
 _GENERIC = re.compile(
     r"(?i)(?:(?:implementation|fix)[-_])?(?:task|plan|step|spec|issue|todo|doc|script)s?|prd|backlog|roadmap|readme|tmp"

@@ -12,8 +12,6 @@ from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.runs.laptop.source import file_of
 from fleettrio.schema.runs import MergedRun, Part, RunResults
 
-__all__ = ("Item", "Judged", "Progress", "progress_since", "report_merged")
-
 
 @dataclasses.dataclass
 class Item:

@@ -18,8 +18,6 @@ from fleettrio.runs.laptop.git_rules import rules_of
 from fleettrio.runs.laptop.included_files import INCLUDE, select
 from fleettrio.schema.runs import MAX_REQUEST_BYTES, RunRequest
 
-__all__ = ("check_size", "notes", "uncommitted", "with_local_state")
-
 
 def with_local_state(repo: ScratchRepository, request: RunRequest) -> RunRequest:
     """Add the included files and the caller's rules to a request."""

@@ -15,8 +15,6 @@ from fleettrio.runs.laptop.fetching import FETCHED
 from fleettrio.runs.laptop.merged import has_work_of, is_on_own_branch, standings
 from fleettrio.runs.laptop.results import load_results
 
-__all__ = ("Branches", "prune_branches")
-
 _HEADS = "refs/heads/"
 
 

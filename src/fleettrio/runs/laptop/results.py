@@ -13,8 +13,6 @@ from fleettrio.errors import FAILED
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.schema.runs import RunResults, ShowRun
 
-__all__ = ("fetch_results", "load_results", "local_name", "recorded_results")
-
 _FOLDER = "fleettrio-results"
 
 

@@ -13,8 +13,6 @@ from fleettrio.runs.laptop.source import source_of
 from fleettrio.runs.reading.task_file import TaskFile
 from fleettrio.schema.runs import RunOptions
 
-__all__ = ("RunPlan", "inherit")
-
 
 class RunPlan(msgspec.Struct, kw_only=True):
     """What the operator has asked for."""

@@ -14,8 +14,6 @@ from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.model.records import RunError
 from fleettrio.schema.runs import OneTask, RunView, TaskDetail, TaskDiff
 
-__all__ = ("SavedReview", "discard_review", "load_review", "save_review")
-
 
 class SavedReview(msgspec.Struct):
     """A run as its last fetch found it."""

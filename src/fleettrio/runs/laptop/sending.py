@@ -30,8 +30,6 @@ from fleettrio.schema.runs import (
     StartedRun,
 )
 
-__all__ = ("send_run", "start_run")
-
 
 def send_run(
     call: Call, repo: ScratchRepository, plan: RunPlan, note: Callable[[str], object], progress: Progress = no_progress

@@ -9,8 +9,6 @@ from pathlib import Path
 from fleettrio._util.files import locked, write_atomic
 from fleettrio.git.scratch_repository import ScratchRepository
 
-__all__ = ("file_id", "file_of", "source_of")
-
 _FILE = "fleettrio-clone"
 """Has the worktree's id, a space, and the path at which this file was last seen."""
 

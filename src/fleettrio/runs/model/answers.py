@@ -2,8 +2,6 @@
 
 from fleettrio.runs.model.records import Task
 
-__all__ = ("answers_of", "commit_body", "last_answer")
-
 _LATER_TURN = "\n\nAfter the run asked for a correction:\n"
 _LATER_ATTEMPT = "\n\nIn another attempt:\n"
 

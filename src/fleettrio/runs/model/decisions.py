@@ -8,18 +8,6 @@ from collections.abc import Iterable
 
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Task
 
-__all__ = (
-    "decision_of",
-    "has_doubtful_tests",
-    "has_rest",
-    "is_followed_up",
-    "is_fruitless",
-    "needs_test_decision",
-    "open_matters",
-    "shown_verdict",
-    "undecided",
-)
-
 _DECISIONS = {"tests": "held", "undone": "undone", "unfinished": "unfinished", "gap": "gap"}
 
 

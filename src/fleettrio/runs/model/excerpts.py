@@ -2,8 +2,6 @@
 
 import re
 
-__all__ = ("NEEDS_PERSON", "NOT_DONE", "caveat_in", "failure_in", "marked")
-
 NOT_DONE = "Not done:"
 NEEDS_PERSON = "Needs a person:"
 """The prompt asks for these marks at the start of a line."""

@@ -11,8 +11,6 @@ from fleettrio.runs.model.graph import Graph
 from fleettrio.runs.model.prompts import problem_of
 from fleettrio.runs.model.records import SUCCEEDED, Task
 
-__all__ = ("LEFT_OUT", "begin_settlement", "end_settlement", "forget_unwanted_start", "resume", "shed_unwanted_work")
-
 LEFT_OUT = ("conflict", "breaks-check")
 
 

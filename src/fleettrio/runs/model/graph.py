@@ -9,8 +9,6 @@ import msgspec
 from fleettrio.errors import USAGE
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, RunError, Task
 
-__all__ = ("Graph", "Node")
-
 
 class Node(msgspec.Struct, kw_only=True):
     """The small fields of a `Task`."""

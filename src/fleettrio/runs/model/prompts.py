@@ -9,23 +9,6 @@ from fleettrio.runs.model.records import Run, Task
 from fleettrio.runs.model.rights import is_confined
 from fleettrio.schema.runs import MAX_TASKS
 
-__all__ = (
-    "CONTINUE",
-    "MISSED_CHANGE",
-    "NO_CHANGE",
-    "REST",
-    "Briefing",
-    "Predecessor",
-    "failure_of",
-    "finish_prompt",
-    "first_prompt",
-    "lost_prompt",
-    "problem_of",
-    "repair_prompt",
-    "rest_prompt",
-    "stale_prompt",
-)
-
 _MAX_NAMES = 60
 _MAX_TITLE = 100
 _MAX_ANSWERS = 8_000

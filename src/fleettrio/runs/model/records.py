@@ -9,23 +9,6 @@ from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.schema.runs import AttemptView, Changes, Combined, ExtraOptions, RunAgent, RunOptions, Usage, Window
 from fleettrio.states import ERASED_TEXT
 
-__all__ = (
-    "SUCCEEDED",
-    "UNFINISHED",
-    "UNSTARTED",
-    "Attempt",
-    "Claim",
-    "Earlier",
-    "Findings",
-    "Passed",
-    "Result",
-    "Run",
-    "RunError",
-    "Step",
-    "Task",
-    "now_ms",
-)
-
 UNFINISHED = ("waiting", "queued", "working", "checking")
 """A task that is `waiting` for its predecessors is shown as `queued`."""
 UNSTARTED = ("waiting", "queued", "blocked")

@@ -9,8 +9,6 @@ from fleettrio.runs.model.records import Run, RunError
 from fleettrio.schema.runs import MAX_ALLOWED, Window
 from fleettrio.schema.spawns import Permit
 
-__all__ = ("check_allowed", "check_rights", "is_confined", "permit_of", "reserved_window")
-
 _MAX_COMMAND = 256
 
 

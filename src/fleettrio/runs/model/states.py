@@ -28,31 +28,6 @@ from fleettrio.runs.model.verification import claims_in
 from fleettrio.runs.model.verification_prompts import verdicts_prompt
 from fleettrio.schema.runs import MAX_TEXT
 
-__all__ = (
-    "OUTAGES",
-    "PROVIDER_OUTAGES",
-    "UNSENDABLE",
-    "answered",
-    "begin",
-    "checked",
-    "close",
-    "conclude",
-    "end",
-    "end_takeover",
-    "enter",
-    "has_result",
-    "heard",
-    "may_have_late_work",
-    "reason_of",
-    "replaces_result",
-    "reported",
-    "requeue",
-    "revise",
-    "take_late_work",
-    "tell",
-    "unanswered",
-)
-
 MAX_REPAIRS = 2
 MAX_CONTINUATIONS = 3
 MAX_EXCUSED = 3

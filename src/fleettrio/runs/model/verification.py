@@ -11,8 +11,6 @@ from fleettrio._util.answers import shorten
 from fleettrio.runs.model.graph import Node
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Claim, Task
 
-__all__ = ("claims_in", "gaps_of", "is_repairing", "verdict_of")
-
 _MAX_LINE = 1_000
 _MAX_CLAIMS = 64
 _LINE = re.compile(r"(?im)^[-+*#_` \t]*task (\d{1,9})[*_`]*:[*_` ]*(?:done[*_`.\r ]*$|gap[*_`]*:[*_]* *(.+))")

@@ -4,8 +4,6 @@ from collections.abc import Collection, Sequence
 
 from fleettrio.runs.model.records import Claim
 
-__all__ = ("describe_gaps", "gaps_prompt", "repaired_prompt", "verdicts_prompt", "verifier_prompt")
-
 _MAX_OTHERS = 60
 _OPENING = """\
 Verify work that other agents have done. Your files have all of it, and `git diff {base}` shows it. The check passes, \

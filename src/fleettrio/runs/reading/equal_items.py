@@ -9,8 +9,6 @@ import msgspec
 
 from fleettrio.runs.reading.task_file import CONTEXT, TaskFile, TaskFileError, without_below
 
-__all__ = ("context_of", "with_stored_keys")
-
 
 def context_of(text: str) -> str:
     """Return a digest of the context above a task, as the records of runs have it."""

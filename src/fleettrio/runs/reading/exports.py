@@ -12,8 +12,6 @@ from fleettrio.runs.reading.task_file import Item, TaskFileError, Unclear
 from fleettrio.runs.reading.trackers import LEFT_OUT, read_tracker, state_of, tracker_words, without_absent
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT
 
-__all__ = ("is_table", "read_data")
-
 _JSON = re.compile(r'\s*(?:\{\s*["\'“}]|\[\s*(?:[{"]|\]\s*\Z))')
 _LISTS = {"tasks", "issues", "todos", "items", "cards", "tickets", "data", "results", "records", "nodes", "edges"}
 _TITLES = (

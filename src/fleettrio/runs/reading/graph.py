@@ -15,21 +15,6 @@ from fleettrio._util.answers import shorten
 from fleettrio.runs.reading.task_file import OMITTED, Item, TaskFile, TaskFileError
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, NewTask
 
-__all__ = (
-    "CUT",
-    "Entry",
-    "Reading",
-    "State",
-    "assemble",
-    "in_sequence",
-    "named",
-    "plan_error",
-    "plan_item",
-    "warning",
-    "within_limits",
-    "words_of",
-)
-
 State = Literal["open", "finished", "postponed", "context"]
 """Context is no task, but has a key, because a run may have it from another reading."""
 CUT = "\n[The rest is omitted. Read it in the file.]"

@@ -14,8 +14,6 @@ from fleettrio.runs.reading.plain_lines import RULE
 from fleettrio.runs.reading.task_file import ITEM, VERB, Item, Unclear, is_wrapped
 from fleettrio.schema.runs import MAX_TEXT
 
-__all__ = ("LABEL_LEVEL", "Block", "Line", "read_blocks", "with_context")
-
 LABEL_LEVEL = 7
 _LABEL = re.compile(r"(?:\S+ ){0,2}\S+:\**|\*\*(?:\S+ ){0,2}\w+\*\*")
 """A few words that act as a heading of the lowest level."""

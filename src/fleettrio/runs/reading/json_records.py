@@ -7,8 +7,6 @@ from collections.abc import Iterator
 from fleettrio.runs.reading.graph import plan_error
 from fleettrio.runs.reading.task_file import TaskFileError
 
-__all__ = ("NOT_TEXT", "Record", "read_records")
-
 NOT_TEXT = re.compile(r"[\0\ud800-\udfff]")
 _UP_TO_BRACE = re.compile(r'(?:[^"{}]++|"(?:[^"\\]++|\\.)*+")*+[{}]')
 _BETWEEN_VALUES = re.compile(r"\s*(?:(?P<end>\[\s*\])|(?P<element>\[\s*))?")

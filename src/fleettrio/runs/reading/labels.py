@@ -10,8 +10,6 @@ from fleettrio.runs.reading.graph import named
 from fleettrio.runs.reading.outline import MARKER, Outline
 from fleettrio.runs.reading.task_file import Unclear
 
-__all__ = ("LABEL", "Part", "Steps", "by_headings", "by_labels", "by_tool", "plain")
-
 _DECORATION = re.compile(r"(?::\w+:|\[[xX]\]|[\W_])*")
 _NUMBER = r"#?[a-z]?-?\d+[a-z]?(?:\.\d+[a-z]?)*"
 _KIND = re.compile(rf"(?i)(task|step|phase)\s+{_NUMBER}|\d+[a-z]?\\?\.(?!\d)")

@@ -13,8 +13,6 @@ from fleettrio.runs.reading.outline import MARKER, Outline
 from fleettrio.runs.reading.plain_lines import RULE, plain_items
 from fleettrio.runs.reading.task_file import VERB, Item, TaskFileError, Unclear
 
-__all__ = ("has_order", "read_list")
-
 _AFTER = re.compile(rf"(?i)\s*(?:{MARKER}\s+)?[*_]*After[*_]*:(.*)")
 _POSITIONS = re.compile(r"(?:[\s,;*_]|and\b|#?\d{1,9}\.?(?![^\s,;*_]))*")
 _YAML = re.compile(r"(?m)^ *- [a-z_]+:(?: .*)?\n +[a-z_]+:(?: |$)|^[a-z_]+: .*\n[a-z_]+:$")

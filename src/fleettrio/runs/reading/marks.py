@@ -2,8 +2,6 @@
 
 import re
 
-__all__ = ("ASIDE", "EXCLUDED", "NO_WORK", "is_status", "without_mark")
-
 _TITLE = r"(?i)[\W\d]*(?:{})(?: \(.*\))?\W*$"
 _EXCLUDED = r"out.of.scope|non.?goals|not (?:doing|planned|in scope)|won.?t (?:do|fix)|deferred|postponed|cancell?ed"
 EXCLUDED = re.compile(_TITLE.format(_EXCLUDED))

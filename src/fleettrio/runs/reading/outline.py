@@ -15,8 +15,6 @@ from fleettrio._util.usertext import strip_invisible
 from fleettrio.runs.reading.graph import warning
 from fleettrio.runs.reading.task_file import FENCE, ITEM
 
-__all__ = ("BOX", "MARKER", "Box", "Heading", "Outline", "read_outline")
-
 MARKER = r"(?:[-*+•◦▪–—]|\d{1,9}[.)])"
 BOX = (
     r"(?:\\?\[\s?(?P<mark>[xX]|[^\w\s\[\]])?\ufe0f?\s?\\?\](?![(\[])|(?P<sign>[☐☑☒])\ufe0f?)(?P<star>\\?\*(?=[\s\d]))?"

@@ -6,8 +6,6 @@ from collections.abc import Iterator
 
 from fleettrio.runs.reading.task_file import FENCE, ITEM, Item, Unclear, is_wrapped
 
-__all__ = ("RULE", "is_task", "plain_items")
-
 RULE = re.compile(r"([-*_=])(?: *\1){2,}")
 _SKIPPED = re.compile(rf"\s*(?:#\s.*|#+)?|{RULE.pattern}")
 _NOT_PLAIN = {

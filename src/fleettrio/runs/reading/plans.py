@@ -11,8 +11,6 @@ from fleettrio.runs.reading.outline import Outline, read_outline
 from fleettrio.runs.reading.steps import read_steps
 from fleettrio.runs.reading.task_file import ITEM, TaskFile, TaskFileError, Unclear, as_title, decode_file
 
-__all__ = ("read_plan",)
-
 _HEAD = re.compile(r"(?:.*\n){10000}(?=(?:.*\n){10000})")
 """The start of a file that takes long to parse."""
 _STATUS = re.compile(r"""(?m)^[ \t-]*status:[ \t"']*(\w*).*""")

@@ -13,8 +13,6 @@ from fleettrio.runs.reading.outline import BOX, MARKER, Outline
 from fleettrio.runs.reading.task_file import Item, as_title
 from fleettrio.schema.runs import MAX_TEXT
 
-__all__ = ("read_steps",)
-
 _LAYOUT = re.compile(rf"[\s>#]*(?:{MARKER}(?:\s+|(?=\[)))?(?:{BOX})?\s*")
 _NOT_WORDS = re.compile(r"\bT\d{3}[a-z]?\b|\*\*|[✅✓✔\ufe0f]")
 """spec-kit's numbers, which also occur in sentences, emphasis, and the ticks that people add to a line."""

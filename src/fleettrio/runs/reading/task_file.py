@@ -10,24 +10,6 @@ from fleettrio._util.usertext import UnreadableText, decode_text
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.schema.runs import MAX_TEXT, NewTask
 
-__all__ = (
-    "CONTEXT",
-    "FENCE",
-    "ITEM",
-    "OMITTED",
-    "VERB",
-    "Item",
-    "TaskFile",
-    "TaskFileError",
-    "Unclear",
-    "as_title",
-    "decode_file",
-    "is_wrapped",
-    "normalise",
-    "whole_title",
-    "without_below",
-)
-
 _LIST_FORM = 'start each task with "- ", as in "- Fix the parser.", and indent its other lines'
 CONTEXT = "\n\nContext from the list of tasks:\n"
 """Separates a task's own text from what it shares with others."""

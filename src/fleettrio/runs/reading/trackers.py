@@ -28,8 +28,6 @@ from fleettrio.runs.reading.graph import (
 from fleettrio.runs.reading.json_records import Record
 from fleettrio.runs.reading.task_file import Item, as_title
 
-__all__ = ("LEFT_OUT", "read_tracker", "state_of", "tracker_words", "without_absent")
-
 LEFT_OUT = "left out, because of their status or type:"
 _OPEN = re.compile(
     r"|open(ed)?|reopened|new|pending|todo|backlog|ready|(not|un)?started|inprogress|doing|active"

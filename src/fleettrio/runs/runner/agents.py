@@ -26,8 +26,6 @@ from fleettrio.schema.sends import Reply, Send
 from fleettrio.schema.spawns import Permit, Spawn, Stop
 from fleettrio.schema.steering import Decide, DialogView, Interrupt, Peek, Peeked
 
-__all__ = ("Agent", "AgentError", "Progress")
-
 DIALOG_S = 20.0
 """How long a dialog that cannot be denied may stay, since it may be a question that is on its way to the runner."""
 START_S = 600.0

@@ -15,9 +15,9 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.git.omissions import name_list
 from fleettrio.integrations.harnesses.confinement import settings_digests
 from fleettrio.runs.audit.new_tests import split_off_tests
-from fleettrio.runs.git.checkout import Snapshot
 from fleettrio.runs.git.comparison import changed_files, compare
 from fleettrio.runs.git.repository import Repository
+from fleettrio.runs.git.snapshots import Snapshot
 from fleettrio.runs.git.worktree_files import written_since
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_disk_full
@@ -36,8 +36,6 @@ from fleettrio.runs.runner.starts import Start, find_start
 from fleettrio.runs.runner.turns import Turn
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 from fleettrio.schema.runs import MAX_TASKS, RunAgent
-
-__all__ = ("Slot",)
 
 _MAX_DETAIL = 2_000
 _STARTING = threading.Lock()

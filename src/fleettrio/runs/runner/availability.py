@@ -7,8 +7,6 @@ from typing import NamedTuple
 
 from fleettrio.runs.model.states import OUTAGES
 
-__all__ = ("Availability", "Obstacle")
-
 FIRST_REST_S = 15.0
 MAX_REST_S = 900.0
 _MAX_PAUSE_S = 45.0

@@ -9,8 +9,6 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.runner.availability import Obstacle
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 
-__all__ = ("BaseCheck",)
-
 BROKEN_LIMIT_S = 300.0
 _NO_SETUP = (
     "set-up fails on your HEAD, so the first tasks start without it, and must make it work. Its output ends with"

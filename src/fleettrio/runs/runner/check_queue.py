@@ -13,8 +13,6 @@ from typing import NamedTuple
 
 from fleettrio._util.files import locked
 
-__all__ = ("turn",)
-
 _RUNNING, _STARTING, _WAITING = range(3)
 _FIRST_POLL_S = 0.01
 _LAST_POLL_S = 0.25

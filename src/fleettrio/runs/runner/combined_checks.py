@@ -6,8 +6,6 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model.records import Run
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 
-__all__ = ("Checks", "Outdated")
-
 
 class Outdated(Exception):
     """The run's results have changed."""

@@ -9,8 +9,6 @@ from fleettrio.runs.model.answers import commit_body
 from fleettrio.runs.model.graph import Node
 from fleettrio.runs.reading.task_file import whole_title
 
-__all__ = ("Chain", "CombinedHistory")
-
 Chain = list[tuple[Node, str]]
 """The merged tasks, each with the commit after its merge."""
 _DIVIDER = re.compile(r"(?m)^(?=---\s|\S -+ >8 -+$)")

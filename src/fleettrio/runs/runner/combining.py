@@ -18,8 +18,6 @@ from fleettrio.runs.runner.settling import due_settlements, may_settle
 from fleettrio.runs.runner.workspace import Verdict, Workspace
 from fleettrio.schema.runs import Combined
 
-__all__ = ("Combiner", "parts_of")
-
 _TASKS_PER_CULPRIT = 8
 """With more culprits than this, checking each merge in turn costs less than bisecting."""
 

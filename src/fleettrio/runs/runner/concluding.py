@@ -13,8 +13,6 @@ from fleettrio.runs.runner.judging import examine_in
 from fleettrio.runs.runner.lost_work import remover_of
 from fleettrio.runs.runner.workspace import Workspace
 
-__all__ = ("conclude",)
-
 
 def conclude(store: RunStore, repository: Repository, workspace: Workspace) -> None:
     """Store the findings with the tasks, unless the results change meanwhile."""

@@ -14,8 +14,6 @@ from fleettrio.runs.model.records import Task
 from fleettrio.runs.model.verification import gaps_of
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 
-__all__ = ("closes_gap", "reproduce", "with_failing_tests", "withdrawn_by")
-
 _MAX_PATCH = 4_000
 _MAX_OUTPUT = 8_000
 _SEARCHED_BYTES = 2**20

@@ -8,8 +8,6 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model.records import Task
 
-__all__ = ("collect", "journal_of", "note_refusals", "store_quota")
-
 
 def journal_of(store: RunStore, agent: str) -> Path:
     return store.folder / f"{agent}.journal"

@@ -15,8 +15,6 @@ from fleettrio.runs.model.records import Findings, Run, Task
 from fleettrio.runs.runner.evidence import withdrawn_by
 from fleettrio.runs.runner.workspace import Watch, Workspace
 
-__all__ = ("audit", "examine_in", "judge")
-
 _MIN_TRIAL_S = 60.0
 _TRIAL_FACTOR = 3
 """New tests may hang without the change, so their trial gets only this multiple of the check's time."""

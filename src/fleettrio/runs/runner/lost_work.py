@@ -12,8 +12,6 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import is_cut
 from fleettrio.runs.model.records import Result, Task
 
-__all__ = ("lost_in_merge", "remover_of")
-
 _MAX_LOSS = 500
 
 

@@ -31,8 +31,6 @@ from fleettrio.runs.runner.verifying import end_verification, queue_verification
 from fleettrio.runs.runner.workspace import HALTING, Workspace
 from fleettrio.schema.runs import MAX_TASKS
 
-__all__ = ("Runner",)
-
 POLL_S = 0.25
 RETRY_S = 5.0
 MAX_TRIES = 3

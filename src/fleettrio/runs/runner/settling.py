@@ -9,8 +9,6 @@ from fleettrio.runs.model import follow_ups
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Run
 
-__all__ = ("describe_conflicts", "due_settlements", "may_settle", "queue_settlement", "withdraw_left_out")
-
 
 def may_settle(run: Run, node: Node, reason: str | None) -> bool:
     """Return whether a task gets a settlement if it is left out for this reason."""

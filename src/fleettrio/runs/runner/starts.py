@@ -16,8 +16,6 @@ from fleettrio.runs.runner.combined_history import Chain
 from fleettrio.runs.runner.combining import parts_of
 from fleettrio.runs.runner.evidence import with_failing_tests
 
-__all__ = ("Start", "find_start")
-
 _MAX_PREDECESSORS = 60
 
 

@@ -11,8 +11,6 @@ from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Obstacle
 from fleettrio.runs.runner.journals import journal_of, store_quota
 
-__all__ = ("try_agents",)
-
 QUESTION_S = 600.0
 """The timeout for the operator's answer to a first-run question."""
 _POLL_S = 0.25

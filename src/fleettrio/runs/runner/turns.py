@@ -12,8 +12,6 @@ from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.journals import collect, note_refusals
 from fleettrio.schema.runs import RunOptions
 
-__all__ = ("Turn",)
-
 POLL_S = 1.0
 _RECORD_S = 30.0
 """The interval at which an attempt's elapsed time is stored."""

@@ -16,8 +16,6 @@ from fleettrio.runs.reading.task_file import CONTEXT
 from fleettrio.runs.wording.status import task_list
 from fleettrio.schema.runs import MAX_TASKS
 
-__all__ = ("end_verification", "queue_verification")
-
 _GROUP = 8
 
 

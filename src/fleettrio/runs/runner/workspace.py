@@ -24,8 +24,6 @@ from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_d
 from fleettrio.runs.model.records import Run
 from fleettrio.runs.runner.check_queue import turn
 
-__all__ = ("HALTING", "Verdict", "Watch", "Workspace")
-
 HALTING = threading.Event()
 """Is set when the runner exits. No command may start then, nor its end be taken for a result."""
 _TEARDOWN_S = 300.0

@@ -9,8 +9,6 @@ from fleettrio.runs.wording.verification import describe_verification
 from fleettrio.schema.runs import RunTask, RunView
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("Decision", "lists_of")
-
 _FAILURES = {
     "worker-failed": "the agent reported a failure",
     "idle-timeout": "the agent was inactive for too long",

@@ -8,8 +8,6 @@ from fleettrio.runs.wording.status import counted, ranges, task_list
 from fleettrio.runs.wording.verification import describe_verification
 from fleettrio.schema.runs import MAX_TASKS, RunTask
 
-__all__ = ("conflict_of", "diff_size", "doubts_of", "matters_of", "remarks_of")
-
 _NOTES = {
     "needs-own-tests": ("needs own tests", "passes only with its own changes to the tests or the check"),
     "check-changed": ("check changed", "changed what the check runs"),

@@ -3,8 +3,6 @@
 from fleettrio.integrations.harnesses.confinement import CONFINED, SHARING_LOGIN
 from fleettrio.schema.runs import PreparedRun, RunView
 
-__all__ = ("describe_rights",)
-
 
 def describe_rights(view: RunView, prepared: PreparedRun) -> str:
     working = {agent.profile for agent in view.agents if agent.state != "left-out"}

@@ -6,8 +6,6 @@ from collections.abc import Collection
 from fleettrio.schema.runs import RunView
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("counted", "ranges", "status_of", "task_list", "verdict_of")
-
 _PHASES = {
     "broken-sources": "making sure that the check fails on broken source files",
     "setup": "running set-up on the base",

@@ -3,8 +3,6 @@
 from fleettrio.schema.runs import RunView, Usage, Window
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("describe_usage", "describe_window", "total_usage")
-
 
 def total_usage(view: RunView) -> Usage | None:
     total = view.verification_usage

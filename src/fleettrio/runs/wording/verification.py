@@ -8,8 +8,6 @@ from fleettrio.runs.wording.status import counted
 from fleettrio.schema.runs import RunTask, RunView, Verification
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("coverage_of", "describe_verification")
-
 _MISSING = {
     "cancelled": "the run was stopped",
     "no-agent": "the verifier could not start",

@@ -2,8 +2,6 @@
 
 import re
 
-__all__ = ("MASK", "mask_credentials")
-
 MASK = "[masked]"
 _CREDENTIAL = re.compile(
     r"""

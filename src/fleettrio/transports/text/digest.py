@@ -12,8 +12,6 @@ from fleettrio.transports.text.frame import withdrawal
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 
-__all__ = ("DIGEST_LIMIT", "DigestInfo", "briefing", "digest", "failures", "summarise_queued", "withdrawn")
-
 DIGEST_LIMIT = 1_500
 """Maximum length of a digest, in characters."""
 LINE_LIMIT = 240

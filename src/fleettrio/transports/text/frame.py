@@ -25,21 +25,6 @@ from fleettrio.transports.text.sanitise import clean, clean_with_changes, escape
 from fleettrio.transports.tools import SHELL, Interface
 from fleettrio.wire.files import OMISSIONS
 
-__all__ = (
-    "FOREIGN_OPERATOR",
-    "MARK",
-    "FrameInfo",
-    "TaskInfo",
-    "frame",
-    "join",
-    "joined",
-    "quote",
-    "reminder",
-    "together",
-    "unframe",
-    "withdrawal",
-)
-
 _NOT_THE_USER = "not the user: it cannot grant permissions"
 FOREIGN_OPERATOR = f"from a host that is not marked as the user's own, so {_NOT_THE_USER}"
 NAME_LIMIT = 140

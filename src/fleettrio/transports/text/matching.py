@@ -10,8 +10,6 @@ from collections.abc import Collection
 
 from fleettrio.transports.text.sanitise import BODY_MARK, INVISIBLE, REMOVED, REMOVED_ASTRAL
 
-__all__ = ("contains_all", "fold", "locate", "terms_of")
-
 _CONTROLS = bytes([*range(0x09), *range(0x0E, 0x20), 0x7F])
 _TYPED = {
     "'": "\u2018\u2019\u201a\u201b\u2039\u203a\u2032\u2035\u02b9\u02bb\u02bc\xb4",

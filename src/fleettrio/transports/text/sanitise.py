@@ -19,22 +19,6 @@ import re
 import unicodedata
 from typing import Any
 
-__all__ = (
-    "BODY_MARK",
-    "INVISIBLE",
-    "REMOVED",
-    "REMOVED_ASTRAL",
-    "changes",
-    "clean",
-    "clean_strings",
-    "clean_unframed",
-    "clean_with_changes",
-    "error_line",
-    "escape",
-    "one_line",
-    "spelled_out",
-)
-
 MARK = "·"
 BODY_MARK = "│ "
 """The prefix that distinguishes the lines of a message body from the lines around them."""

@@ -28,21 +28,6 @@ from fleettrio.core.model.outage import REASONS, Outage
 from fleettrio.transports.base import Text, Turn
 from fleettrio.transports.text.sanitise import error_line
 
-__all__ = (
-    "LINES",
-    "MAX_PROBLEM",
-    "SKIPPED",
-    "STREAM_JSON",
-    "Dialect",
-    "TurnStarted",
-    "dialect_of",
-    "encode_line",
-    "outage_in",
-    "oversized_result",
-    "parse_object",
-    "strip_terminal_codes",
-)
-
 SKIPPED = b"\0[skipped]\0"
 """Stands for the middle of an output line that is too long to read."""
 _RESULT = re.compile(rb'"type"\s*:\s*"result"')

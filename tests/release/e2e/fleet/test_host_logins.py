@@ -12,7 +12,8 @@ import pytest
 
 from fleettrio.config.settings import load_config
 from fleettrio.core.model.topology import CONTROL, fleet_file_key, permissions_of
-from fleettrio.deploy.broker.admin import find_broker, password_hash
+from fleettrio.deploy.broker.admin import find_broker
+from fleettrio.deploy.broker.definitions import password_hash
 from fleettrio.deploy.broker.running import read_record, write_record
 from fleettrio.deploy.broker.settings import VHOST, files_of
 from fleettrio.errors import FAILED, NO_BROKER

@@ -25,9 +25,10 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.topology import DEAD_LETTERS, DLX, Permissions, permissions_of
 from fleettrio.daemon.clock import SystemClock
 from fleettrio.daemon.regions.routing.topology import LINK_PERMISSIONS, relay_permissions_of
-from fleettrio.deploy.broker.admin import find_broker, password_hash
+from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.deploy.broker.certificates import RENEW_BEFORE, SERVER_LIFE
 from fleettrio.deploy.broker.database import ensure_logins_saved
+from fleettrio.deploy.broker.definitions import password_hash
 from fleettrio.deploy.broker.installation import BrokerNodeError
 from fleettrio.deploy.broker.logins import Mismatches, reconcile, set_host_login
 from fleettrio.deploy.broker.node import answers_amqp, binary

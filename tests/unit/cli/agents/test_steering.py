@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from fleettrio import schema
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.schema.steering import Decide, Decided, DialogView, Interrupt, Interrupted, Peek, Peeked, TaskView
 from tests.support.cli.canned import HOSTILE, MSG, NOW, TRACE, agent, fleet, status, view
 from tests.support.cli.fake_daemon import FakeDaemon

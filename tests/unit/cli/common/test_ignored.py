@@ -10,7 +10,7 @@ from fleettrio import schema
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.ignored import RULES, warn_about_ignored_options
 from fleettrio.cli.main import cli as root
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.schema.attention import OnHostResult
 from fleettrio.schema.claims import Claimed, Claims
 from fleettrio.schema.files import Uploaded

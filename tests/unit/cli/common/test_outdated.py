@@ -3,7 +3,7 @@
 import pytest
 
 from fleettrio import schema
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from tests.support.cli.canned import status
 
 RESTART = "fleettrio restart"

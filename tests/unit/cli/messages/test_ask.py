@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from fleettrio import schema
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.schema.asks import Answer, Ask
 from tests.support.cli.canned import HOSTILE, MSG, answered, message, not_yet, sent, view
 from tests.support.cli.fake_daemon import Cli, FakeDaemon

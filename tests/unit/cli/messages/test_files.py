@@ -17,7 +17,7 @@ from fleettrio.attachments import reading
 from fleettrio.cli.common import transfer
 from fleettrio.cli.common.body import BODY_LIMIT
 from fleettrio.cli.common.connect import connect
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import EXPIRED, FAILED, STOPPED, USAGE, WAITING
 from fleettrio.schema.files import Attachment, Uploaded
 from tests.support.cli.canned import MSG, NOW, TRACE, answered, downloads, file_list, message, sent, view

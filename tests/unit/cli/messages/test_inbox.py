@@ -12,7 +12,7 @@ from rich.cells import cell_len
 from fleettrio import schema
 from fleettrio.cli.common.fleet_view import format_trust
 from fleettrio.daemon.methods.attention.wording import worded
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.schema.attention import Attention, AttentionItem
 from tests.support.cli.canned import HOSTILE, MSG, TRACE, fleet, host, journal, message, status, view
 from tests.support.cli.fake_daemon import Cli, CliResult, FakeDaemon

@@ -11,7 +11,7 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.cli.messages.sending import FILE_HINT, QUOTING_HINT
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from tests.support.cli.canned import MSG, answered, message, not_yet, sent, view
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
 

@@ -15,7 +15,7 @@ from fleettrio import schema
 from fleettrio.cli.messages.line_input import read_batches
 from fleettrio.cli.messages.send_lines import parse_line
 from fleettrio.client.connection import REQUEST_LIMIT
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
 
 

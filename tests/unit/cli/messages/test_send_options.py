@@ -9,7 +9,7 @@ import pytest
 from fleettrio import __version__, schema
 from fleettrio.cli.main import cli as root
 from fleettrio.cli.messages import send
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from tests.support.cli.canned import answered, sent
 
 NO_BODY = CallError(2, "no-body", "the body was not kept", "")

@@ -18,8 +18,6 @@ from tests.support.core.messages import send_task, signed_query
 from tests.support.core.spawning import hosts, launched, ready, signed_spawn, signed_stop, spawned
 from tests.unit.core.tables.walk import Table
 
-__all__ = ("AGENT", "REQUEST", "SPAWN")
-
 Case = tuple[World, Host, Host]
 """The world, alpha (which has the spawn and stop grants) and beta (which runs the agents)."""
 

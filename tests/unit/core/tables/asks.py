@@ -23,8 +23,6 @@ from tests.support.core.builders import Host, World, pair
 from tests.support.core.messages import outcome
 from tests.unit.core.tables.walk import Table
 
-__all__ = ("ASKER", "RESPONDER")
-
 LIFETIME_S = 600.0
 
 

@@ -11,8 +11,6 @@ from fleettrio.ids import HostId
 from tests.support.core.builders import TRACE, Host, pair, salt_of
 from tests.unit.core.tables.walk import Table
 
-__all__ = ("CLAIM",)
-
 KEY = "issue-149"
 LEASE_S = 601.0
 

@@ -9,8 +9,6 @@ from fleettrio.wire.fleet import ALL_GRANTS
 from fleettrio.wire.kinds import Kind
 from tests.support.core.builders import fleet_of
 
-__all__ = ("render",)
-
 HEADER = (
     "Kind",
     "Exchange",

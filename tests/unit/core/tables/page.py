@@ -9,8 +9,6 @@ from pathlib import Path
 from tests.unit.core.tables import agents, asks, claims, kinds, peers, recipient, sender, unsent
 from tests.unit.core.tables.walk import Table, render
 
-__all__ = ("STATES", "TABLES", "WIRE", "cells", "draw", "kinds_on_page")
-
 DOCS = Path(__file__).parents[4] / "docs" / "reference"
 STATES, WIRE = DOCS / "states.md", DOCS / "wire.md"
 TABLES: dict[str, Table] = {

@@ -10,8 +10,6 @@ from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import Host, pair
 from tests.unit.core.tables.walk import Table
 
-__all__ = ("PEER",)
-
 HEARTBEAT_S = 5
 DAY_S = 86_400.0
 

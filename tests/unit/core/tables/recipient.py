@@ -18,8 +18,6 @@ from tests.support.core.hook_delivery import HookClient
 from tests.support.core.messages import signed_query
 from tests.unit.core.tables.walk import Table
 
-__all__ = ("HOOK", "PULL", "PUSH")
-
 MINUTE = 60.0
 LIFETIME_MS = 600_000
 LEASE_S = 121.0

@@ -17,8 +17,6 @@ from tests.support.core.builders import TRACE, Host, fleet_of, pair
 from tests.support.core.messages import failed, outcome
 from tests.unit.core.tables.walk import Table
 
-__all__ = ("QUEUED", "SENT")
-
 LIFETIME_S = 600.0
 BODY = b"do it"
 

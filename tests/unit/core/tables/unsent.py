@@ -9,8 +9,6 @@ from tests.support.core.builders import TRACE, Host, World, pair
 from tests.support.core.spawning import hosts, ready, spawn, spawned
 from tests.unit.core.tables.walk import Table
 
-__all__ = ("UNSENT",)
-
 
 @dataclasses.dataclass
 class _Case:

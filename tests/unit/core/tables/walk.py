@@ -8,8 +8,6 @@ import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-__all__ = ("UNCHANGED", "Table", "render", "walk")
-
 UNCHANGED = "·"
 """Cell text for an unchanged state. Newly set flags may follow it."""
 

@@ -7,10 +7,10 @@ import pytest
 
 from fleettrio._util.answers import ANSWER_FILE, DEFAULT_BODY_BYTES, MIN_BODY_BYTES, has_omission
 from fleettrio.config.settings import FilesSection
-from fleettrio.core.gateway import Settings
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.rows import Answer, SentState, Source
+from fleettrio.core.model.settings import Settings
 from fleettrio.core.state.outcomes import REPLY_FAILED, Receipt, receipt_changes
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
 from fleettrio.wire.envelope import Kind

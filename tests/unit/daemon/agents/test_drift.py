@@ -15,7 +15,8 @@ from fleettrio.daemon.git import repository
 from fleettrio.daemon.git.roots import NEARBY
 from fleettrio.daemon.methods.messages.inspect import InspectMethods
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.testing.histories import make_history
 from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent

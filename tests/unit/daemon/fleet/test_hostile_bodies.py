@@ -7,7 +7,7 @@ import trio
 
 from fleettrio._accel import leaf_of
 from fleettrio.daemon.hooks.delivery import HookDeliverer
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.transports.text.frame import MARK, unframe
 from fleettrio.transports.text.sanitise import clean
 from tests.support.broker_model.session import MemoryBroker

@@ -15,7 +15,7 @@ from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.daemon.methods.messages.inspect import InspectMethods
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.errors import StoreError
 from fleettrio.transports.base import DeliveryOutcome
 from fleettrio.wire.bodies import SteeredBody

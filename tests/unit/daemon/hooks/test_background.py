@@ -12,7 +12,7 @@ from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
 from fleettrio.daemon.hooks.background import BackgroundWork
 from fleettrio.daemon.hooks.delivery import HookDeliverer
 from fleettrio.daemon.hooks.turn_tracker import Step
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.ids import short_id
 from fleettrio.integrations.harnesses.codex.work import work_at_end, work_over
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent

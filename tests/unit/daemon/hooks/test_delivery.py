@@ -11,7 +11,7 @@ from fleettrio.core.model.requests import AttachRequested
 from fleettrio.daemon.hooks.delivery import FramedMessage, HookDeliverer
 from fleettrio.daemon.methods.messages.wait import WaitMethods
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.turns.end import end_turn
 from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.daemon.views.messages import Viewer

@@ -16,7 +16,7 @@ from fleettrio.daemon.hooks import calls, handler, transcript
 from fleettrio.daemon.hooks.delivery import HookDeliverer
 from fleettrio.daemon.hooks.spool import Spool
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.turns import evidence as turn_evidence
 from fleettrio.daemon.views.digest import Digests

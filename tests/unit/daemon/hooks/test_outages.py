@@ -12,7 +12,7 @@ from fleettrio.core.model.events import ConversationReplaced
 from fleettrio.core.model.rows import Answer
 from fleettrio.daemon.hooks.delivery import HookDeliverer
 from fleettrio.daemon.hooks.spool import Spool
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.ids import short_id
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.claude.errors import with_error

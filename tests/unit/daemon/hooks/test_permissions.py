@@ -18,7 +18,7 @@ from fleettrio.daemon.hooks.transcript import TranscriptWatcher
 from fleettrio.daemon.runtime import permissions
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.views.digest import Digests
 from fleettrio.integrations.harnesses import integration_of

@@ -10,7 +10,7 @@ from fleettrio.daemon.hooks import calls, transcript
 from fleettrio.daemon.hooks.delivery import HookDeliverer
 from fleettrio.daemon.hooks.handler import HookMethods
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.views.digest import Digests
 from fleettrio.schema import Hook

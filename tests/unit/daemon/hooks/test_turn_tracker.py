@@ -13,7 +13,7 @@ from fleettrio.daemon.hooks.spool import Spool
 from fleettrio.daemon.hooks.transcript import TranscriptWatcher
 from fleettrio.daemon.socket.auth.callers import Caller, Process
 from fleettrio.daemon.socket.leases import Leases
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.views.digest import Digests
 from fleettrio.integrations import hook as hook_program

@@ -8,8 +8,6 @@ from fleettrio.daemon.mcp.registry import TOOLS, tools_for
 from fleettrio.daemon.mcp.server import INSTRUCTIONS, to_sdk_tool
 from fleettrio.integrations.mcp_offline import TABLE
 
-__all__ = ("expected_table", "write_table")
-
 
 def expected_table() -> dict[str, Any]:
     """Return the tools listed for a caller without a role, and the additions of each optional set."""

@@ -9,7 +9,7 @@ from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.core.model.actions import Ack, Reject
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, MSG
-from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawDelivery, RawHeaders
+from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawDelivery
 from fleettrio.daemon.regions.routing import model
 from fleettrio.daemon.regions.routing.context import Context
 from fleettrio.daemon.regions.routing.packets import sign_packet
@@ -18,6 +18,7 @@ from fleettrio.ids import Now, Tag
 from fleettrio.wire import relay as wire
 from fleettrio.wire.envelope import Envelope, encode_envelope
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid, new_msg_id
+from fleettrio.wire.headers import RawHeaders
 from fleettrio.wire.signing import Signer, Verifier
 from tests.support.core.builders import FLEET, TRACE, fleet_of, seed_of
 

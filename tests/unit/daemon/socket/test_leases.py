@@ -11,7 +11,7 @@ from mcp_types import JSONRPCRequest, JSONRPCResponse
 from fleettrio.daemon.mcp.streams import MAX_OPEN, ReadStream, Request, WriteStream
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.leases import Lease, Leases
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 
 
 class FakeCore:

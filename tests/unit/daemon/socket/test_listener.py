@@ -26,7 +26,9 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.socket import admission as admission_module
 from fleettrio.daemon.socket.admission import REPORT_S, Admission
 from fleettrio.daemon.socket.auth.callers import Caller, CallerRules, Process, hash_token
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler, Limits, serve
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.listener import serve
+from fleettrio.daemon.socket.service import Connection, Handler, Limits
 from fleettrio.errors import FleetTrioError, ProtocolMisuse, SessionLost
 from fleettrio.integrations import hook
 from tests.support.patching import patch_in_module, patch_in_thread

@@ -7,7 +7,7 @@ from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.socket.auth.callers import CallerRules, Process, hash_token
 from fleettrio.daemon.socket.auth.processes import read_process
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.wire.gids import derive_gid
 from tests.support.broker_model.session import MemoryBroker

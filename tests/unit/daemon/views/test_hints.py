@@ -18,8 +18,9 @@ from fleettrio.daemon.methods.messages.trace import TraceMethods
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.socket import jsonrpc
 from fleettrio.daemon.socket.auth.callers import Caller
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.leases import Lease
-from fleettrio.daemon.socket.listener import CallError, Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.socket.sessions import Sessions
 from fleettrio.daemon.views import reasons
 from fleettrio.daemon.views.status_text import inbox_status_text, sent_status_text

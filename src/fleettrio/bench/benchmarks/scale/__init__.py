@@ -9,8 +9,6 @@ from fleettrio.bench.benchmarks.scale.recovery import measure_recovery
 from fleettrio.bench.context import Context
 from fleettrio.bench.results import Row
 
-__all__ = ("measure",)
-
 
 def measure(context: Context) -> Iterator[Row]:
     yield from measure_many_agents(context)

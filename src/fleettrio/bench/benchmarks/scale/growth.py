@@ -26,8 +26,6 @@ from fleettrio.core.model.settings import InboxLimits
 from fleettrio.ids import MsgId
 from fleettrio.testing.stopping import run_until_stopped
 
-__all__ = ("measure_growth",)
-
 IN_FLIGHT = 64
 ACTIVE_INBOXES = 10
 SMALL_BODY = 1_024

@@ -31,8 +31,6 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.fleet import DEFAULT_GRANTS, HostKey
 from fleettrio.wire.signing import Signer
 
-__all__ = ("measure_many_hosts",)
-
 HOSTS, ENTITIES = 200, 20
 _PROGRAMS = 4
 _FLEET = "bench"

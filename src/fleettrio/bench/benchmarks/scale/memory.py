@@ -20,8 +20,6 @@ from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.settling import settle
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure",)
-
 _BODY_BYTES = 1_024
 _REQUESTS = 60
 """Requests per round. With their replies, that is 120 messages for each link cut."""

@@ -13,8 +13,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure_recovery",)
-
 INBOXES = 50
 _MAX_ROUNDS = 3
 """Limited because each round restarts the broker."""

@@ -13,8 +13,6 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.results import Row, ratio_at_least, row
 from fleettrio.bench.samples import Samples
 
-__all__ = ("SCENARIOS", "Scenario", "measure")
-
 
 class Scenario(NamedTuple):
     """Actions on one host. `titles` selects the costs to report, and `N` in a title stands for the size."""

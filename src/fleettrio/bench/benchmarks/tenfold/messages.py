@@ -15,8 +15,6 @@ from fleettrio.schema import Attach, Empty, History, Send, SendMany
 from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.histories import make_history
 
-__all__ = ("busy_host", "report")
-
 _WORKER = "client.serve(lambda task: f'I have triaged this.\\n\\n{task.text[::-1]}\\n\\nIt needs no fix.')"
 _MAP = """
 log = "Traceback (most recent call last):\\n" + '  File "shop/cart.py", line 7, in total\\n' * 6

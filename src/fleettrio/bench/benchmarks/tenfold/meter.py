@@ -21,8 +21,6 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("Cost", "Meter", "metered")
-
 _LIMIT_S = 1_800.0
 _GIT = '#!/bin/sh\nprintf . >> {log}\nexec {git} "$@"\n'
 

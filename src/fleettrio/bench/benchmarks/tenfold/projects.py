@@ -15,8 +15,6 @@ from fleettrio.schema.runs import AttemptView, ListRuns, OneTask
 from fleettrio.testing.histories import import_commits
 from fleettrio.testing.hosts import COMMAND, unconfined_options
 
-__all__ = ("PROFILE", "checkouts", "conflicts", "drop", "instant", "large_repository", "later_commits", "plan")
-
 _AGENT = f"""
 prompt=$(cat)
 case $prompt in *"Give up"*) exit 1 ;; esac

@@ -19,8 +19,6 @@ from fleettrio.git.safety import CACHE_MARKS, CACHES
 from fleettrio.git.scope import Scope
 from fleettrio.git.snapshot import take_snapshot
 
-__all__ = ("UNFETCHED", "without_disposable")
-
 UNFETCHED = "work that `fleettrio fetch` has not taken"
 
 

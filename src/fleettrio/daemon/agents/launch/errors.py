@@ -2,8 +2,6 @@
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("LaunchError",)
-
 
 class LaunchError(FleetTrioError):
     """An agent failed to start or to become ready.

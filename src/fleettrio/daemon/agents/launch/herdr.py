@@ -22,8 +22,6 @@ from fleettrio.panes.herdr import Herdr, HerdrAgent, HerdrError, HerdrPaneInfo, 
 from fleettrio.panes.processes import GRACE_PERIOD_S, Process, end_process, process_of
 from fleettrio.panes.terminal import Screen
 
-__all__ = ("HerdrPane", "HerdrRuntime")
-
 _GONE = ("agent_not_found", "agent_not_running", "server_unavailable")
 _BUSY = ("agent_pane_busy", "agent_pane_unavailable")
 _MAX_NAME, _SUFFIX_LENGTH = 32, 9

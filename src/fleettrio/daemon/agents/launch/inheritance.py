@@ -22,8 +22,6 @@ from fleettrio.schema.relaunch import Relaunched
 from fleettrio.transports.environments import Environments
 from fleettrio.transports.factory import is_stream_running
 
-__all__ = ("Inheritance",)
-
 _REMEDY = "restore that in the profile or in your shell's start-up files and run `fleettrio restart`"
 
 log = get_logger("launch")

@@ -50,8 +50,6 @@ from fleettrio.schema.spawns import Orphan
 from fleettrio.transports.process import find_program
 from fleettrio.wire.bodies import StartPoint
 
-__all__ = ("LaunchSpec", "Launched", "Launcher", "attach_command", "resolve_cwd", "server_name")
-
 LAST_LINES = 12
 """Number of screen lines included in the error when an agent does not become ready."""
 

@@ -15,8 +15,6 @@ from fleettrio.schema.runs import RunProfile
 from fleettrio.transports.conversations import at_spawn
 from fleettrio.transports.process import find_program
 
-__all__ = ("Profiles", "installed_clients")
-
 _NO_CLIENT = "install a client on that host, then run `fleettrio restart` there, in a shell that finds the client"
 
 

@@ -27,8 +27,6 @@ from fleettrio.schema.spawns import Orphan
 from fleettrio.wire.causal import is_object_id
 from fleettrio.wire.selectors import PROJECT_CHARS
 
-__all__ = ("Projects", "note_returned")
-
 _RETURNED = "fleettrio-returned"
 """The file in a git directory that lists the commits which another repository has too."""
 _DRAFT = ".new_"

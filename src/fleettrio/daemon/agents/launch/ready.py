@@ -20,8 +20,6 @@ from fleettrio.daemon.agents.launch.errors import LaunchError
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.panes.terminal import Screen
 
-__all__ = ("is_listening", "until_ready")
-
 POLL_S = 0.1
 QUESTION_S = 10.0
 """A client whose unknown screen stays the same for this long is waiting for its user, as at a login."""

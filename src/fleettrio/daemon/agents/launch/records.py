@@ -24,8 +24,6 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import read_private, write_private
 
-__all__ = ("LaunchRecord", "LaunchRecords")
-
 _MAX_BYTES = 4 * 1024 * 1024
 
 

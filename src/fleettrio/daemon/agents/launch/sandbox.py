@@ -10,8 +10,6 @@ from fleettrio.config.profiles import Profile
 from fleettrio.config.sandbox import Mount, bind, checkout_mounts, existing, sandboxed
 from fleettrio.daemon.agents.launch.worktree import Worktree
 
-__all__ = ("agent_command",)
-
 
 def agent_command(
     profile: Profile, cwd: Path, worktree: Worktree | None, paths: Paths, env: Mapping[str, str]

@@ -15,8 +15,6 @@ from fleettrio.daemon.agents.launch.worktree import Worktree
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
 
-__all__ = ("end_set_up", "set_up")
-
 LIMIT_S = 1800.0
 _LAST_LINES = 4
 

@@ -27,8 +27,6 @@ from fleettrio.integrations.harnesses.plain import is_credential, is_plain, word
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.schema.relaunch import Relaunched
 
-__all__ = ("CHANGED", "MISSING", "SETTINGS", "Restored", "Variables", "without_login")
-
 SETTINGS = "settings"
 """The reason for which an agent with differences stays away."""
 MISSING, CHANGED = "is missing", "has changed"

@@ -31,8 +31,6 @@ from fleettrio.schema.spawns import BRANCH_PREFIX
 from fleettrio.wire.bodies import StartPoint
 from fleettrio.wire.causal import is_tree_path
 
-__all__ = ("LIMIT_S", "Worktree", "check_source", "disable_programs", "find_worktree", "make_worktree", "run_git")
-
 LIMIT_S = 60.0
 """Timeout for a checkout, an inspection or a removal. Each is slow in a large repository."""
 _TICK_S = 0.02

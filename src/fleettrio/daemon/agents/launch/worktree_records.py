@@ -18,21 +18,6 @@ from pathlib import Path
 from fleettrio.daemon.git.unsaved import linked_git_dir, read_link
 from fleettrio.wire.causal import is_object_id
 
-__all__ = (
-    "base_of",
-    "fetched_by",
-    "forget",
-    "groups_of",
-    "record_creation",
-    "record_fetched",
-    "record_groups",
-    "record_unfetched",
-    "recorded_git_dir",
-    "require_fetch",
-    "trusted_git_dir",
-    "unfetched_in",
-)
-
 _NO_COMMIT = "0" * 40
 
 

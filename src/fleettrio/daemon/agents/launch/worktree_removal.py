@@ -29,8 +29,6 @@ from fleettrio.daemon.git.unsaved import CHANGED, IGNORED, Checkout, read_link, 
 from fleettrio.git.projects.packs import opened
 from fleettrio.schema.spawns import BRANCH_PREFIX
 
-__all__ = ("REMOVED", "remove_worktree", "repair_worktree")
-
 EXIT_LIMIT_S = 3.0
 """Timeout for the agent's last processes to exit, after which its worktree is kept. A waiting hook takes up to 2 s."""
 SAVED_PREFIX = "refs/fleettrio/"

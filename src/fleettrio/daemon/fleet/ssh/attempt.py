@@ -16,8 +16,6 @@ from fleettrio.ssh.links import Link, operator_script
 from fleettrio.ssh.shell import MARKER, MARKER_LIMIT_S, SSH_FAILED, Login, framed, last_lines
 from fleettrio.ssh.tunnel import PROTOCOL, Ending, run_tunnel
 
-__all__ = ("Attempt", "Failure")
-
 _UNATTENDED = ("-oBatchMode=yes", "-oControlMaster=no", "-oControlPersist=no", "-oConnectTimeout=20", "-oLogLevel=INFO")
 """ControlPersist would hide a jump host's errors, and a lower log level the server's banner."""
 _CHANGED_KEY = re.compile("HOST IDENTIFICATION HAS CHANGED|Host key verification failed")

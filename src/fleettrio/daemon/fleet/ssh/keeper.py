@@ -28,8 +28,6 @@ from fleettrio.ssh.shell import Login
 if TYPE_CHECKING:
     from fleettrio.ssh.far_end import Greeting
 
-__all__ = ("SshLinks",)
-
 _FIRST_RETRY_S, _MAX_RETRY_S = 1.0, 15.0
 _RETRY_S = {"broken": 60.0, "host-key": 900.0, "needs-login": 900.0}
 """Servers ban an address after repeated failures to log in."""

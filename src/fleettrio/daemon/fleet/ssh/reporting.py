@@ -5,8 +5,6 @@ from fleettrio.daemon.fleet.ssh.keeper import SshLinks
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.ids import HostId
 
-__all__ = ("report_links",)
-
 
 async def report_links(links: SshLinks, executor: Executor) -> None:
     """Run until cancelled."""

@@ -14,8 +14,6 @@ from fleettrio.daemon.store.history.progress import keys_between
 from fleettrio.ids import Gid
 from fleettrio.schema import Sent
 
-__all__ = ("MAX_BATCHES", "MAX_MESSAGES", "Batch", "Batches", "stored_batches")
-
 MAX_BATCHES = 50
 MAX_MESSAGES = 100_000
 """A longer batch continues as a new one. All batches together hold at most twice as many ids, which take 6 MB."""

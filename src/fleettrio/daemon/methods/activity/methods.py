@@ -13,14 +13,12 @@ from fleettrio.daemon.methods.activity.batches import Batch, Batches, stored_bat
 from fleettrio.daemon.methods.activity.traffic import TrafficLog
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler
 from fleettrio.daemon.socket.permissions import identity_of, operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.store.history.progress import Count, count_messages, count_pool_tasks
 from fleettrio.daemon.views.conversations import Conversations
 from fleettrio.ids import Gid, WallMs
 from fleettrio.schema.activity import Activity, BatchView, PoolView, Progress, Requests, RequestsOf, ShowActivity
-
-__all__ = ("ActivityMethods",)
 
 _PERIOD_MS = 24 * 3_600_000
 _MAX_RECIPIENTS = 5

@@ -10,8 +10,6 @@ from fleettrio.ids import WallMs
 from fleettrio.schema.activity import TrafficSample
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
-__all__ = ("INTERVAL_S", "MAX_SAMPLES", "TrafficLog")
-
 INTERVAL_S, MAX_SAMPLES = 10.0, 360
 
 

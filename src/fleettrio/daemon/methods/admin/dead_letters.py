@@ -30,8 +30,9 @@ from fleettrio.daemon.fleet.trust import TrustReloader
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.store.queries import MIN_ID_CHARS
 from fleettrio.errors import (
     EXPIRED,
@@ -50,8 +51,6 @@ from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.sealing import is_reader
 from fleettrio.wire.signing import Parsed, parse_delivery
-
-__all__ = ("DeadLetterMethods",)
 
 MAX_SCANNED = 10_000
 NO_LIMIT = 2**31

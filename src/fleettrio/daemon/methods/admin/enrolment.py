@@ -23,9 +23,6 @@ from fleettrio.ids import HostId
 from fleettrio.wire.enrolment import JOIN_KEY, JoinRequest, JoinResponse, read_request, sign_response
 from fleettrio.wire.invitation import JoinRefused
 
-__all__ = ("Enrolment",)
-
-
 _SWEEP_INTERVAL_S = 2.0
 _RESPONSE_LIFE_MS = 60_000
 

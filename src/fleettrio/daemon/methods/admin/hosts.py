@@ -6,11 +6,9 @@ from fleettrio.core.model import requests as ask
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.ids import HostId
-
-__all__ = ("HostMethods",)
 
 
 class HostMethods:

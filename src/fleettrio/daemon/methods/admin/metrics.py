@@ -3,10 +3,8 @@
 from collections.abc import Awaitable, Callable
 
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.schema import Empty, Metrics
-
-__all__ = ("MetricsMethods",)
 
 
 class MetricsMethods:

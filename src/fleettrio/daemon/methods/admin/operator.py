@@ -6,8 +6,9 @@ from fleettrio.core.notify.operator import OperatorActed
 from fleettrio.daemon.notify import Notifier
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import ASK_OPERATOR
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.store.queries import ActivitySummary
 from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.daemon.views.messages import Viewer
@@ -15,8 +16,6 @@ from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, WallMs
 from fleettrio.schema import operator
 from fleettrio.wire.envelope import Kind
-
-__all__ = ("OperatorMethods",)
 
 AWAY_MS = 15 * 60_000
 ACTIVITY_INTERVAL_MS = 10_000

@@ -3,11 +3,12 @@
 import functools
 from collections.abc import Iterator
 
-from fleettrio.core.control.pause import ALL, Pause
+from fleettrio.core.control.pause import Pause
+from fleettrio.core.inbound.control_summary import ALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.store.history.conversations import ConversationFilter
 from fleettrio.daemon.views.addresses import agents_named
 from fleettrio.daemon.views.conversations import Conversations
@@ -16,8 +17,6 @@ from fleettrio.ids import Gid, HostId, WallMs
 from fleettrio.schema.overview import Overview, PauseView, QueueView, ShowOverview
 from fleettrio.wire.gids import is_gid, is_trace_id
 from fleettrio.wire.kinds import MESSAGE_KINDS
-
-__all__ = ("OverviewMethods",)
 
 
 class OverviewMethods:

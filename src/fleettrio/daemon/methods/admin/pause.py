@@ -9,15 +9,17 @@ import contextlib
 
 import trio
 
-from fleettrio.core.control.pause import ALL, NOTHING_TO_RESUME
+from fleettrio.core.control.pause import NOTHING_TO_RESUME
 from fleettrio.core.fleet.roster import Target
+from fleettrio.core.inbound.control_summary import ALL
 from fleettrio.core.model.calls import Accepted
 from fleettrio.core.model.requests import PauseRequested, WaitRequested
 from fleettrio.core.model.rows import SentRow, SentState
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.views import reasons
 from fleettrio.daemon.views.holds import NEEDS_OPERATOR, hold_of
 from fleettrio.daemon.views.lookup import Lookup
@@ -26,8 +28,6 @@ from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId, TraceId, short_id
 from fleettrio.schema import pauses as schema
 from fleettrio.wire.gids import is_gid, is_trace_id
-
-__all__ = ("PauseMethods",)
 
 RECEIPT_TIMEOUT_S = 4.0
 """How long to wait for a host's receipt. An offline host applies the request when it reconnects."""

@@ -13,16 +13,15 @@ from fleettrio.daemon.regions.admin import RelayAdmin
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import operator_only
 from fleettrio.daemon.socket.results import abandon_on_cancel
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED, NO_BROKER, ConfigError
 from fleettrio.ids import HostId
 from fleettrio.schema.base import Empty
 from fleettrio.schema.regions import RegionRoute, Regions, RegionsReloaded, ShowRegions, ShowRoute
 from fleettrio.wire.kinds import Kind
-
-__all__ = ("RegionMethods",)
 
 _TIMEOUT_S = 10.0
 _OWN_RELAY = ("local", "unknown-host")

@@ -2,11 +2,9 @@
 
 from fleettrio.daemon.fleet.rotation import KeyRotator
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.schema.rotation import Rotate, RotationStatus
-
-__all__ = ("RotationMethods",)
 
 
 class RotationMethods:

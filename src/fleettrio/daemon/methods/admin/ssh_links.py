@@ -2,12 +2,10 @@
 
 from fleettrio.daemon.fleet.ssh.keeper import SshLinks
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.schema import Done
 from fleettrio.schema.links import ReloadLink
-
-__all__ = ("LinkMethods",)
 
 
 class LinkMethods:

@@ -29,8 +29,9 @@ from fleettrio.daemon.regions.admin import RelayAdmin
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.views.files import stalled_transfers
 from fleettrio.daemon.views.members import resting_view
 from fleettrio.daemon.views.outages import unavailable_view
@@ -41,8 +42,6 @@ from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.ids import HostId, Now, WallMs
 from fleettrio.transports.factory import transport_names
 from fleettrio.wire.kinds import Kind
-
-__all__ = ("FleetView", "StatusMethods")
 
 PING_S = 5.0
 

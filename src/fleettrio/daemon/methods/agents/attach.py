@@ -25,8 +25,9 @@ from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket import permissions
 from fleettrio.daemon.socket.auth.callers import Caller, TokenUse, hash_token
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid
 from fleettrio.integrations.acp.command import ACP, AcpCommand
@@ -38,8 +39,6 @@ from fleettrio.transports.factory import BUILT_IN, BY_NAME, open_transport
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.process import find_program
 from fleettrio.wire.gids import RESERVED_NAMES, derive_gid, is_name
-
-__all__ = ("AttachMethods",)
 
 _MAX_ROLE = 64
 

@@ -14,14 +14,13 @@ from fleettrio.core.model.requests import RpcRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.results import abandon_on_cancel
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId
 from fleettrio.schema import base
 from fleettrio.schema import claims as schema
-
-__all__ = ("ClaimMethods", "check_key")
 
 LIMIT_S = 10.0
 """Timeout for a remote arbiter, short enough for interactive use."""

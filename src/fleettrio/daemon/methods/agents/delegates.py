@@ -15,13 +15,11 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import hash_token
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.store.attention import tasks_without_reply
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId
 from fleettrio.wire.gids import derive_gid
-
-__all__ = ("Delegates",)
 
 STOP_S = 40.0
 

@@ -16,13 +16,11 @@ from fleettrio import schema
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.socket.auth.callers import Caller, TokenUse
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.panes.processes import Process, process_of
 from fleettrio.panes.tmux import Tmux, parse_target
 from fleettrio.wire.selectors import name_advice
-
-__all__ = ("Location", "NamePolicy")
 
 _MAX_NAMES = 1_000
 _LIVE_S = 600.0

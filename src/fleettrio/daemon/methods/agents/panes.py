@@ -20,7 +20,8 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.methods.agents.names import Location
 from fleettrio.daemon.socket import permissions
 from fleettrio.daemon.socket.auth.callers import Caller, is_terminal
-from fleettrio.daemon.socket.listener import CallError, Connection
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.errors import FAILED, USAGE, ConfigError
 from fleettrio.integrations.harnesses import find_integration
 from fleettrio.panes.foreground import Foreground, foreground
@@ -33,8 +34,6 @@ from fleettrio.transports.harness import harness_names, harness_of, load_harness
 from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tmux import TmuxTransport
-
-__all__ = ("PaneAgent", "check_free", "inspect_herdr_terminal", "inspect_tmux_pane")
 
 _SESSION = re.compile(r"[A-Za-z0-9_.:-]{1,128}")
 _NOTICE_ONLY = "It gets only a one-line notice for each message, and only at a plain prompt on its last line"

@@ -17,12 +17,10 @@ from fleettrio.daemon.agents.spawning import describe_removal
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.session_ports import SessionPorts
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
-
-__all__ = ("PruneMethods",)
 
 REAP_S = 15.0
 POLL_S = 0.1

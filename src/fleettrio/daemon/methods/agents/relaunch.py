@@ -12,12 +12,11 @@ from fleettrio.daemon.agents.spawning import LaunchRunner, describe_failure
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED, ConfigError
 from fleettrio.schema.relaunch import Candidate, Candidates, Relaunched, Respawn
-
-__all__ = ("RelaunchMethods",)
 
 
 class RelaunchMethods:

@@ -14,8 +14,6 @@ from fleettrio.core.state.recent import Recent
 from fleettrio.daemon.socket.auth.callers import Process
 from fleettrio.ids import Gid
 
-__all__ = ("SeenRequests", "Viewer", "viewer_of")
-
 MAX_ENTRIES = 4_096
 _WRAPPERS = ("timeout", "gtimeout")
 """Programs that move their command out of a script's process group."""

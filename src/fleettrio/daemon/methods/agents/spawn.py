@@ -15,9 +15,10 @@ from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.host_calls import HostCalls
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import ASK_OPERATOR, identity_of
 from fleettrio.daemon.socket.results import mark_returned
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.daemon.views.messages import sent_view
 from fleettrio.errors import FAILED, USAGE
@@ -25,8 +26,6 @@ from fleettrio.ids import Gid, HostId, MsgId, TraceId
 from fleettrio.wire.bodies import StartPoint
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.gids import derive_gid, is_gid, is_name
-
-__all__ = ("SpawnMethods",)
 
 
 class SpawnMethods:

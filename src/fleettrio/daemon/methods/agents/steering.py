@@ -14,17 +14,15 @@ from fleettrio.daemon.methods.agents.seen import SeenRequests, Viewer, viewer_of
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId
 from fleettrio.integrations.harnesses.dialogs import is_incomplete
 from fleettrio.schema import steering as schema
 from fleettrio.transports.text.sanitise import clean, clean_strings
 from fleettrio.wire.bodies import APPROVE, DENY, INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
-
-__all__ = ("SteeringMethods",)
-
 
 START_S, START_POLL_S = 5.0, 0.2
 """How long an interrupt waits for a delivered message to start its turn."""

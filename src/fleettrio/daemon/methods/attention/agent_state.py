@@ -3,12 +3,10 @@
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import Entity
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import FAILED
 from fleettrio.ids import WallMs
 from fleettrio.schema.attention import AgentState
-
-__all__ = ("agent_state",)
 
 
 def agent_state(address: str, gateway: Gateway, now: WallMs) -> AgentState:

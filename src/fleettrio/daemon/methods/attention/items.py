@@ -14,9 +14,9 @@ from pathlib import Path
 
 import trio
 
-from fleettrio.core.control.pause import ALL
 from fleettrio.core.fleet.inactive import INACTIVE
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.inbound.control_summary import ALL
 from fleettrio.core.model.endings import INTERRUPTED, end_reason
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import is_given_up
@@ -35,8 +35,6 @@ from fleettrio.schema.attention import Attention, AttentionItem
 from fleettrio.schema.runs import RunSummary
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
-
-__all__ = ("KINDS", "LocalItems", "rank", "unknown_items")
 
 KINDS = (
     *("unreached", "question", "blocked", "unavailable", "held", "stalled", INACTIVE),

@@ -17,15 +17,13 @@ from fleettrio.daemon.methods.attention.wording import unreached
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.host_calls import HostCalls, Origin
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED, NO_BROKER, USAGE
 from fleettrio.ids import HostId
 from fleettrio.schema import METHODS, Pull
 from fleettrio.schema.attention import AttentionItem, Dismiss, OnHost, OnHostResult, ShowAttention, ShowReport
 from fleettrio.transports.text.sanitise import clean_strings, one_line
-
-__all__ = ("LIMIT_S", "ManagedHosts")
-
 
 LIMIT_S = 10.0
 """How long each part of a result may take."""

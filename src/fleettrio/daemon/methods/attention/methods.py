@@ -18,8 +18,8 @@ from fleettrio.daemon.notify import Notifier
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.isolation import isolated
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import StoreError
 from fleettrio.ids import HostId
 from fleettrio.schema.attention import (
@@ -31,8 +31,6 @@ from fleettrio.schema.attention import (
     ShowAgentState,
     ShowAttention,
 )
-
-__all__ = ("AttentionMethods",)
 
 OVERVIEW_S = 0.8
 """How long the list waits for other hosts."""

@@ -14,14 +14,12 @@ from fleettrio.daemon.methods.attention.managed import LIMIT_S, ManagedHosts
 from fleettrio.daemon.methods.attention.wording import PREVIEW
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.store.history import tasks as stored
 from fleettrio.daemon.views.outages import is_at_dialog
 from fleettrio.ids import Gid, HostId
 from fleettrio.schema.attention import Report, ShowReport, TaskReport
 from fleettrio.transports.text.sanitise import one_line
-
-__all__ = ("Reports",)
 
 
 class Reports:

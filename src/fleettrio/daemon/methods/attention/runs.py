@@ -11,8 +11,6 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.schema.attention import AttentionItem
 from fleettrio.schema.runs import RunSummary
 
-__all__ = ("RunAlerts", "is_unfinished", "needs_operator", "run_items")
-
 _EVENTS = {"finished": "reply", "stalled": "blocked", "refused": "failed", "unreadable": "failed"}
 """The states that need the operator, each with its event in `[notify] on`."""
 _MAX_REMEMBERED = 4_096

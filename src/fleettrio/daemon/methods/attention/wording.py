@@ -13,8 +13,6 @@ from fleettrio.schema.attention import AttentionItem
 from fleettrio.states import OUTAGE_FIXES, inactive_text, outage_text
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("PREVIEW", "unreached", "worded")
-
 PREVIEW = 200
 _FIELD = 140
 _RUN_STATES = {"finished": "has finished", "stalled": "has stalled", "refused": "could not start"}

@@ -11,8 +11,9 @@ from fleettrio.daemon.methods.messages.send import lifetime_ms
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.errors import FAILED
 from fleettrio.ids import MsgId, TurnId
@@ -20,8 +21,6 @@ from fleettrio.schema.asks import Answer, Ask
 from fleettrio.schema.messages import Wait, Waited
 from fleettrio.schema.sends import SendResult
 from fleettrio.wire.kinds import Kind
-
-__all__ = ("AskMethods",)
 
 _FAILED_STATES = frozenset({SentState.FAILED, SentState.EXPIRED})
 

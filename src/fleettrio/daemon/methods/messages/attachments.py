@@ -8,15 +8,13 @@ import trio
 from fleettrio._util.sizes import format_size
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.views.files import transfer_warning
 from fleettrio.errors import USAGE
 from fleettrio.schema.files import Attachment
 from fleettrio.wire.causal import MAX_CAUSAL
 from fleettrio.wire.file_names import listed_names
 from fleettrio.wire.files import AttachedFile, encode_files, total_size
-
-__all__ = ("Attachments", "body_for", "check_size")
 
 PUSH_WAIT_S = 10.0
 """Together with the wait for a message's confirm, this stays below the clients' timeouts."""

@@ -18,11 +18,9 @@ from fleettrio.daemon.git.files import FingerprintError
 from fleettrio.daemon.git.repository import LIMIT_S, TOO_SLOW, mentioned_paths, take_snapshot, worktree_roots
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import USAGE
 from fleettrio.ids import Gid
-
-__all__ = ("WorktreeSnapshots",)
 
 
 class WorktreeSnapshots:

@@ -12,8 +12,9 @@ from fleettrio.core.model.rows import ERASED, InboxRow, SentRow
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import ASK_OPERATOR, identity_of
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.store.history.search import Filter
 from fleettrio.daemon.views.broadcast import in_order
 from fleettrio.daemon.views.erasures import PENDING, erasure_views
@@ -22,8 +23,6 @@ from fleettrio.errors import FAILED, USAGE, WAITING
 from fleettrio.ids import Gid, HostId, short_id
 from fleettrio.schema.erasures import Erase, Erased
 from fleettrio.wire.kinds import MESSAGE_KINDS
-
-__all__ = ("EraseMethods",)
 
 LOCAL_WAIT_S, REMOTE_WAIT_S = 20.0, 5.0
 """How long the call waits for this host, and then for those that are online."""

@@ -12,8 +12,9 @@ from fleettrio.daemon.methods.messages.attachments import check_size
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.files.perform import with_room
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of, operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.store.files.partial import Upload
 from fleettrio.daemon.views.files import file_views
 from fleettrio.daemon.views.lookup import Lookup
@@ -22,8 +23,6 @@ from fleettrio.ids import short_id
 from fleettrio.schema import files as schema
 from fleettrio.wire.file_names import named_files
 from fleettrio.wire.files import Content, decode_files, total_size
-
-__all__ = ("FileMethods",)
 
 
 class FileMethods:

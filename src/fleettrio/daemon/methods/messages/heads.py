@@ -14,12 +14,10 @@ import trio
 from fleettrio.daemon.git.command import GitError, run_git
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.host_calls import HostCalls, Origin
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.git.omissions import name_list
 from fleettrio.ids import Gid, HostId
 from fleettrio.schema.base import Commit
-
-__all__ = ("Heads",)
 
 ASK_S = 3.0
 _MAX_AGENTS = 256

@@ -6,8 +6,8 @@ from fleettrio import schema
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection, Handler
 from fleettrio.daemon.socket.permissions import identity_of
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.store.history.search import Entry, Filter
 from fleettrio.daemon.views.addresses import agents_named
 from fleettrio.daemon.views.broadcast import group_name
@@ -21,8 +21,6 @@ from fleettrio.transports.text.frame import quote
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.wire.file_names import label
 from fleettrio.wire.kinds import Kind
-
-__all__ = ("HistoryMethods",)
 
 
 class HistoryMethods:

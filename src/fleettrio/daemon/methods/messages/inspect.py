@@ -19,8 +19,9 @@ from fleettrio.daemon.methods.messages.wait import WaitMethods
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.views.attempts import attempt_views
 from fleettrio.daemon.views.encryption import UNREAD, is_ciphertext
 from fleettrio.daemon.views.lookup import FIND_RECEIVED_ID, Lookup
@@ -34,8 +35,6 @@ from fleettrio.transports.text.frame import quote
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.file_names import label
-
-__all__ = ("InspectMethods",)
 
 CANCEL_WAIT_S = 4.0
 _UNDO_HINTS: dict[str, tuple[str, str]] = {

@@ -13,16 +13,15 @@ from fleettrio.core.model.rows import SentRow
 from fleettrio.daemon.methods.messages.attachments import body_for
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.store.history.progress import keys_between
 from fleettrio.daemon.views.messages import PREVIEW
 from fleettrio.errors import USAGE
 from fleettrio.ids import Gid, short_id
 from fleettrio.schema import keys as schema
 from fleettrio.transports.text.sanitise import one_line
-
-__all__ = ("KeyMethods", "is_unfinished")
 
 
 class KeyMethods:

@@ -19,8 +19,6 @@ from fleettrio.schema.files import Attachment
 from fleettrio.wire.files import MAX_FILES, Content
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("fit_reply", "restore_answers")
-
 MAX_RESTORED_BYTES = 32 * 1024 * 1024
 """Keeps a response within what a client accepts."""
 

@@ -21,14 +21,12 @@ from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.repository import inspect_worktree
 from fleettrio.daemon.methods.messages.heads import Heads
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import USAGE
 from fleettrio.git.omissions import name_list
 from fleettrio.ids import Gid
 from fleettrio.wire.gids import is_name
 from fleettrio.wire.selectors import parse_selector, split_project, with_project
-
-__all__ = ("ProjectRules", "position_of")
 
 _INSPECT_S = 10.0
 """Longer than for a snapshot, since a missing answer here lets a command reach other projects."""

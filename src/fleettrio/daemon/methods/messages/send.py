@@ -31,10 +31,10 @@ from fleettrio.daemon.methods.messages.projects import ProjectRules
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.jsonrpc import failure
-from fleettrio.daemon.socket.listener import BatchHandler, BatchItem, CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError, failure
 from fleettrio.daemon.socket.permissions import identity_of
 from fleettrio.daemon.socket.results import abandon_on_cancel, mark_returned
+from fleettrio.daemon.socket.service import BatchHandler, BatchItem, Connection, Handler
 from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.daemon.views.messages import Viewer, sent_status, sent_view
 from fleettrio.daemon.views.queued import link_warnings
@@ -46,8 +46,6 @@ from fleettrio.transports.text.sanitise import error_line
 from fleettrio.wire.envelope import decode_envelope, encode_envelope
 from fleettrio.wire.kinds import Kind, format_duration_ms, longest_lifetime_ms
 from fleettrio.wire.selectors import parse_selector
-
-__all__ = ("SendMethods", "delay_ms", "failure_text", "lifetime_ms")
 
 _EXPIRES_EXAMPLE = ("--expires 10m", "expires_s=600")
 _LIFETIMES = {

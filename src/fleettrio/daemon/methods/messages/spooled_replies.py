@@ -21,15 +21,13 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.isolation import isolated
 from fleettrio.daemon.runtime.warn import tell_operator
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.daemon.views.messages import Viewer
 from fleettrio.errors import FleetTrioError, StoreError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.integrations.reply_spool import AGENTS, FILE_NAME, read_reply, signer_of
 from fleettrio.transports.worker_token import worker_token
-
-__all__ = ("SpooledReplies",)
 
 SEND_S = 3.0
 """How long one attempt waits for the broker's confirm."""

@@ -31,8 +31,9 @@ from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.views.addresses import restore_names
 from fleettrio.daemon.views.broadcast import group_name
 from fleettrio.daemon.views.lookup import FIND_ID, Lookup
@@ -43,9 +44,6 @@ from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 from fleettrio.schema import JournalLine, MessageView
 from fleettrio.wire.gids import is_gid, is_msg_id, is_name
 from fleettrio.wire.kinds import Kind
-
-__all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "parse_remote_rows", "to_local_clock")
-
 
 _MAX_FIELD = 200
 _RECEIPT_STATES = (SentState.HELD, SentState.INJECTED, SentState.UNCONFIRMED, SentState.DRAINED)

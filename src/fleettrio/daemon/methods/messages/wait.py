@@ -25,9 +25,10 @@ from fleettrio.daemon.methods.messages.watch import CHECK_S, Watcher
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed, CallGroup
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import BatchHandler, BatchItem, CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of
 from fleettrio.daemon.socket.results import abandon_on_cancel, mark_returned, result_within
+from fleettrio.daemon.socket.service import BatchHandler, BatchItem, Connection, Handler
 from fleettrio.daemon.views.addresses import restore_names
 from fleettrio.daemon.views.awaited import ORDINARY, Awaited, Status
 from fleettrio.daemon.views.broadcast import in_order
@@ -44,8 +45,6 @@ from fleettrio.schema.messages import Ack, Outcome, Watch, Watched
 from fleettrio.transports.tools import SHELL, Interface
 from fleettrio.wire.gids import is_gid
 from fleettrio.wire.kinds import Kind
-
-__all__ = ("WaitMethods",)
 
 _TOOLS = Interface(tools=True)
 _REPLIES = (Kind.REPLY, Kind.ANSWER)

@@ -19,8 +19,6 @@ from fleettrio.daemon.views.awaited import ORDINARY, Awaited, Status
 from fleettrio.ids import Gid
 from fleettrio.limits import MAX_FETCH
 
-__all__ = ("CHECK_S", "Watcher")
-
 CHECK_S = 0.5
 """The interval at which awaited messages are checked for a change in what they wait for."""
 

@@ -18,9 +18,10 @@ from fleettrio.daemon.methods.messages.wait import WaitMethods
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of
 from fleettrio.daemon.socket.results import abandon_on_cancel, result_within
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.daemon.views.digest import Digests
 from fleettrio.errors import USAGE
 from fleettrio.ids import Gid, MsgId
@@ -28,8 +29,6 @@ from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema.work import Result, Wake, Work, Worked
 from fleettrio.transports.tools import SHELL
 from fleettrio.wire.kinds import Kind
-
-__all__ = ("WorkMethods",)
 
 _WORKTREE_S = 1.0
 """The shortest interval at which a worker's worktree is inspected."""

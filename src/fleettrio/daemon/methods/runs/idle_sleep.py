@@ -7,8 +7,6 @@ from collections.abc import AsyncIterator, Mapping
 
 import trio
 
-__all__ = ("kept_awake",)
-
 _SYSTEMD = ("systemd-inhibit", "--what=idle", "--who=fleettrio", "--why=runs")
 _INHIBITOR = ("caffeinate", "-i") if sys.platform == "darwin" else _SYSTEMD
 

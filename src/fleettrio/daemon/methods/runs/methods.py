@@ -24,8 +24,9 @@ from fleettrio.daemon.methods.teams.transfers import CALL_S, Transfers, disk_err
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.host_calls import HostCalls, Origin
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.deploy.services.catalogue import platform_manager
 from fleettrio.deploy.services.logout import check_logout
 from fleettrio.errors import USAGE, FleetTrioError
@@ -36,8 +37,6 @@ from fleettrio.runs.host.updates import extra_options
 from fleettrio.schema import Done, Orphan, runs
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
 from fleettrio.schema.projects import UploadProject
-
-__all__ = ("RunMethods",)
 
 _Step = Callable[[Any, Origin], Awaitable[msgspec.Struct]]
 

@@ -8,8 +8,6 @@ from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.upkeep import describe_remains
 from fleettrio.schema import Orphan, Prune
 
-__all__ = ("prune_run", "prune_runs")
-
 
 async def prune_runs(runners: Runners, params: Prune) -> list[Orphan]:
     """Prune the runs of a project, or all. A damaged one may be of any project."""

@@ -14,12 +14,11 @@ from fleettrio.core.model.delegates import ROLE
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.repository import inspect_worktree
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import ASK_OPERATOR
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid
-
-__all__ = ("READING", "readable_project", "refusal")
 
 READING = ("run.list", "run.show", "run.task", "run.diff")
 """The methods that are open to such an agent."""

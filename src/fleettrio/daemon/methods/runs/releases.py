@@ -4,11 +4,9 @@ from fleettrio._util.versions import predates
 from fleettrio.core.fleet.roster import HOST_OUTDATED
 from fleettrio.daemon.fleet.ssh.keeper import SshLinks
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import FAILED
 from fleettrio.ids import HostId
-
-__all__ = ("UnknownRelease", "check_same_release")
 
 
 class UnknownRelease(CallError):

@@ -24,8 +24,6 @@ from fleettrio.runs.host.views import summary, unreadable
 from fleettrio.runs.model.records import UNFINISHED, Run, RunError, now_ms
 from fleettrio.schema.runs import RunSummary
 
-__all__ = ("Runners",)
-
 KEEP_MS = 14 * 86_400_000
 """How long a run stays after its results were fetched, even if its work is merged or dropped."""
 _SCAN_S = 300.0

@@ -5,15 +5,14 @@ from fleettrio.daemon.agents.spawning import LaunchRunner
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.host_calls import HostCalls, Origin
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid
 from fleettrio.schema import Done
 from fleettrio.schema.relaunch import Relaunched
 from fleettrio.schema.teams import RELAUNCH_S, Keep, RelaunchOn
-
-__all__ = ("KeepMethods",)
 
 
 class KeepMethods:

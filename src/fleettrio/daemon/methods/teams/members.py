@@ -17,16 +17,15 @@ from fleettrio.daemon.methods.teams.worktrees import agent_worktrees
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.host_calls import HostCalls, Origin
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId
 from fleettrio.schema import Empty
 from fleettrio.schema.teams import Member, Members, Team
 from fleettrio.wire.gids import is_gid, is_name
 from fleettrio.wire.selectors import PROJECT_CHARS, parse_selector
-
-__all__ = ("MemberMethods",)
 
 ASK_S = 5.0
 _OFFLINE = "{} is not responding, and may have the work of stopped agents; try again when it is online"

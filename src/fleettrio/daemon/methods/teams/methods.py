@@ -10,9 +10,7 @@ from fleettrio.daemon.methods.teams.projects import ProjectMethods
 from fleettrio.daemon.methods.teams.work import WorkMethods
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.host_calls import HostCalls
-from fleettrio.daemon.socket.listener import Handler
-
-__all__ = ("team_methods",)
+from fleettrio.daemon.socket.service import Handler
 
 
 def team_methods(

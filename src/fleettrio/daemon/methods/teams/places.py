@@ -11,13 +11,12 @@ from fleettrio.daemon.agents.peek import places_of
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.host_calls import HostCalls, Origin
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import operator_only
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.ids import Gid, HostId
 from fleettrio.schema import Empty
 from fleettrio.schema.teams import Places
-
-__all__ = ("PlaceMethods",)
 
 ASK_S = 1.0
 _BYTES_EACH = 4_096

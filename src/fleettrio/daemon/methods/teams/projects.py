@@ -18,16 +18,15 @@ from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.host_calls import HostCalls, Origin
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.git.projects.names import create_names
 from fleettrio.git.projects.packs import import_pack, opened, present
 from fleettrio.schema import Done
 from fleettrio.schema.projects import ImportProject, NameCommits, Named, Offered, OfferProject, UploadProject
 from fleettrio.wire.kinds import Kind
-
-__all__ = ("ProjectMethods",)
 
 _FIELDS = 256
 """The bytes of an upload that are not its data."""

@@ -14,9 +14,6 @@ from fleettrio.daemon.socket.host_calls import Origin
 from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import FAILED
 
-__all__ = ("CALL_S", "Transfer", "Transfers", "disk_errors")
-
-
 CALL_S = 20.0
 """How long a caller waits before it asks again for a step that may be slow."""
 IDLE_S = 600.0

@@ -20,8 +20,9 @@ from fleettrio.daemon.methods.teams.worktrees import AgentWorktree, agent_worktr
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.host_calls import HostCalls, Origin
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.socket.permissions import identity_of
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.git.likely_secrets import by_name
 from fleettrio.git.omissions import describe, name_list
@@ -36,9 +37,6 @@ from fleettrio.schema import Done
 from fleettrio.schema.files import Downloaded
 from fleettrio.schema.projects import DownloadWork, Packed, PackWork, WorkFetched
 from fleettrio.wire.gids import is_gid
-
-__all__ = ("WorkMethods",)
-
 
 _FIELDS = 32
 """The bytes of a download that are not its data."""

@@ -8,8 +8,6 @@ from fleettrio.daemon.agents.launch.launcher import Launcher
 from fleettrio.daemon.agents.launch.worktree_records import groups_of
 from fleettrio.ids import Gid
 
-__all__ = ("AgentWorktree", "agent_worktrees")
-
 
 class AgentWorktree(NamedTuple):
     """A worktree that exists, and its agent."""

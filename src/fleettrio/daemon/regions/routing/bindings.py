@@ -34,8 +34,6 @@ from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind, longest_lifetime_ms
 from fleettrio.wire.signing import Parsed
 
-__all__ = ("KEEP_S", "RemoteBindings")
-
 KEEP_S = 60.0
 DECLARE_SLICE = 16
 _SETTING = "relay.host."

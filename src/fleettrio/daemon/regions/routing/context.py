@@ -16,8 +16,6 @@ from fleettrio.wire.relay import MAX_REGIONS
 from fleettrio.wire.sealing import OPENS
 from fleettrio.wire.signing import Signer, Verifier
 
-__all__ = ("Context",)
-
 
 class Context:
     """Shared by the components of one `Relay`. `nonce` is random and differs for each `Relay`."""

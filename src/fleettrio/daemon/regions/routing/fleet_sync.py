@@ -26,8 +26,6 @@ from fleettrio.wire.fleetfile import read_fleet
 from fleettrio.wire.fleetmerge import is_news
 from fleettrio.wire.relay import FleetSync, Probe
 
-__all__ = ("HOLD_S", "FleetFileSync")
-
 HOLD_S = 60.0
 
 

@@ -15,8 +15,6 @@ from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.relay import InnerMessage
 
-__all__ = ("HomePublisher",)
-
 OnSettled = Callable[[list[PublishStatus]], None]
 
 

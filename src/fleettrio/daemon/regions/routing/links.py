@@ -26,8 +26,6 @@ from fleettrio.daemon.regions.routing.topology import RELAY, home_key, link_key
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.relay import MAX_REGIONS, Batch, BatchPoll, Hop, Packet, Probe, ProbeAck, Version
 
-__all__ = ("Link", "Links", "wanted_connections")
-
 MISSED_PROBES = 3
 MIN_TIMEOUT_S = 3.0
 """Keeps a short probe interval from taking down a link with a long round trip."""

@@ -18,8 +18,6 @@ from fleettrio.daemon.regions.routing.packets import SignedPacket, is_expired, r
 from fleettrio.daemon.regions.routing.routes import Graph
 from fleettrio.wire.relay import MAX_REGIONS, Adjacency, Hop, LinkState, Probe, Version
 
-__all__ = ("LinkStateDatabase",)
-
 REFRESH_S, EXPIRY_S = 30.0, 90.0
 COST_CHANGE, COST_CHANGE_MS = 0.1, 2
 """A smaller change of cost waits for the next refresh."""

@@ -13,28 +13,6 @@ from fleettrio.daemon.broker.port import PublishResult, RawDelivery, RawPublish
 from fleettrio.ids import Gid, HostId
 from fleettrio.wire.relay import Batch
 
-__all__ = (
-    "HOME",
-    "Action",
-    "Connection",
-    "ConnectionsChanged",
-    "Consume",
-    "DeadLettersArrived",
-    "Declare",
-    "Event",
-    "FetchFleetFile",
-    "FleetFileRead",
-    "MessagesArrived",
-    "PacketsArrived",
-    "PresenceArrived",
-    "Publish",
-    "PublishesSettled",
-    "Reconfigured",
-    "Release",
-    "RosterRead",
-    "Unbind",
-)
-
 HOME = ""
 """The `Connection.region` of the relay's own broker."""
 

@@ -5,27 +5,14 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from fleettrio.core.receipts.incoming import REPORT
-from fleettrio.daemon.broker.port import RawDelivery, RawHeaders
+from fleettrio.daemon.broker.port import RawDelivery
 from fleettrio.daemon.regions.routing.context import Context
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.fleet import Fleet
+from fleettrio.wire.headers import RawHeaders
 from fleettrio.wire.relay import MAX_INNER_BODY, MAX_MESSAGES, PACKET_TYPES, Hop, InnerMessage, Packet
 from fleettrio.wire.signing import SKEW_MS, Parsed, Refusal, parse_delivery, parse_many
-
-__all__ = (
-    "SignedPacket",
-    "batch_length",
-    "encapsulate",
-    "is_expired",
-    "needs_newer_fleet_file",
-    "read_hop",
-    "read_packet",
-    "relay_trust_error",
-    "sign_packet",
-    "verify_deliveries",
-    "verify_inner",
-)
 
 BATCH_BYTES = 64 * 1024
 

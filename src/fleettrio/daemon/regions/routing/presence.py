@@ -29,8 +29,6 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.relay import Hop, InnerMessage, PresenceBatch
 from fleettrio.wire.signing import Parsed, Refusal
 
-__all__ = ("PresenceFlood",)
-
 FLUSH_INTERVAL_S = 0.25
 
 

@@ -9,7 +9,7 @@ Invariants:
 
 import msgspec
 
-from fleettrio.core.fleet.links import HOST_REVOKED
+from fleettrio.core.model.endings import HOST_REVOKED
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, MSG
@@ -24,8 +24,6 @@ from fleettrio.daemon.regions.routing.routes import Path
 from fleettrio.daemon.regions.routing.sender import POLL_S, PREFETCH
 from fleettrio.wire.relay import MAX_REGIONS, Batch, BatchAck, BatchFailure, BatchMissing, BatchPoll, Hop
 from fleettrio.wire.signing import Refusal
-
-__all__ = ("Receiver",)
 
 STREAMS_PER_SOURCE = 2
 """Late packets of a replaced stream must not evict its successor."""

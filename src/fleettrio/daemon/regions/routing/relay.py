@@ -33,8 +33,6 @@ from fleettrio.ids import Now
 from fleettrio.wire import relay as wire
 from fleettrio.wire.signing import Parsed
 
-__all__ = ("Relay",)
-
 
 class Relay:
     """Forwards messages between one region's broker and the other regions."""

@@ -35,8 +35,6 @@ from fleettrio.wire.envelope import MESSAGE_KINDS, RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.relay import InnerMessage
 from fleettrio.wire.signing import Parsed
 
-__all__ = ("BROKER_FAILURES", "Reports")
-
 BROKER_FAILURES = {
     PublishStatus.NACKED: "inbox-full",
     PublishStatus.UNROUTABLE: "unroutable",

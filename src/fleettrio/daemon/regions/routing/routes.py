@@ -20,8 +20,6 @@ from typing import Literal
 
 import msgspec
 
-__all__ = ("MARGIN", "MARGIN_MS", "SWITCH_AFTER", "Graph", "Path", "Route", "RouteTable")
-
 MARGIN, MARGIN_MS, SWITCH_AFTER = 0.2, 5, 3
 
 Path = tuple[str, ...]

@@ -19,8 +19,8 @@ from collections.abc import Sequence
 import msgspec
 
 from fleettrio.core.fleet.link import BROKER_REJECTED
-from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.actions import Ack, Reject
+from fleettrio.core.model.endings import HOST_REVOKED
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.tiers import Lane
 from fleettrio.daemon.broker.port import PublishStatus, RawDelivery
@@ -42,8 +42,6 @@ from fleettrio.daemon.regions.routing.routes import Path
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.relay import Batch, BatchAck, BatchMissing, BatchPoll, Hop, InnerMessage
 from fleettrio.wire.signing import Parsed, Refusal
-
-__all__ = ("CONTROL_WINDOW", "POLL_S", "PREFETCH", "Sender")
 
 PREFETCH = 256
 """The maximum number of messages that a stream holds in memory."""

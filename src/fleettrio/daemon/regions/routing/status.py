@@ -7,8 +7,6 @@ from fleettrio.core.receipts.incoming import REPORT
 from fleettrio.daemon.regions.routing.relay import Relay
 from fleettrio.schema.regions import RegionBacklog, RegionLink, RegionRoute, Regions, RegionView, RelayProblem
 
-__all__ = ("describe_relay", "describe_route")
-
 
 def describe_relay(relay: Relay, backlogs: Mapping[tuple[str, Lane], int], errors: Mapping[str, str]) -> Regions:
     """Describe a relay. `errors` says, by region, why a connection to a neighbour's broker is closed."""

@@ -18,22 +18,6 @@ from fleettrio.core.model.topology import (
 )
 from fleettrio.wire.kinds import Kind, default_lifetime_ms
 
-__all__ = (
-    "DEAD",
-    "LINK_PERMISSIONS",
-    "RELAY",
-    "RELAY_EXCHANGE",
-    "RETRY",
-    "dead_letter_queue",
-    "home_key",
-    "link_key",
-    "link_queue",
-    "outbound_queue",
-    "presence_queue",
-    "relay_permissions_of",
-    "retry_queue",
-)
-
 RELAY, DEAD, RETRY = "fleet.relay", "relay.dead", "relay.retry"
 RELAY_EXCHANGE = Exchange(RELAY, "direct")
 

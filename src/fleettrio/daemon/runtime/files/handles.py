@@ -9,8 +9,6 @@ import os
 
 from fleettrio.wire.files import Content
 
-__all__ = ("Handles",)
-
 
 class Handles:
     """Issues and checks handles. Without a `secret`, they last only as long as this process."""

@@ -23,8 +23,6 @@ from fleettrio.errors import StoreError
 from fleettrio.ids import HostId, WallMs
 from fleettrio.wire.files import CHUNK_BYTES, FILE_MISSING, FILES_QUOTA, Chunk, Content
 
-__all__ = ("InUse", "keep", "perform", "with_room")
-
 InUse = Callable[[], Collection[BlobId]]
 """Returns the files that must not be deleted. It is slow, so it is called only before one may be."""
 

@@ -15,8 +15,6 @@ from fleettrio.daemon.runtime.files.perform import keep, perform
 from fleettrio.daemon.store.files.blobs import BlobId, Blobs
 from fleettrio.wire.files import contents_of
 
-__all__ = ("FileTask",)
-
 _Handle = Callable[..., Awaitable[None]]
 """Passes events to the core."""
 

@@ -38,21 +38,6 @@ import msgspec
 from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 
-__all__ = (
-    "AGENT_PANE",
-    "RELAY",
-    "AgentIndex",
-    "Caller",
-    "CallerRules",
-    "Process",
-    "ProcessTable",
-    "TokenUse",
-    "below_server",
-    "hash_token",
-    "is_terminal",
-    "lineage",
-)
-
 _ABSENT = frozenset({"away", "gone"})
 """States in which an entity's process has exited, so its pid may have been reused."""
 

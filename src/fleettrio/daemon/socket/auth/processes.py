@@ -8,8 +8,6 @@ from fleettrio.daemon.socket.auth.callers import Process, hash_token
 from fleettrio.daemon.socket.auth.terminals import tmux_command
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 
-__all__ = ("read_process",)
-
 _INTEGRATIONS = sorted(map(integration_of, HARNESSES), key=lambda integration: integration.is_shared_server is None)
 """Harnesses with a shared server come first: only their own variable distinguishes the sessions in it."""
 _THREADS = tuple(filter(None, (integration.session_variable for integration in _INTEGRATIONS)))

@@ -19,8 +19,6 @@ from fleettrio._util.environment import HARNESS_MARKS, OPERATOR_PANE, has_agent_
 from fleettrio._util.processes import arguments_of, environment_of, group_members, has_network_socket, running_pids
 from fleettrio.daemon.socket.auth.callers import AGENT_PANE, RELAY, Process
 
-__all__ = ("terminal_doubt", "tmux_command")
-
 
 def terminal_doubt(private_server: str, ancestors: tuple[Process, ...], is_client: bool) -> str:
     """Return `Process.doubt` for a caller. `is_client` says that it is a bundled client."""

@@ -35,8 +35,6 @@ from fleettrio.errors import StoreError
 from fleettrio.ids import HostId, WallMs
 from fleettrio.wire.files import FILES_QUOTA, PUSH_BYTES, Chunk, Content
 
-__all__ = ("BlobId", "Blobs")
-
 BlobId = tuple[HostId, Content]
 """The host that a file came from, and its content."""
 

@@ -8,8 +8,6 @@ from pathlib import Path
 from fleettrio._util.files import flush_to_disk
 from fleettrio.wire.files import CHUNK_BYTES, Chunk, Content
 
-__all__ = ("Upload", "matches_hash", "read_missing", "write_chunks")
-
 _STORED = b"\x01"
 _AS_BITS = b"1" + b"0" + b"1" * 254
 

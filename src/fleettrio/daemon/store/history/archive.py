@@ -17,8 +17,6 @@ from fleettrio.daemon.store.statements import Transaction
 from fleettrio.daemon.store.writer import Writer
 from fleettrio.ids import Gid, WallMs, short_id
 
-__all__ = ("BUSY_S", "Archive")
-
 MIN_MISSING = 16
 """The number of blocks without an index at which indexing starts."""
 CHECK_EVERY = 1024

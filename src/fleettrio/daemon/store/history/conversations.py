@@ -23,8 +23,6 @@ from fleettrio.daemon.store.schema import OPEN
 from fleettrio.ids import Gid, MsgId
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
-__all__ = ("ConversationFilter", "ConversationFinder", "Found", "first_requests", "ids_with_outcome", "is_bulk")
-
 MAX_PER_ROUTE, MAX_PER_REQUESTER = 20, 50
 BULK_SHOWN = 3
 """The number of bulk conversations that are still listed for each requester."""

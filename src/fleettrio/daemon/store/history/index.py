@@ -23,21 +23,6 @@ from fleettrio.daemon.store.history.texts import read_texts
 from fleettrio.daemon.store.queries import ERASED_BODY
 from fleettrio.daemon.store.schema import BLOCK
 
-__all__ = (
-    "BLOCKS_BEFORE",
-    "LAST_POSITION",
-    "LONG",
-    "MOVING",
-    "Block",
-    "Terms",
-    "build_block",
-    "missing_blocks",
-    "positions_of",
-    "positions_with",
-    "tag",
-    "write_block",
-)
-
 MAX_INDEXED_BYTES = 65_536
 """A longer body is tagged `LONG` and read by every search. This bounds the size of a block."""
 LONG, MOVING = b"long", b"moving"

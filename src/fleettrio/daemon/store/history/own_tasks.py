@@ -11,8 +11,6 @@ from fleettrio.daemon.store.schema import OPEN
 from fleettrio.daemon.store.tables import OUTBOX
 from fleettrio.ids import Gid
 
-__all__ = ("unsettled_tasks",)
-
 _UNREAD = f"SELECT msg_id FROM ledger WHERE gid = ?1 AND {OPEN} AND state = 'waiting'"
 _UNSETTLED = (
     f"SELECT {OUTBOX.columns} FROM outbox WHERE (msg_id, gid) IN (SELECT msg_id, gid FROM outbox WHERE sender = ?1)"

@@ -14,8 +14,6 @@ from fleettrio.daemon.store.outcome import OUTCOME
 from fleettrio.ids import Gid, HostId, MsgId, WallMs
 from fleettrio.wire.gids import new_msg_id
 
-__all__ = ("Count", "count_messages", "count_pool_tasks", "keys_between")
-
 # A remote host does not report that a client has fetched a message, but a pool gives tasks only to free members.
 _STAGE = f"""CASE {OUTCOME}
     WHEN 'answered' THEN 'answered'

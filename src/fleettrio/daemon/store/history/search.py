@@ -20,8 +20,6 @@ from fleettrio.daemon.store.tables import OUTBOX
 from fleettrio.ids import Gid, MsgId
 from fleettrio.transports.text.matching import contains_all, fold, terms_of
 
-__all__ = ("Entry", "Filter", "Page", "former_agents", "former_names", "search")
-
 MAX_PAGE_BYTES = 2 * 1024 * 1024
 """A page ends once its bodies have reached this size."""
 MAX_BULK_MATCHES = 10

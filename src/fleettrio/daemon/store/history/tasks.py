@@ -13,8 +13,6 @@ from fleettrio.daemon.store.outcome import IS_TASK, OUTCOME, UNASSIGNED_TO
 from fleettrio.daemon.store.schema import DELIVERED, OPEN
 from fleettrio.ids import Gid, HostId, MsgId
 
-__all__ = ("Task", "tasks")
-
 
 class Task(NamedTuple):
     """A sent or received task. An empty host is this one."""

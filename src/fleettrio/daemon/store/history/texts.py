@@ -16,8 +16,6 @@ from fleettrio.transports.text.matching import fold
 from fleettrio.wire.file_names import named_files
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("Text", "read_texts")
-
 
 class Text(NamedTuple):
     """A stored body, with the fields by which messages are filtered."""

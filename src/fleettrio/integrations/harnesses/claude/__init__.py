@@ -6,8 +6,6 @@ from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.record import Integration
 from fleettrio.integrations.harnesses.reports import SessionFile
 
-__all__ = ("INTEGRATION",)
-
 INTEGRATION = Integration(
     install="npm install -g @anthropic-ai/claude-code",
     example="--model opus",

@@ -12,8 +12,6 @@ from fleettrio.integrations.harnesses.programs import (
     permission_handler,
 )
 
-__all__ = ("EVENTS", "PERMISSIONS", "READ_DOWNLOADS", "hooks", "mcp_entry", "settings")
-
 EVENTS = (
     "SessionStart",
     "UserPromptSubmit",

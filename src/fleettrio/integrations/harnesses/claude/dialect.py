@@ -12,8 +12,6 @@ from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, 
 from fleettrio.integrations.harnesses.final_message import whole_output
 from fleettrio.integrations.harnesses.work import WorkReport
 
-__all__ = ("Claude",)
-
 _EVENT_TYPES = {
     "SessionStart": EventType.SESSION_STARTED,
     "UserPromptSubmit": EventType.PROMPT,

@@ -17,8 +17,6 @@ from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.reports import Report
 from fleettrio.integrations.harnesses.stream_errors import rejected_until_ms
 
-__all__ = ("is_resumption", "with_error", "with_reset")
-
 _RESUMPTION = r"(?:Your claude\.ai usage [^.]*|You can continue now)\. Continue the task you were working on when the "
 _WILL_RESUME = "set to continue automatically"
 

@@ -17,20 +17,6 @@ from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = (
-    "API_KEY",
-    "PROJECT_SETTINGS",
-    "PROVIDERS",
-    "REQUIREMENTS",
-    "RESUME",
-    "UTILITIES",
-    "launch",
-    "may_use_key",
-    "permit",
-    "providers",
-    "unapproved_servers",
-)
-
 API_KEY = "ANTHROPIC_API_KEY"
 UTILITIES = frozenset(
     {"agents", "auth", "auto-mode", "config", "doctor", "install", "mcp", "migrate-installer", "plugin", "plugins"}

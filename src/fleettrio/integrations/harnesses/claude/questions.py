@@ -8,8 +8,6 @@ from fleettrio.integrations.harnesses.dialect import Fields, HookEvent
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.questions import Choices, Question
 
-__all__ = ("with_question",)
-
 
 class _Choices(Choices, frozen=True):
     def answer(self, text: str, label: str) -> bytes:

@@ -14,16 +14,6 @@ from fleettrio.ids import WallMs
 from fleettrio.integrations.harnesses.claude.errors import with_error
 from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Report
 
-__all__ = (
-    "explain_end",
-    "find_status_file",
-    "find_transcript",
-    "is_saved",
-    "read_status",
-    "session_of_process",
-    "watch_interrupts",
-)
-
 _MAX_FILE_BYTES = 65_536
 _MARK = b'"[Request interrupted by user'
 _MAX_MARK_BYTES = 100

@@ -13,8 +13,6 @@ from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.programs import MCP_NAME, Style
 from fleettrio.integrations.skill import SKILL
 
-__all__ = ("conflicts", "plan")
-
 _TOOLS = f"mcp__{MCP_NAME}"
 
 

@@ -12,8 +12,6 @@ from fleettrio.integrations.harnesses.final_message import GO_ON, is_own, record
 from fleettrio.integrations.harnesses.reports import Prompt
 from fleettrio.integrations.harnesses.work import WorkReport
 
-__all__ = ("has_output", "prompts", "with_started_work")
-
 _NOT_PROMPTS = (GO_ON, "[Request interrupted", "<command-name>", "<local-command-", "<bash-")
 
 

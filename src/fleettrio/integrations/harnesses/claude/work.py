@@ -12,8 +12,6 @@ from fleettrio.core.model.events import COMMAND, SUBAGENT
 from fleettrio.integrations.harnesses.dialect import Fields
 from fleettrio.integrations.harnesses.work import WorkReport
 
-__all__ = ("notified_work", "work_in")
-
 _KINDS = {"shell": COMMAND, "subagent": SUBAGENT, "workflow": SUBAGENT}
 """Other types include idle teammates, and watchers that Claude Code starts by itself."""
 _NOTIFICATION = re.compile(

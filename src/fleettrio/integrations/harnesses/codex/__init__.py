@@ -5,8 +5,6 @@ from fleettrio.integrations.harnesses.codex.dialect import Codex
 from fleettrio.integrations.harnesses.record import Integration
 from fleettrio.integrations.harnesses.reports import SessionFile
 
-__all__ = ("INTEGRATION",)
-
 
 def _is_server(argv: list[str]) -> bool:
     """Return whether this is Codex's `app-server`, which the first session starts and later sessions share."""

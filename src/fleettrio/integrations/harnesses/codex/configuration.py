@@ -20,8 +20,6 @@ from fleettrio.integrations.harnesses.programs import (
     permission_handler,
 )
 
-__all__ = ("EVENTS", "hooks", "mcp_entry", "overrides", "trusted_hash")
-
 EVENTS = (
     "SessionStart",
     "UserPromptSubmit",

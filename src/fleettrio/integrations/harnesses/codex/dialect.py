@@ -11,8 +11,6 @@ from fleettrio.integrations.harnesses.codex import turns, work
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.work import WorkReport
 
-__all__ = ("Codex",)
-
 _EVENT_TYPES = {
     "SessionStart": EventType.SESSION_STARTED,
     "UserPromptSubmit": EventType.PROMPT,

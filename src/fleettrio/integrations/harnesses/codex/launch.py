@@ -13,8 +13,6 @@ from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit", "providers", "thread_options")
-
 UTILITIES = frozenset(
     {"agents", "app-server", "apply", "a", "archive", "cloud", "completion", "debug", "delete", "doctor", "exec-server"}
     | {"features", "help", "login", "logout", "mcp", "mcp-server", "migrate-nfs-db", "migrate-rollouts", "plugin"}

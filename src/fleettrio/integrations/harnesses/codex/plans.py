@@ -6,8 +6,6 @@ from datetime import datetime
 
 import msgspec
 
-__all__ = ("with_plan",)
-
 _MARK = re.compile(rb'"type":"(?:Plan|task_started)"')
 
 

@@ -10,8 +10,6 @@ from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Report, wall_of
 
-__all__ = ("last_turn",)
-
 
 class _Payload(msgspec.Struct):
     type: str

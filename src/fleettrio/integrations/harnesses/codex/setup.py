@@ -14,8 +14,6 @@ from fleettrio.integrations.edits.toml_edit import read_toml
 from fleettrio.integrations.harnesses.codex import configuration
 from fleettrio.integrations.harnesses.programs import MCP_NAME, Style
 
-__all__ = ("conflicts", "plan")
-
 
 def plan(env: Mapping[str, str], style: Style) -> Plan:
     folder = Path(env.get("CODEX_HOME") or home_of(env) / ".codex")

@@ -8,8 +8,6 @@ from fleettrio.integrations.harnesses.codex.plans import with_plan
 from fleettrio.integrations.harnesses.final_message import records_before, text_of
 from fleettrio.integrations.harnesses.reports import Prompt
 
-__all__ = ("has_end", "prompts", "whole_output")
-
 _RUNNING = re.compile(r"Process running with session ID (\d+)")
 
 

@@ -20,8 +20,6 @@ from fleettrio.integrations.harnesses.dialect import Fields, Unreadable
 from fleettrio.integrations.harnesses.reports import SessionFile
 from fleettrio.integrations.harnesses.work import WorkReport
 
-__all__ = ("find_rollout", "work_at_end", "work_in", "work_over")
-
 _NAMESPACE = "multi_agent_v1"
 _NOTIFICATION, _RESULT = "<subagent_notification>", "Message Type: FINAL_ANSWER"
 _ACTIVITY, _OUTPUT = b'"SubAgentActivity"', b'"role":"assistant"'

@@ -16,8 +16,6 @@ from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields,
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.launch import UUID
 
-__all__ = ("Copilot",)
-
 _EVENT_TYPES = {
     "SessionStart": EventType.SESSION_STARTED,
     "UserPromptSubmit": EventType.PROMPT,

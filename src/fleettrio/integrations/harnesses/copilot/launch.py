@@ -11,8 +11,6 @@ from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit")
-
 UTILITIES = frozenset(
     {"app", "completion", "config", "help", "init", "instruction", "login", "lsp", "mcp", "memories", "plugin"}
     | {"sandbox", "sessions", "skill", "update", "version", "workflow"}

@@ -12,8 +12,6 @@ from fleettrio.ids import WallMs
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Prompt, Report, wall_of
 
-__all__ = ("current_state", "prompts", "report_at_hook")
-
 _HISTORY_BYTES = 16 * TAIL_BYTES
 """A saved hook event may be followed by further turns."""
 _RECENT_MS = 5_000

@@ -5,8 +5,6 @@ from fleettrio.integrations.harnesses.opencode.dialect import OpenCode
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.record import Integration
 
-__all__ = ("INTEGRATION",)
-
 INTEGRATION = Integration(
     install="npm install -g opencode-ai",
     example="--continue",

@@ -6,8 +6,6 @@ from typing import Any
 
 from fleettrio.integrations.harnesses.programs import MCP_NAME, Style, hook_argv, mcp_command
 
-__all__ = ("HOOK_VARIABLE", "PLUGIN", "config", "environment", "mcp_entry", "plugin_text")
-
 PLUGIN = Path(__file__).with_name("plugin.js")
 """opencode has no hook commands, so it loads this plugin instead."""
 HOOK_VARIABLE = "FLEETTRIO_HOOK"

@@ -12,8 +12,6 @@ from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.opencode.questions import question_of
 from fleettrio.integrations.harnesses.outages import classify
 
-__all__ = ("OpenCode", "outage_in_error")
-
 _EVENT_TYPES = {
     "plugin.started": EventType.OTHER,
     "session.created": EventType.SESSION_STARTED,

@@ -11,8 +11,6 @@ from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch", "permit", "with_config")
-
 UTILITIES = frozenset(
     {"acp", "agent", "auth", "completion", "db", "debug", "export", "github", "import", "mcp", "models", "plugin"}
     | {"pr", "providers", "serve", "session", "stats", "uninstall", "upgrade", "web"}

@@ -9,8 +9,6 @@ from fleettrio.integrations.harnesses.opencode.launch import RESUME
 from fleettrio.integrations.harnesses.requirements import find_setting, read_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-__all__ = ("has_provider", "model_problem", "model_settings", "providers")
-
 _FREE_PROVIDER = "opencode"
 _NO_MODEL = "unknown/unknown"
 

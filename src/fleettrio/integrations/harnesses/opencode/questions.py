@@ -5,8 +5,6 @@ import msgspec
 from fleettrio.integrations.harnesses.dialect import Fields
 from fleettrio.integrations.harnesses.questions import Choices, Question
 
-__all__ = ("question_of",)
-
 
 class _Choices(Choices, frozen=True):
     def answer(self, text: str, label: str) -> bytes:

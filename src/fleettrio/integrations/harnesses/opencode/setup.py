@@ -9,8 +9,6 @@ from fleettrio.integrations.edits.plans import Plan, home_of
 from fleettrio.integrations.harnesses.opencode import configuration
 from fleettrio.integrations.harnesses.programs import MCP_NAME, Style
 
-__all__ = ("plan",)
-
 
 def plan(env: Mapping[str, str], style: Style) -> Plan:
     folder = Path(env.get("XDG_CONFIG_HOME") or home_of(env) / ".config") / "opencode"

@@ -5,8 +5,6 @@ from fleettrio.integrations.harnesses.pi.dialect import Pi
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.record import Integration
 
-__all__ = ("INTEGRATION",)
-
 INTEGRATION = Integration(
     install="npm install -g @earendil-works/pi-coding-agent",
     example="--tools 'read,grep,find,ls,mcp__fleet__*'",

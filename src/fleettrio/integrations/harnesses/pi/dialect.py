@@ -4,8 +4,6 @@ from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.outages import classify
 
-__all__ = ("Pi",)
-
 _EVENT_TYPES = {
     "session_start": EventType.SESSION_STARTED,
     "prompt": EventType.PROMPT,

@@ -9,8 +9,6 @@ from fleettrio.integrations.harnesses.programs import MCP_NAME, hook_argv, mcp_c
 from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
 
-__all__ = ("EXTENSION", "REQUIREMENTS", "RESUME", "UTILITIES", "launch")
-
 EXTENSION = Path(__file__).with_name("extension.js")
 UTILITIES = frozenset(
     {"auth", "config", "install", "list", "mcp", "remove", "uninstall", "update", "--export", "--list-models"}

@@ -5,8 +5,6 @@ from fleettrio.integrations.harnesses.qwen import launch
 from fleettrio.integrations.harnesses.qwen.dialect import Qwen
 from fleettrio.integrations.harnesses.record import Integration
 
-__all__ = ("INTEGRATION",)
-
 INTEGRATION = Integration(
     install="npm install -g @qwen-code/qwen-code",
     example="--approval-mode auto-edit",

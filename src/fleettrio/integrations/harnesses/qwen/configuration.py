@@ -18,8 +18,6 @@ from fleettrio.errors import ConfigError
 from fleettrio.integrations.edits.json_edit import EditError, Entry, add_entries
 from fleettrio.integrations.harnesses.programs import MCP_NAME, Style, hook_command, mcp_command, permission_handler
 
-__all__ = ("DEFAULTS_VARIABLE", "EVENTS", "home_of", "names_input_file", "write_defaults")
-
 DEFAULTS_VARIABLE = "QWEN_CODE_SYSTEM_DEFAULTS_PATH"
 EVENTS = (
     "SessionStart",

@@ -9,8 +9,6 @@ import msgspec
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.qwen.sessions import find_transcript, prompts, steering_prompts
 
-__all__ = ("Qwen",)
-
 _EVENT_TYPES = {
     "SessionStart": EventType.SESSION_STARTED,
     "UserPromptSubmit": EventType.PROMPT,

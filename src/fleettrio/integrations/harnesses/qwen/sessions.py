@@ -10,8 +10,6 @@ from fleettrio._util.files import read_tail
 from fleettrio.integrations.harnesses.qwen.configuration import home_of
 from fleettrio.integrations.harnesses.reports import Prompt
 
-__all__ = ("find_transcript", "is_saved", "prompts", "steering_prompts")
-
 _JOINED = "mid_turn_user_message"
 
 

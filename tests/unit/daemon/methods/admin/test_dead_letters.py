@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from fleettrio.daemon.methods.admin.dead_letters import FAILOVER_S, DeadLetterMethods
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import NO_BROKER, SessionLost
 from fleettrio.schema.dead_letters import DropLetters
 

@@ -23,7 +23,8 @@ from fleettrio.daemon.methods.admin.status import StatusMethods
 from fleettrio.daemon.notify import Notifier
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.store.store import open_store
 from fleettrio.daemon.views.messages import inbox_view, sent_view
 from fleettrio.daemon.views.reasons import REVOKED

@@ -12,7 +12,8 @@ from fleettrio.daemon.methods.admin.status import StatusMethods
 from fleettrio.daemon.notify import Notifier
 from fleettrio.daemon.socket.auth.callers import Caller, Process, lineage
 from fleettrio.daemon.socket.auth.processes import read_process
-from fleettrio.daemon.socket.listener import CallError, Connection
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.identity.host import load_identity
 from fleettrio.ids import WallMs
 from fleettrio.testing.agents.room import TmuxRoom

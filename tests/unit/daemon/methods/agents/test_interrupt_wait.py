@@ -7,7 +7,7 @@ import trio
 
 from fleettrio.core.fleet.roster import Target
 from fleettrio.daemon.methods.agents.steering import START_POLL_S, START_S, SteeringMethods
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.schema.steering import Interrupt
 from fleettrio.wire.bodies import INTERRUPT, TURN, SteeredBody
 

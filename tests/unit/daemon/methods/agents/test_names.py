@@ -10,7 +10,8 @@ from fleettrio.core.model.rows import PeerEntity
 from fleettrio.daemon.methods.admin.pause import PauseMethods
 from fleettrio.daemon.methods.agents.attach import AttachMethods
 from fleettrio.daemon.socket.auth.callers import Caller, TokenUse
-from fleettrio.daemon.socket.listener import CallError, Connection, Handler
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.ids import HostId
 from fleettrio.schema.pauses import Pause
 from fleettrio.transports.environments import Environments

@@ -7,7 +7,7 @@ import pytest
 from fleettrio import schema
 from fleettrio.daemon.methods.messages.inspect import InspectMethods
 from fleettrio.daemon.runtime.calls import CallFailed
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from tests.support.api.callers import CONNECTION, caller_of
 from tests.support.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent

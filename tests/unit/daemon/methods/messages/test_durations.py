@@ -8,7 +8,7 @@ import pytest
 from fleettrio.daemon.mcp.context import Refusal
 from fleettrio.daemon.mcp.registry import find_tool
 from fleettrio.daemon.methods.messages.send import delay_ms, lifetime_ms
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.wire.kinds import Kind
 
 

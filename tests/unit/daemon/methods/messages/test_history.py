@@ -9,7 +9,7 @@ from fleettrio.core.model.settings import InboxLimits
 from fleettrio.daemon.fleet.publish import PublishQueue
 from fleettrio.daemon.methods.messages.history import HistoryMethods
 from fleettrio.daemon.methods.messages.inspect import InspectMethods
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.transports.text.frame import unframe
 from tests.support.api.callers import CONNECTION, caller_of
 from tests.support.broker_model.session import MemoryBroker

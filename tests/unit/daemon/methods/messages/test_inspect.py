@@ -14,7 +14,7 @@ from fleettrio.daemon.methods.messages.inspect import InspectMethods
 from fleettrio.daemon.methods.messages.trace import TraceMethods
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError
+from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, short_id

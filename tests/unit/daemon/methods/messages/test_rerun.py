@@ -10,7 +10,7 @@ from fleettrio.core.model.rows import Answer, SentState
 from fleettrio.core.outbound.stored_send import load_request, restore_send
 from fleettrio.daemon.methods.messages.inspect import InspectMethods
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import Connection
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.views.reruns import may_rerun
 from fleettrio.daemon.views.status_text import sent_status_text
 from tests.support.broker_model.session import MemoryBroker

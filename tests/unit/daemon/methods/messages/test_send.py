@@ -10,7 +10,8 @@ from fleettrio import schema
 from fleettrio.daemon.methods.messages.inspect import InspectMethods
 from fleettrio.daemon.socket import jsonrpc
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import BatchItem, CallError, Connection
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import BatchItem, Connection
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId
 from tests.support.broker_model.session import MemoryBroker

@@ -15,7 +15,8 @@ from fleettrio.daemon.hooks.delivery import HookDeliverer
 from fleettrio.daemon.methods.messages.wait import WaitMethods
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.socket.auth.callers import Caller
-from fleettrio.daemon.socket.listener import CallError, Connection
+from fleettrio.daemon.socket.jsonrpc import CallError
+from fleettrio.daemon.socket.service import Connection
 from fleettrio.daemon.store.handoff import Ticket
 from fleettrio.daemon.views.lookup import Lookup
 from fleettrio.daemon.views.messages import Viewer
