@@ -8,6 +8,7 @@ import time
 import click
 import msgspec
 
+from fleettrio._util.phrases import name_list
 from fleettrio.cli.agents.control import (
     DEFAULT_TIMEOUT,
     await_outcome,
@@ -22,7 +23,6 @@ from fleettrio.cli.common.output import echo, note, print_json
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import is_failure
-from fleettrio.git.omissions import name_list
 from fleettrio.schema import ControlResult, Pruned, Stop
 from fleettrio.schema.keys import Stranded, StrandedTasks
 from fleettrio.schema.teams import SKIPPED, Keep, Member, Members, Team, TeamReport, TeamResult

@@ -8,6 +8,7 @@ import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from fleettrio._util.phrases import name_list
 from fleettrio._util.usertext import escaped
 
 Omitted = Mapping[str, Collection[str]]
@@ -28,8 +29,6 @@ _TEXTS = {
     "own-files": "fleettrio's own files",
     _OTHER: "other files",
 }
-_MAX_NAMES = 10
-_MAX_NAME = 200
 _MAX_BYTES = 16 * 1024 * 1024
 
 
@@ -56,10 +55,3 @@ def read_omissions(path: Path) -> dict[str, list[str]]:
 def describe(omitted: Omitted) -> list[str]:
     """Return one phrase for each reason."""
     return [f"omits {_TEXTS[reason]}: {name_list(paths)}" for reason, paths in omitted.items()]
-
-
-def name_list(paths: Collection[str]) -> str:
-    """Return the first few paths, and the number of the others."""
-    names = [name if len(name) <= _MAX_NAME else f"{name[:_MAX_NAME]}…" for name in sorted(paths)[:_MAX_NAMES]]
-    more = f" and {len(paths) - _MAX_NAMES} more" if len(paths) > _MAX_NAMES else ""
-    return ", ".join(map(escaped, names)) + more

@@ -9,9 +9,10 @@ from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from fleettrio._util.phrases import name_list
 from fleettrio._util.transfers import FileError
 from fleettrio.git.likely_secrets import by_place
-from fleettrio.git.omissions import Omitted, name_list
+from fleettrio.git.omissions import Omitted
 from fleettrio.git.packing import NO_LIMIT, Limit, check_untracked
 from fleettrio.git.safety import find_worktree_root
 from fleettrio.git.scope import Scope

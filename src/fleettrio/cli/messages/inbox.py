@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 import click
 
+from fleettrio._util.phrases import name_list
 from fleettrio.cli.common.body import file_lines, flush, write_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.message_view import format_requests, print_details, print_messages, show_message
@@ -15,7 +16,6 @@ from fleettrio.cli.messages.saved_keys import forget_batch
 from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
 from fleettrio.client.cancelling import cancel_exit_code, why_too_late
 from fleettrio.errors import FAILED, WAITING
-from fleettrio.git.omissions import name_list
 from fleettrio.schema import (
     Body,
     BodyOf,

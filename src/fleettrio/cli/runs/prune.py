@@ -3,12 +3,12 @@
 import contextlib
 import functools
 
+from fleettrio._util.phrases import name_list
 from fleettrio._util.transfers import FileError
 from fleettrio.cli.common.output import note, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.runs.session import Session
 from fleettrio.client.connection import CallFailed, Client
-from fleettrio.git.omissions import name_list
 from fleettrio.git.projects.packs import first_commit, opened
 from fleettrio.git.projects.pieces import persist
 from fleettrio.git.safety import find_worktree_root

@@ -6,6 +6,7 @@ import sys
 
 import click
 
+from fleettrio._util.phrases import counted
 from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.output import echo, note, print_json, warn
 from fleettrio.cli.runs.view import print_quoted
@@ -13,7 +14,6 @@ from fleettrio.runs.laptop.plan_file import Place, is_changed
 from fleettrio.runs.reading.graph import CUT
 from fleettrio.runs.reading.plans import read_plan
 from fleettrio.runs.reading.task_file import CONTEXT, TaskFile, TaskFileError
-from fleettrio.runs.wording.status import counted
 from fleettrio.schema.runs import MAX_REQUEST_BYTES
 
 

@@ -3,17 +3,17 @@
 from collections.abc import Callable
 
 from fleettrio._util.answers import shorten
+from fleettrio._util.phrases import counted, name_list
 from fleettrio._util.usertext import escaped
 from fleettrio.cli.agents.peek_view import command_line
 from fleettrio.cli.common.display import BODY_MARK, one_line
 from fleettrio.cli.common.output import echo, print_table, width
 from fleettrio.cli.runs.usage import describe_use
 from fleettrio.cli.runs.view import changed_lines, print_quoted
-from fleettrio.git.omissions import name_list
 from fleettrio.runs.laptop.branch_updates import Position
 from fleettrio.runs.wording.decisions import Decision, lists_of
 from fleettrio.runs.wording.remarks import diff_size, matters_of, remarks_of
-from fleettrio.runs.wording.status import counted, ranges, status_of, task_list, verdict_of
+from fleettrio.runs.wording.status import ranges, status_of, task_list, verdict_of
 from fleettrio.runs.wording.verification import coverage_of
 from fleettrio.schema.runs import RunTask, RunView
 

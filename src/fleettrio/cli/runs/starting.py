@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import click
 
+from fleettrio._util.phrases import counted
 from fleettrio.cli.agents.peek_view import quote
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.interrupts import deferred_interrupt
@@ -22,7 +23,7 @@ from fleettrio.runs.laptop.results import fetch_results
 from fleettrio.runs.laptop.run_plan import RunPlan
 from fleettrio.runs.laptop.sending import start_run
 from fleettrio.runs.wording.rights import describe_rights
-from fleettrio.runs.wording.status import counted, status_of
+from fleettrio.runs.wording.status import status_of
 from fleettrio.schema.runs import OneRun, PreparedRun, RunView, StartedRun
 
 _WIDEN = (

@@ -2,14 +2,14 @@
 
 import click
 
+from fleettrio._util.phrases import counted, name_list
 from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.display import clean_unframed, one_line
 from fleettrio.cli.common.output import echo, format_time
 from fleettrio.cli.runs.view import conversation_of, print_quoted
-from fleettrio.git.omissions import name_list
 from fleettrio.runs.laptop.diffs import origin_of
 from fleettrio.runs.wording.remarks import conflict_of, diff_size, doubts_of, matters_of
-from fleettrio.runs.wording.status import counted, task_list
+from fleettrio.runs.wording.status import task_list
 from fleettrio.runs.wording.usage import describe_usage
 from fleettrio.runs.wording.verification import describe_verification
 from fleettrio.schema.runs import RunTask, RunView, TaskDetail

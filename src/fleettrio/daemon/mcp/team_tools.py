@@ -4,12 +4,12 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util.phrases import name_list
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.daemon.mcp import arguments as args
 from fleettrio.daemon.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.mcp.formatting import all_failed, report
 from fleettrio.daemon.mcp.waiting import wait_for
-from fleettrio.git.omissions import name_list
 from fleettrio.git.projects.fetching import describe_fetched, fetch_failed
 from fleettrio.ids import short_id
 from fleettrio.integrations.mcp_files import Job

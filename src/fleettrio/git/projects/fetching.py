@@ -14,10 +14,10 @@ from contextlib import AbstractContextManager, nullcontext
 
 import msgspec
 
+from fleettrio._util.phrases import name_list
 from fleettrio._util.transfers import Call, FileError, Progress, no_progress
 from fleettrio._util.usertext import escaped
 from fleettrio.errors import FAILED, FleetTrioError
-from fleettrio.git.omissions import name_list
 from fleettrio.git.projects.branches import SAVED, place, resolve
 from fleettrio.git.projects.packs import git_errors, import_pack, opened, sample_history
 from fleettrio.git.projects.pieces import in_pieces, persist

@@ -7,12 +7,13 @@ from typing import NamedTuple
 
 import msgspec
 
+from fleettrio._util.phrases import name_list
 from fleettrio._util.sizes import format_size
 from fleettrio._util.transfers import Call, FileError, Progress, no_progress
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
 from fleettrio.git.likely_secrets import own_tokens, secret_error
-from fleettrio.git.omissions import describe, name_list
+from fleettrio.git.omissions import describe
 from fleettrio.git.packing import Limit
 from fleettrio.git.projects.names import default_branch, is_sendable, tags_of
 from fleettrio.git.projects.packs import first_commit, opened, sample_history, write_pack

@@ -29,8 +29,8 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from fleettrio._util.files import locked
+from fleettrio._util.phrases import name_list
 from fleettrio.git.likely_secrets import OVERLAP, by_content, by_name
-from fleettrio.git.omissions import name_list
 from fleettrio.git.safety import CACHE_MARKS, CACHES, git_version
 from fleettrio.runs.git.command import Git, GitError
 from fleettrio.runs.git.nested_repositories import NestedRepository

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from fleettrio.git.omissions import name_list
+from fleettrio._util.phrases import name_list
 from fleettrio.git.scratch_repository import SUBMODULE
 from fleettrio.runs.git.command import Change, Git
 from fleettrio.runs.git.git_folders import linked_worktrees

@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 
 import msgspec
 
-from fleettrio.git.omissions import name_list
+from fleettrio._util.phrases import name_list
 from fleettrio.runs.model.records import Run, RunError
 from fleettrio.schema.runs import EarlierWork, NewTask, RunRequest
 

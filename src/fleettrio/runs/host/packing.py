@@ -6,9 +6,9 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio._util.phrases import name_list
 from fleettrio._util.sizes import format_size
 from fleettrio._util.transfers import FileError
-from fleettrio.git.omissions import name_list
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import views
 from fleettrio.runs.host.store import RunStore

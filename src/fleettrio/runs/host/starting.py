@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from fleettrio._util.files import make_folder, remove_tree, sync_folder
+from fleettrio._util.phrases import name_list
 from fleettrio.errors import USAGE
-from fleettrio.git.omissions import name_list
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.boundary import check_boundary, check_paths
 from fleettrio.runs.host.continuing import carry_over

@@ -5,9 +5,9 @@ import shlex
 from pathlib import Path
 
 from fleettrio._util.answers import shorten
+from fleettrio._util.phrases import name_list
 from fleettrio._util.process_trees import end_tree
 from fleettrio._util.shell_commands import end_commands
-from fleettrio.git.omissions import name_list
 from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.objects import write_durably
 from fleettrio.runs.git.repository import Repository

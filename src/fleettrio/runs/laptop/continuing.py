@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from fleettrio._util.phrases import counted
 from fleettrio._util.transfers import Call
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import USAGE
@@ -19,7 +20,7 @@ from fleettrio.runs.model.prompts import rest_prompt
 from fleettrio.runs.model.records import RunError
 from fleettrio.runs.reading.equal_items import context_of, with_stored_keys
 from fleettrio.runs.reading.task_file import TaskFile
-from fleettrio.runs.wording.status import counted, task_list
+from fleettrio.runs.wording.status import task_list
 from fleettrio.schema.runs import EarlierWork, RunResults
 
 _FOR_A_RUN = ("allow", "read", "write", "models", "reserve", "overage", "settle")

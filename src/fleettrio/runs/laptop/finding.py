@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from fleettrio._util.files import locked, write_atomic
+from fleettrio._util.phrases import name_list
 from fleettrio._util.transfers import Call, FileError
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED
-from fleettrio.git.omissions import name_list
 from fleettrio.git.projects.packs import first_commit
 from fleettrio.git.projects.pieces import is_transient, persist
 from fleettrio.git.scratch_repository import ScratchRepository

@@ -7,9 +7,10 @@ from pathlib import Path, PurePosixPath
 
 import msgspec
 
+from fleettrio._util.phrases import name_list
 from fleettrio._util.sizes import format_size
 from fleettrio._util.transfers import FileError
-from fleettrio.git.omissions import describe, name_list
+from fleettrio.git.omissions import describe
 from fleettrio.git.projects.branches import resolve
 from fleettrio.git.safety import version_problem
 from fleettrio.git.scratch_repository import ScratchRepository

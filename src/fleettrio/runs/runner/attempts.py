@@ -7,12 +7,12 @@ import time
 from collections.abc import Callable, Iterator
 
 from fleettrio._util.answers import shorten
+from fleettrio._util.phrases import name_list
 from fleettrio._util.processes import boot_id
 from fleettrio._util.sizes import format_size
 from fleettrio.config.boundary import require_boundary
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
-from fleettrio.git.omissions import name_list
 from fleettrio.integrations.harnesses.confinement import settings_digests
 from fleettrio.runs.audit.new_tests import split_off_tests
 from fleettrio.runs.git.comparison import changed_files, compare

@@ -2,9 +2,10 @@
 
 from typing import NamedTuple
 
+from fleettrio._util.phrases import counted
 from fleettrio.runs.model.excerpts import NEEDS_PERSON
 from fleettrio.runs.wording.remarks import conflict_of, doubts_of, matters_of
-from fleettrio.runs.wording.status import counted, task_list
+from fleettrio.runs.wording.status import task_list
 from fleettrio.runs.wording.verification import describe_verification
 from fleettrio.schema.runs import RunTask, RunView
 from fleettrio.transports.text.sanitise import one_line

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
+from fleettrio._util.phrases import counted, name_list
 from fleettrio._util.sizes import format_size
-from fleettrio.git.omissions import name_list
-from fleettrio.runs.wording.status import counted, ranges, task_list
+from fleettrio.runs.wording.status import ranges, task_list
 from fleettrio.runs.wording.verification import describe_verification
 from fleettrio.schema.runs import MAX_TASKS, RunTask
 

@@ -3,6 +3,7 @@
 import itertools
 from collections.abc import Collection
 
+from fleettrio._util.phrases import counted
 from fleettrio.schema.runs import RunView
 from fleettrio.transports.text.sanitise import one_line
 
@@ -15,10 +16,6 @@ _PHASES = {
     "verifying": "verifying the combined work",
     "repairing": "closing the gaps that its verifier has found",
 }
-
-
-def counted(count: int, noun: str) -> str:
-    return f"{count} {noun}{'s' * (count != 1)}"
 
 
 def ranges(numbers: Collection[int], limit: int = 200) -> str:

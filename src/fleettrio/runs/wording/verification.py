@@ -3,8 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator
 
-from fleettrio.git.omissions import name_list
-from fleettrio.runs.wording.status import counted
+from fleettrio._util.phrases import counted, name_list
 from fleettrio.schema.runs import RunTask, RunView, Verification
 from fleettrio.transports.text.sanitise import one_line
 

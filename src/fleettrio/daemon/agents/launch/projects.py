@@ -15,12 +15,12 @@ from pathlib import Path
 import trio
 
 from fleettrio._util.files import read_regular, remove_tree
+from fleettrio._util.phrases import name_list
 from fleettrio._util.sizes import format_size
 from fleettrio.daemon.agents.launch.errors import LaunchError
 from fleettrio.daemon.agents.launch.worktree import disable_programs, run_git
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import Checkout, read_link
-from fleettrio.git.omissions import name_list
 from fleettrio.git.projects.names import SENT
 from fleettrio.git.safety import git_version, version_problem
 from fleettrio.schema.spawns import Orphan

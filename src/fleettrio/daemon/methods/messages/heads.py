@@ -11,11 +11,11 @@ from typing import Annotated
 import msgspec
 import trio
 
+from fleettrio._util.phrases import name_list
 from fleettrio.daemon.git.command import GitError, run_git
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.host_calls import HostCalls, Origin
 from fleettrio.daemon.socket.jsonrpc import CallError
-from fleettrio.git.omissions import name_list
 from fleettrio.ids import Gid, HostId
 from fleettrio.schema.base import Commit
 

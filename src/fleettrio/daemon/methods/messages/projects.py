@@ -13,6 +13,7 @@ from collections.abc import Sequence
 import msgspec
 
 from fleettrio import schema
+from fleettrio._util.phrases import name_list
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.drift import WorktreeSnapshot
@@ -23,7 +24,6 @@ from fleettrio.daemon.methods.messages.heads import Heads
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import USAGE
-from fleettrio.git.omissions import name_list
 from fleettrio.ids import Gid
 from fleettrio.wire.gids import is_name
 from fleettrio.wire.selectors import parse_selector, split_project, with_project

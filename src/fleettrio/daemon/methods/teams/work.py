@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 import trio
 
+from fleettrio._util.phrases import name_list
 from fleettrio._util.sizes import format_size
 from fleettrio._util.usertext import escaped
 from fleettrio.config.paths import Paths
@@ -25,7 +26,7 @@ from fleettrio.daemon.socket.permissions import identity_of
 from fleettrio.daemon.socket.service import Connection, Handler
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.git.likely_secrets import by_name
-from fleettrio.git.omissions import describe, name_list
+from fleettrio.git.omissions import describe
 from fleettrio.git.packing import Limit
 from fleettrio.git.projects.packs import opened, present, write_pack
 from fleettrio.git.projects.side_work import SideWork, side_work
