@@ -9,6 +9,7 @@ import signal
 import msgspec
 import trio
 
+from fleettrio._util.backoff import Backoff
 from fleettrio._util.processes import is_running, session_members, signal_all, status_of
 
 GRACE_PERIOD_S = 5.0
@@ -41,11 +42,10 @@ async def end_process(process: Process) -> None:
     """
     signal_all(_remaining(process), signal.SIGHUP)
     signal_all(_remaining(process), signal.SIGTERM)
-    pause_s = FIRST_POLL_S
+    backoff = Backoff(POLL_S, first_s=FIRST_POLL_S)
     with trio.move_on_after(GRACE_PERIOD_S):
         while _remaining(process):  # only child processes can be awaited
-            await trio.sleep(pause_s)
-            pause_s = min(2 * pause_s, POLL_S)
+            await backoff.pause()
         return
     signal_all(_remaining(process), signal.SIGKILL)
 

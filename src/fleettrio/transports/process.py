@@ -26,6 +26,7 @@ from typing import IO
 import msgspec
 import trio
 
+from fleettrio._util.backoff import Backoff
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio._util.files import read_tail
 from fleettrio._util.observe import failpoint
@@ -34,7 +35,6 @@ from fleettrio._util.processes import environment_of
 from fleettrio.errors import ConfigError
 from fleettrio.ids import MsgId
 from fleettrio.panes.processes import Process, end_process, process_of
-from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.transports.durable_files import reserve_space, save_record
 from fleettrio.transports.steering import SteeringError

@@ -23,13 +23,13 @@ from typing import Any
 import msgspec
 import trio
 
+from fleettrio._util.backoff import Backoff
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.errors import ConfigError
 from fleettrio.ids import MsgId
 from fleettrio.integrations.harnesses.final_message import FinalMessage
 from fleettrio.integrations.harnesses.stream_errors import StreamErrors, is_response
 from fleettrio.integrations.harnesses.stream_work import StreamWork, ends_nothing, is_unprompted
-from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.transports.child_process import ChildProcess, OutputOverflow
 from fleettrio.transports.process import find_program

@@ -32,10 +32,10 @@ from typing import Protocol, runtime_checkable
 import msgspec
 import trio
 
+from fleettrio._util.backoff import Backoff
 from fleettrio._util.observe import failpoint
 from fleettrio.panes.foreground import MAX_CANONICAL_LINE, foreground, is_canonical_mode
 from fleettrio.panes.terminal import EnterForm, Screen, TerminalError
-from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.first_run import answer, question_on
 from fleettrio.transports.harness import Harness, Reading, not_ready, read_screen

@@ -14,6 +14,7 @@ import trio
 
 from fleettrio._util.agent_trees import agent_tree
 from fleettrio._util.answers import shorten
+from fleettrio._util.backoff import Backoff
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio._util.process_trees import end_tree, tree_mark
 from fleettrio._util.shell_commands import unshared_daemons
@@ -41,7 +42,6 @@ from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema.relaunch import Relaunched
 from fleettrio.transports.abilities import SessionOwner
 from fleettrio.transports.acp import STARTING_POLL_S
-from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.factory import open_transport, terminate_program
 from fleettrio.transports.harness import load_harness

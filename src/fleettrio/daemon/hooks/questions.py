@@ -16,6 +16,7 @@ import hashlib
 import trio
 
 from fleettrio._util.answers import fit_answer
+from fleettrio._util.backoff import Backoff
 from fleettrio._util.observe import get_logger
 from fleettrio.core.model import requests
 from fleettrio.core.model.calls import Accepted, WaitResult
@@ -28,7 +29,6 @@ from fleettrio.daemon.runtime.permissions import Request
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, TurnId, short_id
 from fleettrio.integrations.harnesses.questions import Question
-from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.wire.kinds import Kind, longest_lifetime_ms
 

@@ -3,7 +3,7 @@
 import trio
 import trio.testing
 
-from fleettrio.transports.backoff import Backoff
+from fleettrio._util.backoff import Backoff
 
 
 async def test_delays_double_up_to_the_maximum(autojump_clock: trio.testing.MockClock) -> None:
