@@ -19,6 +19,7 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import NamedTuple
 
+from fleettrio._util.phrases import counted
 from fleettrio._util.transfers import FileError
 from fleettrio.errors import FAILED
 from fleettrio.git.likely_secrets import secret_error
@@ -242,8 +243,9 @@ def _write(repo: ScratchRepository, base: str, into: Path, snapshot: Snapshot, l
             raise
     if omitted:
         write_omissions(_by_folder(repo, omitted), into / OMISSIONS)
-    count = len(commits)
-    parts = [f"{count} commit{'s' * (count > 1)}"] * (count > 0) + ["uncommitted changes"] * (work != repo.head)
+    parts = [counted(len(commits), "commit")] if commits else []
+    if work != repo.head:
+        parts.append("uncommitted changes")
     since = f"since {base[:12]}" if base else "(the whole history: no commit is known to be shared with the recipient)"
     notes.insert(0, f"has {' and '.join(parts)} {since}")
     paths = (into / BUNDLE, into / DIFF, *([into / OMISSIONS] if omitted else []))

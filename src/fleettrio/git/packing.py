@@ -26,7 +26,9 @@ class Limit(NamedTuple):
     def error(self, problem: str, sizes: Mapping[str, int]) -> FileError:
         largest = heapq.nlargest(_MAX_NAMES, sizes, key=sizes.__getitem__)
         names = ", ".join(f"{escaped(name)} ({format_size(sizes[name])})" for name in largest)
-        text = f"{problem} the limit of {format_size(self.size)}" + f"; largest files: {names}" * bool(names)
+        text = f"{problem} the limit of {format_size(self.size)}"
+        if names:
+            text += f"; largest files: {names}"
         hint = f"{self.hint}, or raise `[files] message_bytes` on both hosts"
         return FileError(text, reason="files-oversize", hint=hint)
 

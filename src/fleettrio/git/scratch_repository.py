@@ -100,7 +100,7 @@ class ScratchRepository:
         """A suffix for an error that says what this kind of clone lacks, and how to get it. Empty for a full clone."""
         shallow = f"; it is a shallow clone, and `{UNSHALLOW}` there gets the older commits"
         partial = f"; it is a partial clone, and `{UNFILTER}` there gets the missing files"
-        return shallow * self.is_shallow + partial * self.is_partial
+        return (shallow if self.is_shallow else "") + (partial if self.is_partial else "")
 
     def is_worktree_of(self, folder: Path) -> bool:
         """Return whether git, when the user runs it in `folder`, takes `tree` for its worktree."""

@@ -56,29 +56,30 @@ def _head(view: RunView) -> Iterator[str]:
 
 def _decision(decision: Decision) -> str:
     tasks, reason, quote, _ = decision
-    title = f", {_span(tasks[0].title)}" * (len(tasks) == 1)
+    title = f", {_span(tasks[0].title)}" if len(tasks) == 1 else ""
     line = f"- {task_list([task.n for task in tasks]).capitalize()}{title}: {_span(reason)}"
-    return line + f"\n  > {_span(quote)}" * bool(quote)
+    return f"{line}\n  > {_span(quote)}" if quote else line
 
 
 def _task(detail: TaskDetail, limit: int) -> Iterator[str]:
     task = detail.task
-    outcome = task.state + ", not combined" * (task.combined != "yes")
+    outcome = task.state if task.combined == "yes" else f"{task.state}, not combined"
     title, state = (f"<code>{html.escape(one_line(text, 1_000))}</code>" for text in (task.title, outcome))
     yield f"<details><summary>{task.n}. {title}: {state}</summary>"
     facts = {
         "Notes": ", ".join(remarks_of(task)),
         "Verification": describe_verification(task),
-        "Cause": task.cause * (task.combined != "yes"),
+        "Cause": "" if task.combined == "yes" else task.cause,
         "Usage": describe_usage(task.usage) if task.usage else "",
     }
     yield "\n".join(f"- {name}: {_span(fact)}" for name, fact in facts.items() if fact)
     blocks = [*conversation_of(detail), ("answer of the settlement", detail.settlement)]
-    blocks.append(("changes to tests and the check", detail.changed_lines * bool(task.decision)))
+    if task.decision:
+        blocks.append(("changes to tests and the check", detail.changed_lines))
     blocks.append((f"changed files ({diff_size(task)})", "\n".join(detail.files)))
     for heading, text in blocks:
         if text.strip():
-            mark = f"\n[cut; `fleettrio review {task.n}` has the rest]" * (len(text) > limit)
+            mark = f"\n[cut; `fleettrio review {task.n}` has the rest]" if len(text) > limit else ""
             yield f"{heading.capitalize()}:\n\n{_block(text[:limit] + mark)}"
     yield "</details>"
 
@@ -90,7 +91,7 @@ def _fence(text: str, shortest: int) -> str:
 def _span(text: str) -> str:
     line = one_line(text, 1_000) or "-"
     fence = _fence(line, 1)
-    pad = " " * ("`" in line)
+    pad = " " if "`" in line else ""
     return f"{fence}{pad}{line}{pad}{fence}"
 
 

@@ -47,7 +47,7 @@ def read(file: str, data: bytes, place: Place, *, as_list: bool, in_order: bool)
     if not found.tasks and found.ticked and found.format != "list":
         raise TaskFileError(0, f"{label} is a plan with no open task", "add a task, or open a finished one again")
     if not found.tasks:
-        raise TaskFileError(0, f"{label} has no {'unticked ' * bool(found.ticked)}task")
+        raise TaskFileError(0, f"{label} has no unticked task" if found.ticked else f"{label} has no task")
     return found
 
 
@@ -61,7 +61,7 @@ def list_keys(data: bytes) -> list[str]:
 def describe_reading(found: TaskFile) -> str:
     """Say how the file was read and why, and name the option for another reading."""
     count = len(found.tasks)
-    option = "; --as-list makes its items tasks" * (found.format not in ("list", "document"))
+    option = "" if found.format in ("list", "document") else "; --as-list makes its items tasks"
     if count == 1:
         what = "1 task" if found.format in ("list", "document") else "a plan of 1 step"
     elif not any(_predecessors(found)):
@@ -70,7 +70,7 @@ def describe_reading(found: TaskFile) -> str:
         what = f"a plan of {counted(count, 'step')} in order"
     else:
         what = f"a plan of {counted(count, 'step')}, each after those that it builds on"
-    done = f" ({found.finished} more finished)" * bool(found.finished)
+    done = f" ({found.finished} more finished)" if found.finished else ""
     return f"{what}{done}, {found.reason}{option}"
 
 
@@ -84,7 +84,7 @@ def print_tasks(found: TaskFile, *, as_json: bool) -> None:
     for n, task, after in rows:
         own, _, context = task.text.partition(CONTEXT)
         is_repeated = context and first_with.setdefault(context, n) != n
-        heading = f"task {n}" + f", after {', '.join(map(str, after))}" * bool(after)
+        heading = f"task {n}, after {', '.join(map(str, after))}" if after else f"task {n}"
         print_quoted(heading, own if is_repeated else task.text)
         if is_repeated:
             print(f"with the context of task {first_with[context]}")

@@ -192,7 +192,7 @@ def show_review(
         _print_tasks(view, details, diffs, repo.settings.get("core.pager"), is_operator=session.is_operator)
     else:
         print_run(view, name, position, is_brief=is_brief)
-    return view.summary.exit_code or NO_BROKER * bool(session.saved)
+    return view.summary.exit_code or (NO_BROKER if session.saved else 0)
 
 
 def _detail(session: Session, view: RunView, n: int) -> TaskDetail:
@@ -219,7 +219,8 @@ def _print_tasks(
     has_colour = is_operator and is_interactive() and not os.environ.get("NO_COLOR")
     with contextlib.redirect_stdout(io.StringIO()) as text:
         for detail, diff in zip(details, diffs, strict=True):
-            print(end=f"\n{'─' * WIDTH}\n" * (detail is not details[0]))
+            if detail is not details[0]:
+                print(f"\n{'─' * WIDTH}")
             print_task(detail, view, diff, has_colour=has_colour)
     if is_operator:
         page(text.getvalue(), pager)

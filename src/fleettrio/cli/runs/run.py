@@ -37,9 +37,8 @@ def _profiles(_ctx: click.Context, _param: click.Parameter, values: tuple[str, .
     profiles: list[str] = []
     for part in (part.strip() for value in filter(None, values) for part in value.split(",")):
         if not (found := re.fullmatch(r"([^\s:@]+)(?::([1-9][0-9]{0,3}))?", part)):
-            raise click.BadParameter(
-                f"{part!r} is not PROFILE or PROFILE:N" + "; name the host with --on" * ("@" in part)
-            )
+            hint = "; name the host with --on" if "@" in part else ""
+            raise click.BadParameter(f"{part!r} is not PROFILE or PROFILE:N{hint}")
         profiles += [found[1]] * int(found[2] or 1)
     if len(profiles) > _MAX_AGENTS:
         raise click.BadParameter(f"a run has at most {_MAX_AGENTS} agents")
@@ -253,7 +252,8 @@ def run(
     if place.last and not new and ((place.last.in_order and not in_order) or not (place.last.format or as_list)):
         in_order |= place.last.in_order
         as_list |= not place.last.format
-        note(f"as in the run {place.last.summary.name}:" + " --as-list" * as_list + " --in-order" * in_order)
+        flags = [flag for flag, is_set in (("--as-list", as_list), ("--in-order", in_order)) if is_set]
+        note(f"as in the run {place.last.summary.name}: {' '.join(flags)}")
     tasks = read(file, data, place, as_list=as_list, in_order=in_order)
     is_plan = tasks.format != "list"
     options = RunOptions(

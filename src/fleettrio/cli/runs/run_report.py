@@ -33,7 +33,8 @@ def print_run(view: RunView, name: str, position: Position, *, is_brief: bool = 
             _print_list(heading, decisions, option)
             if decisions and heading == "to decide":
                 _print_answers(view, option, is_open=is_open)
-        print(end="\n" * any(lists.values()))
+        if any(lists.values()):
+            print()
         _print_tasks(view)
         print()
         for line in (*describe_use(view), *coverage_of(view)):
@@ -53,7 +54,7 @@ def _print_problems(view: RunView) -> None:
     for agent in view.agents:
         if agent.state in ("left-out", "blocked"):
             echo(f"{agent.name} is {agent.state.replace('-', ' ')}: {one_line(agent.detail, 400)}", indent="  ")
-    print_quoted(f"{one_line(run.host, 64)} reports", view.detail * (run.reason != "other-check"))
+    print_quoted(f"{one_line(run.host, 64)} reports", "" if run.reason == "other-check" else view.detail)
     for warning in view.warnings:
         echo(f"WARNING: {one_line(warning, 1_000)}", indent="  ")
 
@@ -65,16 +66,17 @@ def _look(decisions: list[Decision], option: tuple[str, ...]) -> str:
 
 
 def _print_list(heading: str, decisions: list[Decision], option: tuple[str, ...]) -> None:
-    print(end=f"\n{heading}:\n" * bool(decisions))
+    if decisions:
+        print(f"\n{heading}:")
     for decision in decisions:
         tasks, reason, quote, patch = decision
-        title = f": {tasks[0].title}" * (len(tasks) == 1)
+        title = f": {tasks[0].title}" if len(tasks) == 1 else ""
         print(" ", one_line(task_list([task.n for task in tasks], 60) + title, width() - 2))
         echo(f"    {reason}", indent="      ")
         if quote:
             print(f"    {BODY_MARK}{one_line(quote, 2 * width() - 7)}")
         lines = changed_lines(patch)
-        for line in (*lines[:_MAX_LINES], *["…"] * (len(lines) > _MAX_LINES)):
+        for line in [*lines[:_MAX_LINES], "…"] if len(lines) > _MAX_LINES else lines:
             print(f"    {BODY_MARK}{shorten(escaped(line.expandtabs(4)), width() - 6)}")
         print(f"    {_look([decision], option)}")
 

@@ -23,7 +23,7 @@ from fleettrio.runs.laptop.results import fetch_results
 from fleettrio.runs.laptop.run_plan import RunPlan
 from fleettrio.runs.laptop.sending import start_run
 from fleettrio.runs.wording.rights import describe_rights
-from fleettrio.runs.wording.status import status_of
+from fleettrio.runs.wording.status import describe_team, status_of
 from fleettrio.schema.runs import OneRun, PreparedRun, RunView, StartedRun
 
 _WIDEN = (
@@ -159,7 +159,7 @@ def _describe(
     host = prepared.host
     agents = Counter(agent.profile for agent in view.agents if agent.state != "left-out" and not agent.only_verifies)
     if started.is_new:
-        team = ", ".join(name + f":{count}" * (count > 1) for name, count in agents.items())
+        team = describe_team(agents, ", ")
         yield f"run {started.name} has started on {host}: {counted(len(view.tasks), 'task')} for {team}"
     else:
         changes = {"added": started.added, "dropped": started.dropped, "repeated": started.repeated}
@@ -179,7 +179,7 @@ def _describe(
     if is_local:
         yield "this machine must stay awake"
     else:
-        yield f"{host} must stay awake" + "; this machine may sleep" * (not prepared.logout_fix)
+        yield f"{host} must stay awake" if prepared.logout_fix else f"{host} must stay awake; this machine may sleep"
     if prepared.survives_reboot:
         yield f"the run continues after a reboot of {host}"
     else:

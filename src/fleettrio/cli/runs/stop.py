@@ -24,7 +24,7 @@ def stop_runs(targets: tuple[str, ...], timeout: float, *, wait: bool, as_json: 
             runs = [session.find(repo, target) for target in targets]
         for run in runs:
             persist(session.call, "run.stop", OneRun(run.host, run.id))
-        deadline = time.monotonic() + timeout * wait
+        deadline = time.monotonic() + (timeout if wait else 0)
         results = [_outcome(session, run, deadline) for run in runs]
     if as_json:
         print_json(TeamReport(results))

@@ -30,7 +30,7 @@ _COLOURS = {"+": "green", "-": "red", "@": "cyan", "d": "yellow"}
 
 def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour: bool = False) -> None:
     task = detail.task
-    outcome = task.state + f" ({task.reason})" * bool(task.reason)
+    outcome = f"{task.state} ({task.reason})" if task.reason else task.state
     combined = _COMBINED.get(task.reason) or _COMBINED.get(task.combined or "")
     echo("; ".join(filter(None, (f"task {task.n}: {outcome}", combined))), indent="  ")
     _print_decision(task)
@@ -71,16 +71,21 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
 def _print_attempts(detail: TaskDetail) -> None:
     for attempt in detail.history:
         result = ": ".join(filter(None, (attempt.outcome or "unfinished", one_line(attempt.detail, 600))))
-        result += "; the next attempt took its work over" * attempt.is_taken_over
+        if attempt.is_taken_over:
+            result += "; the next attempt took its work over"
         kind = "settlement" if attempt.is_settlement else "attempt"
-        suffix = " (not counted)" * (not attempt.is_counted and not attempt.is_settlement)
-        suffix += f", with {counted(len(attempt.problems), 'repair')}" * bool(attempt.problems)
+        suffix = "" if attempt.is_counted or attempt.is_settlement else " (not counted)"
+        if attempt.problems:
+            suffix += f", with {counted(len(attempt.problems), 'repair')}"
         echo(f"{kind} at {format_time(attempt.started_at)} by {attempt.agent}{suffix}: {result}", indent="  ")
 
 
 def _print_decision(task: RunTask) -> None:
-    for matter in matters_of(task) or ["you have accepted it"] * (task.decision == "accepted"):
+    matters = matters_of(task)
+    for matter in matters:
         echo(matter, indent="  ")
+    if task.decision == "accepted" and not matters:
+        echo("you have accepted it", indent="  ")
     if (verification := describe_verification(task)) and "gap" not in task.to_decide:
         echo(verification, indent="  ")
     if task.saved_in:
@@ -93,7 +98,8 @@ def _print_output(detail: TaskDetail) -> None:
     has_passed = task.state in ("passed", "no-change") and task.combined != "breaks-check"
     count = _PASSING_LINES if has_passed else _FAILING_LINES
     heading = "set-up output" if task.reason == "setup-error" else "check output"
-    heading += f" (the last {count} of {len(lines)} lines; --json has all)" * (len(lines) > count)
+    if len(lines) > count:
+        heading += f" (the last {count} of {len(lines)} lines; --json has all)"
     print_quoted(heading, "\n".join(lines[-count:]))
 
 

@@ -12,4 +12,5 @@ def describe_use(view: RunView) -> Iterator[str]:
     if usage := total_usage(view):
         yield describe_usage(usage)
     for window in view.quota:
-        yield describe_window(window) + f", until {format_time(window.resets_at)}" * bool(window.resets_at)
+        until = f", until {format_time(window.resets_at)}" if window.resets_at else ""
+        yield describe_window(window) + until

@@ -131,7 +131,7 @@ def _place(repo: ScratchRepository, name: str, commit: str, last: str, *, exact:
     checked_out = in_use(repo)
     notes: list[str] = []
     for number in itertools.count(1):
-        branch = name + f".{number}" * (number > 1)
+        branch = f"{name}.{number}" if number > 1 else name
         if any(other.startswith(f"{branch.casefold()}/") for other in existing):
             continue
         ref = f"refs/heads/{branch}"
@@ -145,7 +145,8 @@ def _place(repo: ScratchRepository, name: str, commit: str, last: str, *, exact:
         notes.append(f"{branch} was left alone: it {'has other commits' if is_free else 'is in use in a worktree'}")
     if tip != base:
         repo.write("update-ref", saved := f"{SAVED}{branch}/{tip[:12]}", tip)
-        notes += [f"its earlier tip is saved as {saved}"] * (not exact)
+        if not exact:
+            notes.append(f"its earlier tip is saved as {saved}")
     repo.write("update-ref", "--create-reflog", "-m", "fleettrio fetch", ref, commit, tip)
     return Placed(branch, "updated" if tip else "created", notes)
 

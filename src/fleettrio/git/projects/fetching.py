@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, nullcontext
 
 import msgspec
 
-from fleettrio._util.phrases import name_list
+from fleettrio._util.phrases import counted, name_list
 from fleettrio._util.transfers import Call, FileError, Progress, no_progress
 from fleettrio._util.usertext import escaped
 from fleettrio.errors import FAILED, FleetTrioError
@@ -77,8 +77,10 @@ def describe_fetched(result: Fetched) -> list[str]:
     """Return the lines that report one agent's result."""
     if not result.branch:
         return [f"{result.agent}: {result.outcome}: {result.detail}"]
-    parts = [f"{result.commits} commit{'s' * (result.commits > 1)}"] * (result.commits > 0)
-    work = " and ".join([*parts, *["uncommitted work"] * result.has_uncommitted]) or "no new work"
+    parts = [counted(result.commits, "commit")] if result.commits > 0 else []
+    if result.has_uncommitted:
+        parts.append("uncommitted work")
+    work = " and ".join(parts) or "no new work"
     changes = f" ({result.changes})" if result.changes else ""
     notes = [*result.notes]
     if result.commit_first:

@@ -79,7 +79,9 @@ def write_pack(
     """
     try:
         with path.open("wb") as file:
-            pack_objects(repo, [*commits, *(f"^{commit}" for commit in shared)], ["--thin"] * thin, file, limit)
+            pack_objects(
+                repo, [*commits, *(f"^{commit}" for commit in shared)], ["--thin"] if thin else [], file, limit
+            )
             return file.tell()
     except BaseException:
         path.unlink(missing_ok=True)

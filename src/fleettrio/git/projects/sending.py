@@ -140,7 +140,7 @@ def limit_of(offered: Offered, host: str) -> Limit:
 def _notes(repo: ScratchRepository, here: Path, snapshot: Snapshot, size: int) -> Iterator[str]:
     if here != repo.tree:
         yield f"the project is all of {repo.tree}"
-    extra = f", plus your uncommitted work as {snapshot.commit[:12]}" * (snapshot.commit != repo.head)
+    extra = f", plus your uncommitted work as {snapshot.commit[:12]}" if snapshot.commit != repo.head else ""
     yield f"base: {repo.head[:12]}{extra}; " + (f"sending {format_size(size)}" if size else "nothing has to be sent")
     omitted = omissions_of(repo, snapshot, repo.diff("diff-tree", "-r", repo.git("mktree"), snapshot.commit))
     yield from (f"the base {phrase}" for phrase in (*snapshot.included, *describe(omitted)))

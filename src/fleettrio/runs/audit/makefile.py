@@ -37,14 +37,16 @@ class Makefile:
         for goal in queue:
             matching = [at for at, (targets, _, _) in left.items() if any(_matches(goal, one) for one in targets)]
             if goal.startswith((".IGNORE", ".ONESHELL")):
-                found += [goal] * bool(matching)
+                if matching:
+                    found.append(goal)
             elif "test" in goal and goal not in goals:
                 found.append(f": {goal}")
             for at in matching:
                 _, needs, recipe = left.pop(at)
                 needed = self._expand(needs)
                 queue += [name for name in dict.fromkeys(needed.split()) if name not in queue]
-                found += [f"{goal}:"] * (goal in goals and bool(recipe))  # a second recipe replaces the first
+                if goal in goals and recipe:
+                    found.append(f"{goal}:")  # a second recipe replaces the first
                 found += [self._expand(line).replace("$^", needed) for line in recipe]
         return found
 
@@ -57,7 +59,8 @@ class Makefile:
             if not line.startswith("\t") and (variable := _VARIABLE.match(line)):
                 value = variable[3].partition(" #")[0]
                 self._variables[variable[2]] = f"{self._variables.get(variable[2], '')} {value}".strip()
-                self._exported += [variable[2]] * (variable[1] == "export")
+                if variable[1] == "export":
+                    self._exported.append(variable[2])
             elif line.startswith(("\t", " ")) or (re.match(r"else\b", line) and recipe):
                 recipe.append(line)
             elif re.match(r"[-s]?include ", line):

@@ -57,7 +57,8 @@ class NewTests:
         with blobs_of(self._objects.git) as blobs:
             for path, change in self._changes.items():
                 before, after = ((blobs.text(blob) or "").split("\n") for blob in (change.old, change.new))
-                added[path] = "\n".join({path * (change.status == "A"), *after}.difference(before))
+                new_name = path if change.status == "A" else ""
+                added[path] = "\n".join({new_name, *after}.difference(before))
         return added
 
     def only(self, wanted: Collection[str], others: Collection[str]) -> set[str]:

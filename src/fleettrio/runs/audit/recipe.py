@@ -56,7 +56,9 @@ def steps(script: str) -> list[str]:
             elif step and not INSTALLS.match(step) and not _PRINTS.match(step):
                 found.append(step)
     last = script.strip().rpartition("\n")
-    return found + ["echo"] * bool(last[0] and _PRINTS.match(last[2]))  # the last command gives the exit code
+    if last[0] and _PRINTS.match(last[2]):  # the last command gives the exit code
+        found.append("echo")
+    return found
 
 
 class Recipe:
@@ -159,7 +161,10 @@ class Recipe:
     def _package(self, words: list[str], folder: str, tests: bool) -> None:
         folder = _join(folder, _option(words, "--prefix", "-C", "--dir", "--cwd"))
         names = [word.removeprefix("npm:") for word in words[1:] if not word.startswith("-")]
-        names += ["test"] * ("t" in names) + ["install", "prepare"] * (not names or names[0] in ("ci", "i", "install"))
+        if "t" in names:
+            names.append("test")
+        if not names or names[0] in ("ci", "i", "install"):
+            names += ["install", "prepare"]
         above = [folder.rsplit("/", up)[0] for up in range(folder.count("/") + 1)]
         paths = [self._find("package.json", *above, "")]
         if any(map(_WORKSPACES.fullmatch, words)):

@@ -13,7 +13,9 @@ _FAILED = re.compile(r"\b(?:FAIL|ERROR|not ok)")
 def named_test(gap: str) -> str:
     """Return the part of the name in `NAME: text` that the test's source and a runner's output have in common."""
     test, has_test, _ = gap.partition(": ")
-    name = re.sub(r"\[.*\]$|\(\)$", "", test.strip("`'\"* ").rpartition("::")[2]) * bool(has_test)
+    if not has_test:
+        return ""
+    name = re.sub(r"\[.*\]$|\(\)$", "", test.strip("`'\"* ").rpartition("::")[2])
     return name if " " in name else stem(name) if is_source(name) else name.rpartition(".")[2]
 
 

@@ -116,7 +116,7 @@ class Tree:
             tree = self._listing(parent).get(f"{name}/") if folder else self._commit
             rows = (row.split(maxsplit=2) for row in self._blobs.git.fields("ls-tree", tree)) if tree else ()
             entries = ((kind, *rest.split("\t", 1)) for _, kind, rest in rows)
-            self._folders[folder] = {name + "/" * (kind == "tree"): found for kind, found, name in entries}
+            self._folders[folder] = {f"{name}/" if kind == "tree" else name: found for kind, found, name in entries}
         return self._folders[folder]
 
 

@@ -96,7 +96,8 @@ class _Written:
                     children = os.listdir(path)
                     if set(CACHE_MARKS).isdisjoint(children):
                         pending += (f"{name}/{child}" for child in children if not _SKIPPED.match(child))
-                        repositories.update([name] * (".git" in children))
+                        if ".git" in children:
+                            repositories.add(name)
                 elif (
                     stat.S_IFMT(status.st_mode) in (stat.S_IFREG, stat.S_IFDIR) and status.st_ctime_ns > self._since_ns
                 ):
@@ -113,7 +114,8 @@ class _Written:
         repository = NestedRepository(self._git, name, self._git.cwd)
         patch = f"{name}.patch"
         try:
-            self.patches += [patch] * repository.export(self.patch_folder / patch, self._since_ns)
+            if repository.export(self.patch_folder / patch, self._since_ns):
+                self.patches.append(patch)
         except (GitError, OSError) as error:
             if isinstance(error, OSError) and error.errno != errno.ENAMETOOLONG:
                 raise
@@ -181,7 +183,8 @@ class IgnoredFiles:
             for name in sorted(written.files, key=lambda name: (written.files[name].st_size, name)):
                 contents = digest(git.cwd, name)
                 if name in included:
-                    names += [name] * (contents != included[name])
+                    if contents != included[name]:
+                        names.append(name)
                     continue
                 if written.files[name].st_size and contents in included.values():
                     private.add(name)

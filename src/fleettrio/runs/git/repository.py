@@ -121,7 +121,9 @@ class Repository:
     def pack(self, commits: Iterable[str], have: Iterable[str], file: IO[bytes], limit: int, *, thin: bool) -> None:
         """Append what the owner of `have` lacks of `commits`, unless the file would be longer than `limit`."""
         revisions = lines([*commits, *(f"^{commit}" for commit in self._git.commits(have))])
-        command = ("pack-objects", "-q", "--revs", "--stdout", "--delta-base-offset", *["--thin"] * thin)
+        command = ["pack-objects", "-q", "--revs", "--stdout", "--delta-base-offset"]
+        if thin:
+            command.append("--thin")
         if not self._git.copy(*command, data=revisions, into=file, limit=limit):
             raise Limit(limit, f"fetch them from {self.objects.path} with git").error("the results exceed", {})
 

@@ -68,7 +68,7 @@ def _names_credential(text: bytes) -> bool:
 def secret_values(data: bytes, name: str = "") -> set[bytes]:
     """Return the secrets of a private file. `name` is that of a value which is alone in it."""
     text = data.decode("utf-8-sig", "surrogateescape")
-    return _secrets(_in_text(text, name * ("\n" not in text.strip()), _MAX_NESTING), is_private=True)
+    return _secrets(_in_text(text, "" if "\n" in text.strip() else name, _MAX_NESTING), is_private=True)
 
 
 def values_of_variable(name: str, value: str) -> set[bytes]:

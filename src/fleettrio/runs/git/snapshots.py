@@ -127,7 +127,7 @@ class Snapshotter:
         self._given = start.given
         self._history = History(objects, git, self._given)
         self._linked = linked_worktrees(git.cwd)
-        self._problems = [_REBASING] * self._history.is_rebasing
+        self._problems = [_REBASING] if self._history.is_rebasing else []
         self._side: dict[str, str] = {}
         """The name of each commit that is kept beside the result."""
 

@@ -70,7 +70,8 @@ def written_since(top: Path, since_ns: int) -> dict[str, int]:
         with contextlib.suppress(OSError):
             for entry in list(os.scandir(top / prefix)):
                 if entry.is_dir(follow_symlinks=False):
-                    pending += [f"{prefix}{entry.name}/"] * (entry.name != ".git")
+                    if entry.name != ".git":
+                        pending.append(f"{prefix}{entry.name}/")
                     continue
                 with contextlib.suppress(OSError):
                     status = entry.stat(follow_symlinks=False)

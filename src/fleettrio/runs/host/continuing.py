@@ -33,8 +33,8 @@ def remaining(items: Sequence[NewTask], earlier: EarlierWork) -> list[NewTask]:
             inherited[task.key] = after
         elif missing := next((dropped[key] for key in task.after if key in dropped), None):
             text = f"{task.title!r} builds on {missing!r}, which was dropped from an earlier run"
-            others = [repr(title) for title in dropped.values() if title != missing]
-            text += f"; so was {name_list(others)}" * bool(others)
+            if others := [repr(title) for title in dropped.values() if title != missing]:
+                text += f"; so was {name_list(others)}"
             raise RunError("dropped-step", text, "remove or tick each dropped step, or reword it to have it done again")
         else:
             text = "\n\n".join(filter(None, (task.text, earlier.left.get(task.key))))

@@ -48,7 +48,7 @@ def accept(store: RunStore, numbers: list[int]) -> str:
     with store.editing_run() as run:
         for task in map(store.task, numbers or store.numbers()):
             if matters := open_matters(task):
-                rest = "; the next run will not do the rest of it" * has_rest(task)
+                rest = "; the next run will not do the rest of it" if has_rest(task) else ""
                 task.accepted += matters.values()
                 store.put(task)
                 run.fetched_at = 0
@@ -61,7 +61,7 @@ def accept(store: RunStore, numbers: list[int]) -> str:
 def follow_up(store: RunStore, first: int, text: str, key: str, others: Iterable[int] = ()) -> str:
     """Queue each finished task again or, if others have built on it, a new task after those. Say which."""
     key = key or secrets.token_hex(8)
-    keys = {n: key + f"-{n}" * (n != first) for n in (first, *others)}
+    keys = {n: key if n == first else f"{key}-{n}" for n in (first, *others)}
     with store.transaction():
         graph = store.graph()
         by_key = {node.key: node.n for node in graph}
@@ -92,7 +92,7 @@ def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: 
     told, verification = prepare_follow_up(store, task)
     if successors := graph.builders(task.n):
         task = _later_task(store, graph, task, successors, key)
-        told *= bool(verification)  # it starts from a repair
+        told = told if verification else ""  # it starts from a repair
     else:
         follow_ups.shed_unwanted_work(task, graph.has_unwanted_work)
         if task.sent and not task.earlier:  # to which a drop of another task returns it

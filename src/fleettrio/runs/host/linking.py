@@ -31,7 +31,7 @@ def add_tasks(store: RunStore, request: RunRequest) -> list[int]:
             elif has_used_order(graph, graph[n]):  # so its successors take on its new predecessors
                 awaited[item.key].update(each for each in after if not graph.builds_on(n, each))
             else:  # the file does not say which ticked items come before a ticked one
-                before = map(graph.__getitem__, graph[n].after * (not ticked.isdisjoint(item.after)))
+                before = [] if ticked.isdisjoint(item.after) else [graph[each] for each in graph[n].after]
                 kept = {node.n for node in before if node.key in ticked and not node.dropped_by}
                 kept.update(each for each in graph[n].after if graph[each].continues in after)
                 _relink(store, n, sorted(kept.union(after)))

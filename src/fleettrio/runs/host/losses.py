@@ -32,7 +32,8 @@ def standing_of(store: RunStore) -> Standing:
     for task in store.tasks():
         if task.verifies:
             is_usable = task.combined == "yes" or is_repairing(task)
-            found.repaired.update(task.repairs * (is_usable and not task.dropped_by))
+            if is_usable and not task.dropped_by:
+                found.repaired.update(task.repairs)
             continue
         is_unfinished = task.state in UNFINISHED
         is_spoiled = graph.has_unwanted_work(task.contains)

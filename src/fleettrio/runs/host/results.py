@@ -77,7 +77,8 @@ def _parts(store: RunStore, run: Run, graph: Graph) -> Iterator[Part]:
                 or task.commit
                 or part.commit
             )
-            part.follow_ups *= not task.is_erased
+            if task.is_erased:
+                part.follow_ups.clear()
             last[task.n] = next(positions)
             yield part
 
@@ -110,6 +111,6 @@ def _parts_of(task: Task, key: str) -> list[Part]:
     if not parts or texts[answered:]:
         parts.append(Part(n=task.n, key=key, state="open", follow_ups=texts[answered:]))
         parts[-1].state = "no-change" if task.state == "no-change" else "open"
-    parts[-1].left = task.left * ("unfinished" in matters)
+    parts[-1].left = task.left if "unfinished" in matters else ""
     parts[-1].failure = task.last_failure
     return parts

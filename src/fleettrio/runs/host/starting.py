@@ -56,7 +56,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
     if request.list_name and not (request.new or was_accepted):
         _check_other_readings(runs_dir, runs, request)
     taken = {name.casefold() for name in (*request.taken, *(run.name for run in runs))}
-    names = (request.name + f"-{number}" * (number > 1) for number in itertools.count(1))
+    names = (f"{request.name}-{number}" if number > 1 else request.name for number in itertools.count(1))
     run_id = secrets.token_hex(8)
     extra = extra_options(ExtraOptions(), request)
     team = [each for each in profiles if not each.only_verifies]

@@ -87,7 +87,7 @@ class RunStore:
         try:
             database = sqlite3.connect(f"{path.as_uri()}?mode=rw", timeout=60, isolation_level=None, uri=True)
             with contextlib.closing(database):
-                for pragma in _PRAGMAS * writes:
+                for pragma in _PRAGMAS if writes else ():
                     database.execute(pragma)
                 database.execute("BEGIN IMMEDIATE" if writes else "BEGIN")
                 if database.execute("PRAGMA user_version").fetchone()[0] > _VERSION:

@@ -83,6 +83,6 @@ def verification_of(store: RunStore, run: Run, task: Task) -> Verification | Non
         found.tests = Addition(f"run/{run.name}/gap-{task.n}", verification.verified_commit, verification.tests_commit)
     if task.n in verification.repairs:
         ending = verification.combined or verification.reason or verification.state
-        found.repair_failure = ending * (task.verified == "gap")
+        found.repair_failure = ending if task.verified == "gap" else ""
         found.repaired_by = next((each.agent for each in reversed(verification.history) if not each.is_settlement), "")
     return found

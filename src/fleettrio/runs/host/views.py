@@ -37,7 +37,8 @@ _WITHHELD = (PRIVATE, "side-unclean")
 
 def bounded(items: list[str]) -> list[str]:
     """Cut a list and its items for storage, with marks."""
-    return [shorten(item, 300) for item in items[:_MAX_ITEMS]] + [_MORE] * (len(items) > _MAX_ITEMS)
+    kept = [shorten(item, 300) for item in items[:_MAX_ITEMS]]
+    return [*kept, _MORE] if len(items) > _MAX_ITEMS else kept
 
 
 def is_cut(items: list[str]) -> bool:
@@ -184,7 +185,7 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
             warnings=run.warnings,
             look_first=_worst_blocker(store),
             quota=run.quota,
-            verifiers=run.verifiers * run.extra.verify,
+            verifiers=run.verifiers if run.extra.verify else [],
             verification_usage=_verification_usage(store),
         )
         room -= len(msgspec.msgpack.encode(view)) + 16
@@ -227,7 +228,7 @@ def detail(store: RunStore, n: int, room: int = MAX_BODY_BYTES) -> TaskDetail:
     )
     if (shown := found.task.verification) and shown.lines:
         verification = store.task(task.verifier)
-        found.repair_answer = shorten(last_answer(verification), _LISTED_ANSWER) * bool(shown.repaired_by)
+        found.repair_answer = shorten(last_answer(verification), _LISTED_ANSWER) if shown.repaired_by else ""
         failure = verification.history and shown.repair_failure not in ("", "dropped")
         found.repair_output = (verification.attempt.detail or verification.output)[-_HELD_LINES:] if failure else ""
         patches = dict.fromkeys(claim.patch for claim in verification.claims if claim.n == n)

@@ -107,12 +107,14 @@ def continuation(repo: ScratchRepository, plan: RunPlan) -> Continuation:
         item = progress.items[key]
         if item.state == "merged" or (item.is_done and named):
             earlier.done.append(key)
-            earlier.dropped += [key] * (item.state == "dropped")
+            if item.state == "dropped":
+                earlier.dropped.append(key)
         elif text := rest_prompt(item.left, item.follow_ups, item.failure, is_begun=item.state == "begun"):
             earlier.left[key] = text
     if not (updated or remaining(tasks.tasks, earlier)):
-        has_others = any(progress.items[key].state != "merged" for key in keys)
-        hint = "add a task, or reword one to have it done again" + f"; or {NEW_RUN} with the others" * has_others
+        hint = "add a task, or reword one to have it done again"
+        if any(progress.items[key].state != "merged" for key in keys):
+            hint += f"; or {NEW_RUN} with the others"
         raise RunError("no-tasks", "no task remains: each one is merged, dropped or changed nothing", hint)
     notes = [] if updated or not runs else [*_notes(runs, progress, earlier, keys)]
     return Continuation(tasks, earlier, updated, notes)

@@ -28,6 +28,7 @@ def diff_of(call: Call, repo: ScratchRepository, run: RunSummary, task: RunTask)
         with contextlib.suppress(FileError), tempfile.TemporaryFile(dir=repo.folder) as file:
             repo.write_patch(*commits, file, binary=False)
             file.seek(0)
-            return file.read(_MAX_BYTES).decode(errors="replace") + CUT * bool(file.read(1))
+            text = file.read(_MAX_BYTES).decode(errors="replace")
+            return text + CUT if file.read(1) else text
     diff: TaskDiff = persist(call, "run.diff", OneTask(run.host, run.id, task.n))
     return diff.text

@@ -82,7 +82,7 @@ class Head:
 
     def _follow(self, patches: list[_Patch], lost: dict[Mark, frozenset[str]], olds: list[str]) -> dict[str, Fate]:
         """Find the commits that have taken the lost lines away. An edit has put lines there that still exist."""
-        older = {line for blob in olds * bool(lost) for line in (self._blobs.text(blob) or "").split("\n")}
+        older = {line for blob in olds if lost for line in (self._blobs.text(blob) or "").split("\n")}
         living = {line for instead in set(lost.values()) for line in instead} - older
         wanted = {mark.line for mark in lost}
         found: dict[str, Fate] = {}

@@ -93,7 +93,9 @@ def find_run(
     older = {run.id for run in known_runs(repo)} if repo and recorded else set()
     found = [*filter(None, [recorded]), *(run for run in runs if name in ("", run.name) and run.id not in older)]
     if not found:
-        text = f"{'this project has' if repo else 'there is'} no run" + f" named {name}" * bool(name)
+        text = "this project has no run" if repo else "there is no run"
+        if name:
+            text += f" named {name}"
         hint = f"the runs are: {name_list({run.name for run in runs})}" if runs else "start one: fleettrio run FILE"
         raise FileError(text, reason="no-such-run", hint=hint, exit_code=FAILED)
     if name and len(found) > 1:

@@ -22,7 +22,7 @@ def branches_to_send(repo: ScratchRepository) -> dict[str, str]:
     upstreams = repo.query("for-each-ref", "--format=%(upstream)", *local).split() if local else []
     wanted = {*upstreams, *(f"{_REMOTES}origin/{ref.removeprefix('refs/heads/')}" for ref in ("HEAD", *default))}
     # Such a clone may lack the files or the ancestors of any other commit.
-    within = [f"--merged={repo.head}"] * bool(repo.head and (repo.is_shallow or repo.is_partial))
+    within = [f"--merged={repo.head}"] if repo.head and (repo.is_shallow or repo.is_partial) else []
     return default | {ref: tip for ref, tip in list_refs(repo, *within, _REMOTES).items() if ref in wanted}
 
 

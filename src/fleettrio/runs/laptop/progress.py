@@ -91,7 +91,7 @@ def _after(item: Item, parts: list[Judged]) -> Item:
     is_begun = item.state in ("begun", "merged")
     if standing != "merged" or (first.is_rest and not is_begun):
         asked = [*item.follow_ups, *(text for part, _ in wanted for text in part.follow_ups)]
-        failure = wanted[-1].part.failure or item.failure * (not first.commit)
+        failure = wanted[-1].part.failure or ("" if first.commit else item.failure)
         return item if item.state == "merged" else Item("begun" if is_begun else "open", item.left, asked, failure)
     left = [part.left for part, standing in wanted if standing == "merged" and part.left]
     asked = [text for part, standing in wanted if standing != "merged" for text in part.follow_ups]

@@ -11,6 +11,7 @@ from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.runs.laptop.source import source_of
 from fleettrio.runs.reading.task_file import TaskFile
+from fleettrio.runs.wording.status import describe_team
 from fleettrio.schema.runs import RunOptions
 
 
@@ -65,7 +66,7 @@ def inherit(repo: ScratchRepository, plan: RunPlan) -> list[str]:
         words += ["--teardown", last.extra.teardown]
     if "profiles" in plan.omitted and last.profiles:
         plan.profiles = last.profiles
-        words += ["--with", ",".join(name + f":{n}" * (n > 1) for name, n in Counter(last.profiles).items())]
+        words += ["--with", describe_team(Counter(last.profiles), ",")]
     if "verifier" in plan.omitted and last.extra.verifier and plan.options.check and plan.extra.get("verify", True):
         plan.extra["verifier"] = last.extra.verifier
         words += ["--verify", last.extra.verifier]
@@ -81,4 +82,4 @@ def inherit(repo: ScratchRepository, plan: RunPlan) -> list[str]:
         if name in plan.omitted and (paths := getattr(last.extra, name)):
             plan.extra[name] = paths
             words += (word for path in paths for word in (f"--{name}", path))
-    return [f"as in the run {last.summary.name}: {shlex.join(words)}"] * bool(words)
+    return [f"as in the run {last.summary.name}: {shlex.join(words)}"] if words else []

@@ -88,7 +88,8 @@ def send_run(
     missing = [tip for tip in tips if tip not in offered.shared]
     limit = limit_of(offered, host)
     size = write_pack(repo, missing, offered.shared, pack, limit, thin=not offered.is_partial) if missing else 0
-    note(f"base: {request.base[:12]}" + f"; sending {format_size(size)}" * bool(size))
+    sending = f"; sending {format_size(size)}" if size else ""
+    note(f"base: {request.base[:12]}{sending}")
     for line in notes(repo, request, plan.file, has_untracked=scope.has_untracked):
         note(line)
     if missing:

@@ -41,7 +41,7 @@ def caveat_in(answer: str) -> str:
     )
     found, following = next((each for each in sentences if _CAVEAT.search(each[0])), ("", ""))
     is_heading = found.rstrip("* ").endswith(":")
-    return f"{found} {following * is_heading}".strip()
+    return (f"{found} {following}" if is_heading else found).strip()
 
 
 def failure_in(output: str) -> str:

@@ -88,7 +88,8 @@ class Graph:
             n = self[n].continues
         found = [n]
         for node in self._follow_ups:
-            found += [node.n] * (node.continues in found)
+            if node.continues in found:
+                found.append(node.n)
         return found
 
     def builders(self, n: int) -> list[Node]:

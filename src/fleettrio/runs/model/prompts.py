@@ -103,14 +103,15 @@ class Briefing(NamedTuple):
 
 def first_prompt(task: Task, run: Run, briefing: Briefing) -> str:
     writable = "".join(f"{path}, " for path in run.extra.write)
-    boundary = _BOUNDARY.format(writable) * is_confined(run, task.attempt.profile)
+    boundary = _BOUNDARY.format(writable) if is_confined(run, task.attempt.profile) else ""
     if task.is_verifying:
         return "\n\n".join(filter(None, (task.text, boundary, f"The check is:\n{run.options.check}")))
     parts = [task.text, *_neighbours(task, briefing), *_history(task)]
     parts.append(_quoted(_RETRY if task.own_start is None else _TAKE_OVER, task.last_failure))
     if briefing.conflicts is not None:
         parts.append(_MERGE + _listed(" These files conflict:", briefing.conflicts))
-    parts += [_STEP] * briefing.is_step
+    if briefing.is_step:
+        parts.append(_STEP)
     parts += [_RULES, boundary]
     if run.done_before:
         parts.append("The file also has tasks that are not listed here, because they are done or were dropped.")
@@ -153,7 +154,7 @@ def _history(task: Task) -> Iterator[str]:
         answer = fit_answer(task.earlier_answer.encode(), _MAX_ANSWERS).decode()
         yield f"{opening} Its answer was:\n{answer or '(none)'}"
         yield task.earlier_problem
-        yield _quoted("This was left undone, so do it too, or mark it again:", task.left * (not task.is_settling))
+        yield _quoted("This was left undone, so do it too, or mark it again:", "" if task.is_settling else task.left)
         last = [] if task.is_settling else [follow_ups.pop()]
         yield from (f"An earlier follow-up:\n{text}" for text in follow_ups)
         yield from (f"Now do this:\n{text}" for text in last)
@@ -187,7 +188,7 @@ def _quoted(heading: str, text: str) -> str:
 
 
 def _listed(heading: str, names: Sequence[str]) -> str:
-    more = [f"… and {len(names) - _MAX_NAMES} more"] * (len(names) > _MAX_NAMES)
+    more = [f"… and {len(names) - _MAX_NAMES} more"] if len(names) > _MAX_NAMES else []
     return "\n".join((heading, *names[:_MAX_NAMES], *more)) if names else ""
 
 
@@ -199,7 +200,7 @@ def rest_prompt(left: Sequence[str], follow_ups: Sequence[str], failure: str, *,
     """Return what a later run adds to an item's text."""
     asked = (f"The operator has also asked for this:\n{text}" for text in follow_ups)
     undone = (f"It has left this undone:\n{text}" for text in left)
-    return "\n".join(filter(None, (REST * is_begun, *undone, *asked, _quoted(_RETRY, failure))))
+    return "\n".join(filter(None, (REST if is_begun else "", *undone, *asked, _quoted(_RETRY, failure))))
 
 
 def finish_prompt(left: str) -> str:
@@ -226,4 +227,4 @@ def stale_prompt(files: list[str]) -> str:
 
 
 def repair_prompt(outcome: str, output: str, *, may_stay: bool = False) -> str:
-    return f"{_PROBLEMS[outcome]}. {_REPAIR}{_MAY_STAY * may_stay}\n\n{output}"
+    return f"{_PROBLEMS[outcome]}. {_REPAIR}{_MAY_STAY if may_stay else ''}\n\n{output}"

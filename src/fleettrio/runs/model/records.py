@@ -420,7 +420,10 @@ class Run(msgspec.Struct, kw_only=True):
 
     def shell_argv(self, *, pipefail: bool) -> tuple[str, ...]:
         """Return the command that runs a line. Under ssh, bash would otherwise read `.bashrc`."""
-        return (self.shell, *["--norc"] * (self.shell == "bash"), *["-o", "pipefail"] * pipefail, "-c")
+        options = ["--norc"] if self.shell == "bash" else []
+        if pipefail:
+            options += ["-o", "pipefail"]
+        return (self.shell, *options, "-c")
 
     def enter(self, state: str, reason: str = "", detail: str = "") -> None:
         if state != self.state:

@@ -55,7 +55,9 @@ def check_rights(run: Run, given: Mapping[str, object]) -> None:
     profiles = {"allow": run.builtin, "reserve": run.headless, "overage": run.headless}
     if option := next((name for name in profiles if given.get(name) and not profiles[name]), ""):
         text = f"--{option} applies to none of this run's agents"
-        hint = "omit it; it needs a built-in profile" + " that works without a terminal" * (option != "allow")
+        hint = "omit it; it needs a built-in profile"
+        if option != "allow":
+            hint += " that works without a terminal"
         raise RunError("usage", text, hint, USAGE)
 
 

@@ -144,8 +144,8 @@ def heard(task: Task, answer: str, *, is_incomplete: bool = False) -> None:
     """Record a turn's answer, and its marks. Only the answer to the request to finish clears an earlier mark."""
     attempt = task.attempt
     if not (task.is_settling and task.left):  # a settlement would only repeat the task's mark
-        left = marked(answer, NOT_DONE) or _UNREPORTED * is_incomplete
-        attempt.left = shorten(left, _MAX_MARK) or attempt.left * (not attempt.is_finishing)
+        left = marked(answer, NOT_DONE) or (_UNREPORTED if is_incomplete else "")
+        attempt.left = shorten(left, _MAX_MARK) or ("" if attempt.is_finishing else attempt.left)
     attempt.is_finishing = False
     task.needs_person = shorten(marked(answer, NEEDS_PERSON), _MAX_MARK) or task.needs_person
     task.answer = shorten(answer, MAX_TEXT)
@@ -309,7 +309,7 @@ def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool, t
         task.excused += 1
         rule = _Rule("failed") if task.excused > MAX_EXCUSED else rule
     if replaces_result(attempt):
-        task.left = attempt.left or task.left * task.is_settling
+        task.left = attempt.left or (task.left if task.is_settling else "")
     if rule.is_empty and task.earlier_failure:
         rule = _Rule("failed", reason=task.earlier_failure)
     attempt.ended_at = now
@@ -319,7 +319,7 @@ def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool, t
     task.state = rule.state
     if attempt.is_counted:
         has_failed = rule.state in ("failed", "check-failed") and not (task.is_left_failing or task.is_settling)
-        task.last_failure = failure_of(task) * has_failed
+        task.last_failure = failure_of(task) if has_failed else ""
     others = {*team} - {*task.failures, attempt.profile}
     may_go_on = len(task.failures) + 1 < max_attempts and not task.is_settling
     attempt.is_taken_over = may_go_on and _has_failed_check(attempt) and bool(others) and not task.verifies

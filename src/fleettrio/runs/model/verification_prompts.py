@@ -43,19 +43,19 @@ _REPAIR = (
 def verifier_prompt(base: str, numbers: Collection[int], texts: str, others: Sequence[str]) -> str:
     """`others` are the titles of the other tasks whose work it finds."""
     listed = "".join(f"\n- {title}" for title in others[:_MAX_OTHERS])
-    rest = f"Your files also have the work of these tasks, which you need not verify:{listed}" * bool(others)
+    rest = f"Your files also have the work of these tasks, which you need not verify:{listed}" if others else ""
     return "\n\n".join(filter(None, (_OPENING.format(base=base), texts, rest, _form(numbers))))
 
 
 def verdicts_prompt(numbers: Collection[int], edited: Sequence[str]) -> str:
     """Ask again for the lines about all of these tasks."""
     undo = f"You have changed more than tests: {', '.join(edited)}. Undo that, and judge the work without it. "
-    return undo * bool(edited) + _form(numbers)
+    return undo + _form(numbers) if edited else _form(numbers)
 
 
 def gaps_prompt(gaps: Sequence[Claim], output: str, texts: str) -> str:
     """`gaps` are all whose tests it gets."""
-    lines = "\n".join(claim.line + " (its test has not been seen to fail)" * (not claim.is_shown) for claim in gaps)
+    lines = "\n".join(gap.line if gap.is_shown else f"{gap.line} (its test has not been seen to fail)" for gap in gaps)
     return "\n\n".join((_REPAIR, lines, f"The check reports these failures:\n{output}", texts))
 
 

@@ -167,7 +167,9 @@ def _plain(value: object) -> str:
     if (kind := str(value.get("type"))) in value or ("type" in value and "content" in value):
         return _plain(value.get(kind) or value.get("content"))
     texts = {key: text for key, each in value.items() if not _NOISE.fullmatch(_name(key)) and (text := _plain(each))}
-    return "\n" * (kind == "hardBreak") or "; ".join(f"{key}: " * (len(texts) > 1) + texts[key] for key in texts)
+    if kind == "hardBreak":
+        return "\n"
+    return "; ".join(f"{key}: {text}" if len(texts) > 1 else text for key, text in texts.items())
 
 
 def _linked(records: list[Record], entries: list[Entry], warnings: list[str]) -> list[Entry]:
@@ -175,8 +177,9 @@ def _linked(records: list[Record], entries: list[Entry], warnings: list[str]) ->
     has_blockers = any(map(_blockers, records))
     if not has_blockers and not any(record.get("after") for record in records):
         return entries
+    number = ["number"] if has_blockers else []
     for record, entry in zip(records, entries, strict=True):
-        entry.id = _id(record, *["number"] * has_blockers, "id", "n", "url", "key", "task id", "issue key", "#")
+        entry.id = _id(record, *number, "id", "n", "url", "key", "task id", "issue key", "#")
     keys = [key for key in ("url", "id", "number") if key in records[0]]  # a blocker may be in another repository
     known = {(key, each.text(key)): entry.id for each, entry in zip(records, entries, strict=True) for key in keys}
     known |= {("", name): entry.id for entry in entries for name in (entry.title, entry.id)}
@@ -211,7 +214,7 @@ def _id(record: Record, *keys: str) -> str:
 def _header(source: str) -> tuple[str, int] | None:
     """Return the separator of a table and the line of its header. One with a title column is preferred."""
     found = []
-    for separator in "\t,;" + "|" * ("--" not in source[:100_000]):  # not Markdown's tables
+    for separator in "\t,;" if "--" in source[:100_000] else "\t,;|":  # not Markdown's tables
         rows = [*itertools.islice(_rows(source[:100_000], separator, is_strict=False), 30)]
         widest = 0
         for at, (line, cells) in enumerate(rows[:6]):
@@ -219,7 +222,7 @@ def _header(source: str) -> tuple[str, int] | None:
                 break
             names = [_name(cell) for cell in cells if cell.strip()]
             if len(names) > widest and _is_header(cells, names, [row for _, row in rows[at + 1 :]], is_first=not at):
-                known = _is_task(names) * (1 + any(name in (*_STATUSES, *_DETAILS) for name in names))
+                known = 1 + any(name in (*_STATUSES, *_DETAILS) for name in names) if _is_task(names) else 0
                 found.append((-known, line, -(widest := len(names)), -len(cells), separator))
     return next(((separator, line) for _, line, _, _, separator in sorted(found)), None)
 
@@ -227,7 +230,8 @@ def _header(source: str) -> tuple[str, int] | None:
 def _is_header(cells: list[str], names: list[str], below: list[list[str]], *, is_first: bool) -> bool:
     has_markup = any(_MARKUP.match(row[0]) for row in below)
     if len(names) == 1:
-        return not has_markup and "".join(cells).strip().lower() in ("title", *("id", "task", "tasks") * is_first)
+        headers = ("title", "id", "task", "tasks") if is_first else ("title",)
+        return not has_markup and "".join(cells).strip().lower() in headers
     is_regular = 2 * sum(len(row) >= len(cells) for row in below) > len(below)
     is_spaced = any(cell.startswith(" ") for cell in cells[1:])
     if _is_task(names) and not is_spaced:

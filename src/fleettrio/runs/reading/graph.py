@@ -58,7 +58,7 @@ def plan_error(line: int, problem: str, remedy: str) -> TaskFileError:
 
 def plan_item(line: int, text: str, context: str, path: str) -> Item:
     """Return a task of a plan with the plan's path, and with as much of its text and its context as fits."""
-    place = f"This task is from the plan in {path}.\n\n" * bool(path)
+    place = f"This task is from the plan in {path}.\n\n" if path else ""
     if path and len(Item(line, text, place + OMITTED).body) > MAX_TEXT:
         text = text[: MAX_TEXT - _LEAST_CONTEXT - len(place)] + CUT
     room = max(MAX_TEXT - len(Item(line, text, place + OMITTED).body), 0)
@@ -75,7 +75,8 @@ def words_of(text: str) -> str:
 def named(names: Sequence[str]) -> str:
     """Return the first few names, and the number of the others."""
     rest = len(names) - _MOST_NAMED
-    return ", ".join(shorten(name, 80) for name in names[:_MOST_NAMED]) + f" and {rest:,} more" * (rest > 0)
+    first = ", ".join(shorten(name, 80) for name in names[:_MOST_NAMED])
+    return f"{first} and {rest:,} more" if rest > 0 else first
 
 
 def warning(text: str, names: list[str]) -> list[str]:
@@ -151,7 +152,7 @@ def _sort(nodes: list[_Node]) -> list[int]:
         sorter.prepare()
     except graphlib.CycleError as error:
         first, *others = (nodes[at].entry for at in reversed(error.args[1]))
-        through = f", through {named([entry.id for entry in others[:-1]])}" * (len(others) > 1)
+        through = f", through {named([entry.id for entry in others[:-1]])}" if len(others) > 1 else ""
         problem = f"starts task {shorten(first.id, 80)}, which comes after itself{through}"
         raise plan_error(first.item.line, problem, "remove a dependency") from None
     order: list[int] = []

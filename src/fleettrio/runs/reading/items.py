@@ -122,7 +122,7 @@ def _lines(outline: Outline) -> Iterator[Line]:
             is_quoted = at in outline.quoted or (at in outline.code and not is_start) or RULE.fullmatch(text.strip())
             marker = None if is_quoted or at in levels else ITEM.match(text)
             is_code = at in outline.code and not marker
-            level = levels.get(at, LABEL_LEVEL * bool(not (is_code or marker) and _LABEL.fullmatch(text)))
+            level = levels.get(at, LABEL_LEVEL if not (is_code or marker) and _LABEL.fullmatch(text) else 0)
             yield Line(at + 1, text, is_code, marker, level, boxes.get(at))
 
 

@@ -135,7 +135,8 @@ def _in_order(entries: Iterable[Entry], points: dict[int, Block], warnings: list
         entry.id = str(position)
         for line in (line for line in points[entry.item.line][1:] if not line.is_code and _AFTER.match(line.text)):
             entry.after = [*entry.after, *(after := _positions(line.text))]
-            unclear += [str(entry.item.line)] * (not after and any(map(str.isdigit, line.text)))
+            if not after and any(map(str.isdigit, line.text)):
+                unclear.append(str(entry.item.line))
         if entry.after:
             first, *rest = entry.item.text.split("\n")
             entry.words = Item(0, "\n".join([first, *(text for text in rest if not _positions(text))])).words

@@ -60,7 +60,7 @@ def _read_text(source: str, path: str, *, as_list: bool, in_order: bool) -> Read
             return read_steps(outline, steps, path)
         has_items = any(ITEM.match(line or "") for line in outline.lines)
         option = "--in-order makes steps of its numbered headings" if steps else "--as-list makes its items tasks"
-        return _document(outline, path, str(error) + f"; {option}" * bool(steps or has_items))
+        return _document(outline, path, f"{error}; {option}" if steps or has_items else str(error))
 
 
 def _document(outline: Outline, path: str, reason: str) -> Reading:
@@ -74,4 +74,4 @@ def _document(outline: Outline, path: str, reason: str) -> Reading:
         words_of(_STATUS.sub("", outline.matter) + body),
         "finished" if statuses and statuses <= {"completed", "done", "cancelled"} else "open",
     )
-    return Reading("document", [entry] * bool(entry.words), reason=f"the whole document, because {reason}")
+    return Reading("document", [entry] if entry.words else [], reason=f"the whole document, because {reason}")

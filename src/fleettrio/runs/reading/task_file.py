@@ -82,7 +82,7 @@ class Item(NamedTuple):
             return start + self.below
         if self.below and (room := MAX_TEXT - len(start) - len(OMITTED)) >= 0:
             return start + self.below[:room] + OMITTED
-        return self.text + f"{CONTEXT}{self.context}" * bool(self.context)
+        return f"{self.text}{CONTEXT}{self.context}" if self.context else self.text
 
     @property
     def title(self) -> str:

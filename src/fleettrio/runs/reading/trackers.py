@@ -196,7 +196,7 @@ def _waits(
     causes = {}
     for name in order:
         record = live[name]
-        found = [(_HELD, "deferred")] * _is_deferred(record)
+        found = [(_HELD, "deferred")] if _is_deferred(record) else []
         found += [(work.get(other, 0), f"after {other}") for other in _links(record, "blocks")]
         found += [(below.get(other, 0), f"after {other}") for other in _links(record, "waits-for")]
         found += [(_HELD, f"if {other} fails") for other in _links(record, "conditional-blocks") if other not in failed]

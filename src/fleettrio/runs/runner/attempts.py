@@ -98,7 +98,9 @@ class Slot:
         if not task.attempt.boot:
             self.worktree.discard()
         folder = self.worktree.checkout.set_aside() if task.attempt.boot else None
-        detail = f"its checkout is set aside on the host, in {folder}; " * bool(folder) + obstacle.detail
+        detail = obstacle.detail
+        if folder:
+            detail = f"its checkout is set aside on the host, in {folder}; {detail}"
         with changing_tasks(self._store) as run, self._store.editing(task.n) as stored:
             states.end(stored, "cancelled" if stored.is_cancelled else "runner-error", shorten(detail, _MAX_DETAIL))
             if stored.attempt.commit not in (run.base, stored.merge, stored.commit):

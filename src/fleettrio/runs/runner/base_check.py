@@ -33,7 +33,8 @@ class BaseCheck:
         self._choose_shell()
         has_check = bool(options.check and options.base_check)
         commands = (options.check, options.setup)
-        broken = break_sources(self._repository.objects, self._run.base, commands, self._run.folder) * has_check
+        objects = self._repository.objects
+        broken = break_sources(objects, self._run.base, commands, self._run.folder) if has_check else ""
         can_fail = self._try_broken(broken) if broken else None
         if not broken:
             self._first.set_up(self._watch())

@@ -26,7 +26,7 @@ def reproduce(repository: Repository, verification: Task, checker: Workspace, wa
 
     def failure(commit: str) -> str:
         verdict = checker.verify(commit, watch)
-        return verdict.output * (verdict.outcome == "check-failed")
+        return verdict.output if verdict.outcome == "check-failed" else ""
 
     tests = _tests_of(repository.objects, verification)
     for claim in verification.claims:

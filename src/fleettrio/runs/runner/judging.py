@@ -56,7 +56,7 @@ def audit(store: RunStore, objects: Objects, task: Task) -> tuple[Findings, list
 def _held_steps(store: RunStore, task: Task) -> list[Task]:
     """Return the step of a follow-up, and that step's earlier follow-ups, if their tests still await a decision."""
     if task.sent:  # each merge moves its origin
-        return [task] * needs_test_decision(task)
+        return [task] if needs_test_decision(task) else []
     if not task.continues:
         return []
     steps = [store.task(n) for n in store.graph().family(task.n) if n in task.contains]

@@ -166,7 +166,8 @@ class Runner:
                 self._store.enter("stalled", obstacle.reason, obstacle.detail)
                 if run.combined_revision != run.revision and obstacle.reason != "disk-full":
                     self._combiner.combine(is_last=False)
-                waited_s += (time.monotonic() - agreed_at) * (unfinished[0] > MAX_TASKS)
+                if unfinished[0] > MAX_TASKS:
+                    waited_s += time.monotonic() - agreed_at
                 if waited_s > VERIFIER_WAIT_S:
                     end_verification(self._store, obstacle.reason)
                 agreed_at = time.monotonic()

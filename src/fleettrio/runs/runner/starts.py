@@ -74,7 +74,9 @@ def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
     for part, _ in chain:
         contains |= {**part.contains, part.n: part.commit}
     contains.pop(task.n, None)
-    tips = [commit for _, commit in chain[-1:]] + [task.merge] * bool(task.start and task.merge)
+    tips = [commit for _, commit in chain[-1:]]
+    if task.start and task.merge:
+        tips.append(task.merge)
     tips += (result.commit for result in sources.values())
     git = repository.objects.git
     if task.start and all(git.contains(task.start, tip) for tip in tips):

@@ -36,7 +36,7 @@ def end_verification(store: RunStore, reason: str) -> None:
         for task in store.tasks(*UNFINISHED, "verified"):
             if task.verifies and not task.is_cancelled:
                 cancel(task)
-                task.unverified = reason * task.is_verifying
+                task.unverified = reason if task.is_verifying else ""
                 store.put(task)
 
 

@@ -243,7 +243,7 @@ class Workspace:
         _block_if_halting()
         result = run_command(line, self.cwd, wrapper, limit_s, must_stop, keep=True, max_output=max_output)
         _block_if_halting()
-        return Result(result.code, result.output + _NOT_FOUND_HINT * (result.code == _NOT_FOUND))
+        return Result(result.code, result.output + (_NOT_FOUND_HINT if result.code == _NOT_FOUND else ""))
 
     def _require_space(self) -> None:
         if is_disk_full(self._store.folder):

@@ -56,14 +56,16 @@ def lists_of(view: RunView) -> dict[str, list[Decision]]:
 def _quote_of(task: RunTask) -> str:
     for_person = task.needs_person and f"{NEEDS_PERSON} {task.needs_person}"
     lines = task.verification.lines if task.verification and task.verified != "done" else ""
-    return " ".join(filter(None, (lines, task.caveat, for_person))) or (task.answer or "") * (task.state == "no-change")
+    answer = task.answer if task.state == "no-change" else None
+    return " ".join(filter(None, (lines, task.caveat, for_person))) or answer or ""
 
 
 def _reasons_of(task: RunTask, view: RunView, why_left_out: str) -> str:
     """Say why a task needs a look, or return ""."""
     if why_left_out:
         blocked = [each.n for each in view.tasks if task.n in each.blocked_by]
-        return f"left out: {why_left_out}" + f"; that blocks {task_list(blocked, 40)}" * bool(blocked)
+        effect = f"; that blocks {task_list(blocked, 40)}" if blocked else ""
+        return f"left out: {why_left_out}{effect}"
     if matters := matters_of(task):
         return "; ".join(matters)
     if task.combined != "dropped" and (task.state == "no-change" or task.reason == "unfinished"):
@@ -76,14 +78,14 @@ def _reasons_of(task: RunTask, view: RunView, why_left_out: str) -> str:
 
 
 def _verification_to_read(task: RunTask) -> str:
-    return f"{task.verified}: {describe_verification(task)}" * (task.verified in ("repaired", "doubt"))
+    return f"{task.verified}: {describe_verification(task)}" if task.verified in ("repaired", "doubt") else ""
 
 
 def _why_left_out(task: RunTask, view: RunView) -> str:
     if task.reason == "contains-dropped":
         return "contains a dropped task"
     if task.combined == "dropped":
-        return "dropped" * any(task.n in each.blocked_by for each in view.tasks)
+        return "dropped" if any(task.n in each.blocked_by for each in view.tasks) else ""
     if task.combined == "conflict":
         return conflict_of(task) or "conflicts with another task"
     if task.combined == "breaks-check" and task.is_update:
@@ -91,14 +93,14 @@ def _why_left_out(task: RunTask, view: RunView) -> str:
     if task.combined == "breaks-check":
         return "the check fails together with the other tasks"
     if task.state == "failed" and task.reason != "unfinished":
-        return _FAILURES.get(task.reason) or "failed" + f" ({one_line(task.reason, 40)})" * bool(task.reason)
+        return _FAILURES.get(task.reason) or (f"failed ({one_line(task.reason, 40)})" if task.reason else "failed")
     if task.state != "check-failed" or task.combined:
-        return "cancelled" * (task.state == "cancelled")
+        return "cancelled" if task.state == "cancelled" else ""
     if "left-failing" in task.notes:
         may_be_fixed = view.summary.state != "finished" and not any(task.n in each.blocked_by for each in view.tasks)
         return "" if may_be_fixed else "left the check failing, and no later step has fixed that"
     red = _first_left_failing(task, view)
-    return "the check fails" + f", as it has since task {red.n}" * (red is not task)
+    return "the check fails" if red is task else f"the check fails, as it has since task {red.n}"
 
 
 def _first_left_failing(task: RunTask, view: RunView) -> RunTask:
@@ -124,4 +126,5 @@ def _doubts(task: RunTask) -> list[str]:
         "the last follow-up changed nothing": task.reason == "follow-up-unchanged",
         f"the agent had to decide {counted(len(task.questions), 'question')}": task.questions,
     }
-    return [*doubts_of(task) * (not is_decided), *(doubt for doubt, is_true in applies.items() if is_true)]
+    undecided = [] if is_decided else doubts_of(task)
+    return [*undecided, *(doubt for doubt, is_true in applies.items() if is_true)]

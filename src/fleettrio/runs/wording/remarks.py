@@ -48,17 +48,24 @@ def conflict_of(task: RunTask) -> str:
     """Return a predicate that names the other tasks and the files, if the host has reported them."""
     if task.combined != "conflict" or not task.conflicts:
         return ""
-    others = f" with {task_list(task.conflicts_with)}" * bool(task.conflicts_with)
+    others = f" with {task_list(task.conflicts_with)}" if task.conflicts_with else ""
     return f"conflicts{others} in {name_list(task.conflicts)}"
 
 
 def remarks_of(task: RunTask) -> Iterator[str]:
     """Yield the table's short form of each thing that deserves a look."""
+    yield from _remarks_on_outcome(task)
+    yield from _remarks_on_work(task)
+    yield from _remarks_on_agent(task)
+
+
+def _remarks_on_outcome(task: RunTask) -> Iterator[str]:
     if task.decision and task.decision != task.reason:
         yield task.decision
-    yield from [_VERDICTS.get(task.verified, "gap")] * (task.verified not in (None, task.decision))
+    if task.verified not in (None, task.decision):
+        yield _VERDICTS.get(task.verified, "gap")
     if "left-failing" in task.notes:
-        yield "left-failing" + ", fixed later" * (task.combined == "yes")
+        yield "left-failing, fixed later" if task.combined == "yes" else "left-failing"
     if task.blocked_by:
         yield f"blocked by {ranges(task.blocked_by, 20)}"
     if task.combined and task.combined != "yes" and task.reason != "contains-dropped":
@@ -67,24 +74,36 @@ def remarks_of(task: RunTask) -> Iterator[str]:
         yield task.reason
     if task.combined != "dropped" and (task.settled or task.resolved):
         yield "settled" if task.settled else "resolved conflicts"
+
+
+def _remarks_on_work(task: RunTask) -> Iterator[str]:
     yield from (_NOTES[note][0] for note in _notes_of(task))
-    yield from ["partly done"] * bool(task.caveat and task.decision != "unfinished")
-    yield from ["needs a person"] * bool(task.needs_person)
-    yield from ["tests miss change"] * ("tests-miss-change" in task.notes)
+    if task.caveat and task.decision != "unfinished":
+        yield "partly done"
+    if task.needs_person:
+        yield "needs a person"
+    if "tests-miss-change" in task.notes:
+        yield "tests miss change"
     yield from (f"{task.agent or 'another agent'} took over from {agent}" for agent in task.taken_over_from[-1:])
-    yield from ["flaky"] * ("flaky" in task.notes)
+    if "flaky" in task.notes:
+        yield "flaky"
     if task.stale_files:
         yield f"stale {name_list(task.stale_files)}"
     if task.large_files:
         yield f"large file ({format_size(max(task.large_files.values()))})"
-    yield from ["client's settings changed"] * bool(task.changed_settings)
+
+
+def _remarks_on_agent(task: RunTask) -> Iterator[str]:
+    if task.changed_settings:
+        yield "client's settings changed"
     if task.denied:
         yield f"{len(task.denied)} denied"
     if task.questions:
         yield counted(len(task.questions), "question")
     if any(not ref.rpartition("/")[2].startswith(("build-output", "undone", "restarted")) for ref in task.kept):
         yield "work kept"
-    yield from ["work kept on the host"] * bool(task.withheld)
+    if task.withheld:
+        yield "work kept on the host"
 
 
 def _notes_of(task: RunTask) -> list[str]:

@@ -11,16 +11,19 @@ def describe_rights(view: RunView, prepared: PreparedRun) -> str:
     sandboxed = {each.name for each in profiles if each.has_sandbox}
     ours = {each.name for each in profiles if each.is_builtin and (skips or each.name in CONFINED)}
     others = working - ours - sandboxed
-    has_commands = bool((view.options.setup or view.options.check) and working - sandboxed)
-    subjects = [_agents(ours, working)] * bool(ours) + ["checks"] * has_commands
+    subjects = [_agents(ours, working)] if ours else []
+    if (view.options.setup or view.options.check) and working - sandboxed:
+        subjects.append("checks")
     if skips:
         rights = f"may do anything that your account on {prepared.host} can"
     else:
         writable = ", ".join(("their checkout", *view.extra.write, "/tmp"))  # noqa: S108
         opened = ", ".join(dict.fromkeys((*view.extra.read, *view.extra.write)))
         sharing = " and ".join(sorted(ours & SHARING_LOGIN))
-        exceptions = [f"the model credentials of {sharing}"] * bool(sharing) + [f"any in {opened}"] * bool(opened)
-        readable = f", except {', and '.join(exceptions)}" * bool(exceptions)
+        exceptions = [f"the model credentials of {sharing}"] if sharing else []
+        if opened:
+            exceptions.append(f"any in {opened}")
+        readable = f", except {', and '.join(exceptions)}" if exceptions else ""
         rights = f"may run anything, but write only to {writable} and caches; your keys are hidden{readable}"
     parts = {
         f"{' and '.join(subjects)} {rights}": subjects,

@@ -1,7 +1,7 @@
 """The phrases for a run as a whole, and for the numbers of its tasks."""
 
 import itertools
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from fleettrio._util.phrases import counted
 from fleettrio.schema.runs import RunView
@@ -28,8 +28,13 @@ def ranges(numbers: Collection[int], limit: int = 200) -> str:
     return text if len(text) <= limit else text[: text.rfind(",", 0, limit - 1) + 1] + "…"
 
 
+def describe_team(counts: Mapping[str, int], separator: str) -> str:
+    """Return the profiles and their numbers of agents, as `--with` takes them."""
+    return separator.join(f"{profile}:{count}" if count > 1 else profile for profile, count in counts.items())
+
+
 def task_list(numbers: Collection[int], limit: int = 200) -> str:
-    return f"task{'s' * (len(numbers) != 1)} {ranges(numbers, limit)}"
+    return f"{'task' if len(numbers) == 1 else 'tasks'} {ranges(numbers, limit)}"
 
 
 def status_of(view: RunView) -> str:
@@ -43,7 +48,7 @@ def status_of(view: RunView) -> str:
         return "starting" if is_skipped else _PHASES.get(run.reason, "starting")
     if run.state == "running":
         return f"{_PHASES.get(run.reason, 'running')}: {counts}"
-    return run.state + f" ({run.reason})" * bool(run.reason) + f": {counts}"
+    return f"{run.state} ({run.reason}): {counts}" if run.reason else f"{run.state}: {counts}"
 
 
 def verdict_of(view: RunView) -> str:

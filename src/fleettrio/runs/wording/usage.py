@@ -12,7 +12,7 @@ def total_usage(view: RunView) -> Usage | None:
 
 
 def describe_usage(usage: Usage) -> str:
-    models = f" ({one_line(', '.join(usage.models), 200)})" * bool(usage.models)
+    models = f" ({one_line(', '.join(usage.models), 200)})" if usage.models else ""
     return f"tokens: {usage.input_tokens:,} in, {usage.output_tokens:,} out{models}"
 
 
