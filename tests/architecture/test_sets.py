@@ -3,7 +3,9 @@
 import re
 import subprocess
 import sys
+import tomllib
 from collections import Counter
+from itertools import pairwise
 
 import pytest
 
@@ -22,6 +24,7 @@ BUDGETS = {
     "unit": 10_000,
 }
 """The most cases that CI may run from each folder. To make room, merge, delete or move older cases."""
+PROMISES = tomllib.loads((ROOT / "tests/architecture/guarantees.toml").read_text(encoding="utf-8"))
 PROGRAM = """
 import pytest, sys
 
@@ -48,8 +51,19 @@ def test_each_folder_is_within_its_budget(sets):
     assert {folder: count for folder, count in cases.items() if count > BUDGETS[folder]} == {}
 
 
+def promises(page):
+    """Return the headings of a page that have no subheading."""
+    headings = re.findall(r"(?m)^(#+) (.+)", (ROOT / "docs" / page).read_text(encoding="utf-8"))
+    return {title for (level, title), (below, _) in pairwise([*headings, ("#", "")]) if len(below) <= len(level)}
+
+
+def test_every_guarantee_cites_tests():
+    assert {title for title, tests in PROMISES["guarantees.md"].items() if tests} == promises("guarantees.md")
+    assert PROMISES["security.md"].keys() <= promises("security.md")
+
+
 def test_ci_runs_every_case_of_a_cited_test(sets):
-    cited = set(re.findall(r"`(tests/[\w/]+\.py(?:::\w+)?)", (ROOT / "docs/guarantees.md").read_text(encoding="utf-8")))
+    cited = {test for page in PROMISES.values() for tests in page.values() for test in tests}
     assert cited
     assert cited - set(sets["ci"]) == set()
     assert cited & set(sets["release"]) == set()
