@@ -1,4 +1,4 @@
-"""Benchmarks behind `fleettrio bench` and `make gate`.
+"""The benchmarks of `fleettrio bench`.
 
 Most measurements alternate with a *peer*: another library or client that does comparable work in the same run. A *hop*
 is one message sent between two hosts through the broker. `benchmarks/README.md` describes the methods.
@@ -10,7 +10,7 @@ is one message sent between two hosts through the broker. `benchmarks/README.md`
   `scraper`, `sshd` and `tap`.
 - Load generators, started through `processes`: `traffic`, `readers` and `beats`.
 - Results: `samples`, `hop_result`, `hop_rounds`, `results` and `reporting`.
-- Profiler: `profiling`. Regression gate: `gate`, `instructions` and `counts`.
+- Profiler: `profiling`.
 """
 
 HEADLINE = "headline"

@@ -1,1 +1,1 @@
-"""The gateway daemon. `main` assembles it, and the other packages do the I/O around `fleettrio.core`."""
+"""The daemon. `main` assembles it, and the other packages do the I/O around `fleettrio.core`."""

@@ -1,4 +1,4 @@
-"""Build the AMQP header table that carries an envelope (`docs/architecture.md`).
+"""Build the AMQP header table that carries an envelope (`docs/reference/wire.md`).
 
 The table reader, which never raises, is re-exported from `fleettrio._accel`.
 """

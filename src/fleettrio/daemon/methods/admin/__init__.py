@@ -1,1 +1,1 @@
-"""Socket methods for operating a host: status, diagnostics, pausing, dead letters and notifications."""
+"""Socket methods for operating a host: status, membership, keys, links, pausing, dead letters and notifications."""

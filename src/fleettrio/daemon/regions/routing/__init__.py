@@ -1,1 +1,1 @@
-"""The relay between regions, as a state machine without I/O. Start at `regions.routing.relay`."""
+"""The relay between regions, as a state machine without I/O. Start at `relay`."""
