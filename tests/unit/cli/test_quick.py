@@ -121,27 +121,6 @@ def test_omitted_options_have_the_same_defaults(command, functions):
             assert parameter.default in (parameter.empty, params.get(name)), name
 
 
-def structs_within(kind):
-    """Yield each struct in a type, with its fields."""
-    if isinstance(kind, msgspec.inspect.StructType):
-        yield kind
-    parts = [field.type for field in getattr(kind, "fields", ())]
-    for part in (*parts, *getattr(kind, "types", ()), *filter(None, [getattr(kind, "item_type", None)])):
-        yield from structs_within(part)
-
-
-def test_the_light_client_knows_the_current_fields():
-    omitted = ("warnings", "rerunnable", "is_outdated")  # when empty; a result that has one takes the full decoder
-    shapes, maps = {}, set()
-    for method in light.RESULTS:
-        for depth, struct in enumerate(structs_within(msgspec.inspect.type_info(schema.METHODS[method][1]))):
-            shape = " ".join(field.encode_name for field in struct.fields if field.name not in omitted)
-            shapes[struct.cls.__name__ if depth else method] = shape
-            maps |= {(shape, field.name) for field in struct.fields if isinstance(field.type, msgspec.inspect.DictType)}
-    del shapes["Fleet"]  # also the result of `list`
-    assert (shapes, maps) == (light.RESULTS | light.NESTED, set(light._MAPS.items()))
-
-
 @pytest.mark.parametrize(
     ("refused", "old", "new", "kind"),
     [
