@@ -58,8 +58,8 @@ def test_readme_commands_work_and_the_guides_can_follow_them():
 @pytest.mark.parametrize(
     ("page", "expected"),
     [
-        (README, ["make", "python3"]),
-        (TUTORIAL, ["python3"]),
+        (README, ["uv", "python3"]),
+        (TUTORIAL, []),
         (DELEGATE, []),
         (POOLS, []),
         (CONNECT, []),
@@ -67,5 +67,5 @@ def test_readme_commands_work_and_the_guides_can_follow_them():
     ],
     ids=range(6),
 )
-def test_every_block_is_run_except_for_the_installation_and_make(page, expected):
+def test_every_block_is_run_except_for_the_installation(page, expected):
     assert re.findall(r"(?<!-->\n)```(?:sh|console)\n(\S+)", page) == expected

@@ -83,8 +83,8 @@ def test_the_guide_ends_with_merged_work():
 
 
 def test_two_nights_of_a_plan_take_eight_commands():
-    commands = re.findall(r"(?m)^(?:fleettrio|git merge) .*", PAGE.partition("## Run a plan\n")[2])
-    assert len(["fleettrio connect box", *commands]) <= 8
+    plan, _ = PAGE.split("## Run a list\n")
+    assert len(re.findall(r"(?m)^(?:fleettrio|git merge) .*", plan)) <= 8
 
 
 def test_the_readme_shows_the_commands_and_output_of_the_guide():
