@@ -12,18 +12,15 @@ import json
 import os
 import re
 import signal
+import ssl
 import subprocess
 import tempfile
-import urllib.error
-import urllib.request
 from collections.abc import Mapping
-from email.message import Message
-from http.client import HTTPException, HTTPResponse
-from typing import IO, Any
 
 import trio
+lazy import httpx2
 
-from fleettrio._util import tcp
+from fleettrio import __version__
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio._util.observe import COUNTERS, get_logger
 from fleettrio.config.paths import resolve_paths
@@ -31,14 +28,17 @@ from fleettrio.config.settings import NotifySection
 from fleettrio.core.model.actions import Notify
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.isolation import isolated
-from fleettrio.errors import StoreError
+from fleettrio.errors import ConfigError, StoreError
 from fleettrio.transports.text.sanitise import clean, one_line
+lazy from fleettrio._util.httpclient import open_transport, os_error_behind
+lazy from fleettrio.config.proxies import proxy_for
 
 LIMIT_S = 10.0
 NOTIFY_CAPACITY = 32
 TEXT_LIMIT = 300
 BODY_LIMIT = 2_000
 _CUT = "\n[… {:,} characters are not shown …]\n"
+_HEADERS = {"Content-Type": "application/json", "User-Agent": f"fleettrio/{__version__}"}
 _PLACEHOLDER = re.compile(r"\{(text|what|host)\}")
 
 log = get_logger("notify")
@@ -177,35 +177,16 @@ def _kill(child: subprocess.Popen[bytes]) -> None:
         return
 
 
-class _NoRedirection(urllib.request.HTTPRedirectHandler):
-    def redirect_request(
-        self, req: urllib.request.Request, fp: IO[bytes], code: int, msg: str, headers: Message, newurl: str
-    ) -> None:
-        """Refuse the redirect: the operator did not configure its target."""
-
-
-class _AnyAddress(urllib.request.HTTPHandler, urllib.request.HTTPSHandler):
-    """Connects to the first address of the server, or of its proxy, that answers."""
-
-    def do_open(self, http_class: Any, req: urllib.request.Request, **options: Any) -> HTTPResponse:
-        def connection(host: str, **options: Any) -> Any:
-            made = http_class(host, **options)
-            made._create_connection = lambda address, *_: tcp.connect(address[0], address[1], LIMIT_S)
-            return made
-
-        return super().do_open(connection, req, **options)
-
-
-def _post(url: str, data: bytes) -> str:
+def _post(address: str, data: bytes) -> str:
     """POST `data`. Return an error that does not mention the URL, or an empty string on success."""
-    request = urllib.request.Request(url, data, {"Content-Type": "application/json"}, method="POST")  # noqa: S310  https, checked with the configuration
     try:
-        with urllib.request.build_opener(_NoRedirection, _AnyAddress).open(request, timeout=LIMIT_S):
-            return ""
-    except urllib.error.HTTPError as error:
-        error.close()
-        return f"the server returned HTTP {error.code}"
-    except urllib.error.URLError as error:
-        return f"request failed: {getattr(error.reason, 'strerror', None) or type(error.reason).__name__}"
-    except (OSError, ValueError, HTTPException) as error:
-        return f"request failed: {type(error).__name__}"
+        url, limits = httpx2.URL(address), {"timeout": httpx2.Timeout(LIMIT_S).as_dict()}
+        request = httpx2.Request("POST", url, headers=_HEADERS, content=data, extensions=limits)
+        with open_transport(ssl.create_default_context(), proxy_for(url, "https"), LIMIT_S) as transport:
+            response = transport.handle_request(request)  # its body is never read
+    except ConfigError as error:
+        return f"request failed: {error}"
+    except (httpx2.TransportError, httpx2.InvalidURL, OSError, ValueError) as error:
+        cause = os_error_behind(error)
+        return f"request failed: {(cause and cause.strerror) or type(cause or error).__name__}"
+    return "" if response.is_success else f"the server returned HTTP {response.status_code}"

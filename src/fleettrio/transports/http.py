@@ -21,9 +21,9 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlsplit
 
-import h11
 import msgspec
 import trio
+lazy import httpcore2
 
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
 MAX_RESPONSE_BYTES: Final = 1024 * 1024
 CALL_LIMIT_S: Final = 5.0
-_CHUNK_BYTES = 64 * 1024
 
 TURN_S: Final = 10.0
 POLL_S: Final = 0.05
@@ -49,74 +48,38 @@ _locks: weakref.WeakValueDictionary[tuple[str, int, str], trio.Lock] = weakref.W
 """One lock per session, shared by all transports, so that an observed turn belongs to the prompt just sent."""
 
 
-class ConnectError(FleetTrioError):
-    """The connection failed, so no request was sent."""
-
-
 class ResponseError(FleetTrioError):
     """A request got no usable response. The server may still have acted on it."""
 
 
-class Response(msgspec.Struct, frozen=True):
-    """The status and body of an HTTP response."""
-
-    status: int
-    body: bytes
-
-
-async def call(host: str, port: int, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> Response:
-    """Send one request. Raises `ConnectError` or `ResponseError`. A cancelled request may still have been sent."""
-    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    url = f"http://{address}"
-    try:
-        with trio.fail_after(CALL_LIMIT_S):
-            async with await _connect(host, port, url) as stream:
-                return await _exchange(stream, _build_request(address, method, path, headers, body), body, url)
-    except trio.TooSlowError as error:
-        raise ResponseError(f"the server at {url} did not respond within {CALL_LIMIT_S:g} s") from error
-    except (trio.BrokenResourceError, OSError) as error:
-        raise ResponseError(f"the server at {url} dropped the connection") from error
-    except h11.RemoteProtocolError as error:
-        raise ResponseError(f"the server at {url} sent an invalid HTTP response: {error}") from error
-
-
-async def _connect(host: str, port: int, url: str) -> trio.SocketStream:
-    try:
-        return await trio.open_tcp_stream(host, port)
-    except OSError as error:
-        raise ConnectError(f"cannot connect to the server at {url}") from error
-
-
-def _build_request(host: str, method: str, path: str, headers: dict[str, str], body: bytes) -> h11.Request:
-    all_headers = {"host": host, "connection": "close", "accept": "application/json", **headers}
-    if body:
-        all_headers |= {"content-length": str(len(body))}
-    return h11.Request(method=method, target=path, headers=list(all_headers.items()))
-
-
-async def _exchange(stream: trio.SocketStream, head: h11.Request, body: bytes, url: str) -> Response:
-    peer = h11.Connection(h11.CLIENT)
-    parts = (head, h11.Data(body), h11.EndOfMessage()) if body else (head, h11.EndOfMessage())
-    await stream.send_all(b"".join(peer.send(part) or b"" for part in parts))
-    status, received = 0, bytearray()
-    while True:
-        match peer.next_event():
-            case h11.NEED_DATA:
-                peer.receive_data(await stream.receive_some(_CHUNK_BYTES))
-            case h11.Response(status_code=code):
-                status = code
-            case h11.Data(data=data):
-                received += data
-                if len(received) > MAX_RESPONSE_BYTES:
-                    raise ResponseError(f"the response from {url} is larger than {MAX_RESPONSE_BYTES} bytes")
-            case h11.EndOfMessage():
-                return Response(status, bytes(received))
-            case h11.ConnectionClosed() | h11.PAUSED:
-                raise ResponseError(f"the server at {url} closed the connection during its response")
-
-
 class _Unavailable(FleetTrioError):
     """The server or session does not exist, or the server rejected the request."""
+
+
+async def _call(server: str, method: str, path: str, headers: dict[str, str], content: bytes) -> tuple[int, bytes]:
+    """Send one request, and return the response's status and body. A cancelled request may still have been sent."""
+    url, headers, body = f"http://{server}", {"host": server, **headers}, bytearray()
+    try:
+        with trio.move_on_after(CALL_LIMIT_S) as scope:
+            async with (
+                httpcore2.AsyncConnectionPool() as pool,
+                pool.stream(method, url + path, headers=headers, content=content or None) as response,
+            ):
+                async for chunk in response.aiter_stream():
+                    body += chunk
+                    if len(body) > MAX_RESPONSE_BYTES:
+                        scope.cancel()  # leaving the loop would leave the library's inner generators open
+    except httpcore2.ConnectError as error:
+        raise _Unavailable(f"cannot connect to the server at {url}") from error
+    except httpcore2.NetworkError as error:
+        raise ResponseError(f"the server at {url} dropped the connection") from error
+    except httpcore2.RemoteProtocolError as error:
+        raise ResponseError(f"the server at {url} sent an invalid HTTP response: {error}") from error
+    if len(body) > MAX_RESPONSE_BYTES:
+        raise ResponseError(f"the response from {url} is larger than {MAX_RESPONSE_BYTES} bytes")
+    if scope.cancelled_caught:
+        raise ResponseError(f"the server at {url} did not respond within {CALL_LIMIT_S:g} s")
+    return response.status, bytes(body)
 
 
 class _ToolState(msgspec.Struct):
@@ -197,7 +160,7 @@ class HttpTransport:
         turn_s: float = TURN_S,
     ) -> None:
         host, port, self._session = parse_api(api, session)
-        self._server, self._address = (host, port), f"{host}:{port}"
+        self._address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         self._auth = _authorization(env or {})
         self._lock = _locks.setdefault((host, port, self._session), trio.Lock())
         self._confirmations = echoes
@@ -319,12 +282,10 @@ class HttpTransport:
         Raises `_Unavailable` if the request had no effect, and `ResponseError` if it may have had one.
         """
         data = b"" if body is None else msgspec.json.encode(body)
-        headers = {**self._auth, **({"content-type": "application/json"} if data else {})}
-        try:
-            response = await call(*self._server, method, path, headers, data)
-        except ConnectError as error:
-            raise _Unavailable(str(error)) from error
-        return self._decode(response.status, response.body, path)
+        headers = {"connection": "close", "accept": "application/json", **self._auth}
+        if data:
+            headers["content-type"] = "application/json"
+        return self._decode(*await _call(self._address, method, path, headers, data), path)
 
     def _decode(self, status: int, body: bytes, path: str) -> Any:
         match status:

@@ -8,7 +8,6 @@ import http.client
 import signal
 import ssl
 import urllib.parse
-import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
 
@@ -16,14 +15,13 @@ import httpx2
 import msgspec
 
 from fleettrio import __version__
+from fleettrio._util.httpclient import open_transport, os_error_behind
 from fleettrio.bridge.amq.root import TRANSPORT_ACCEPTED
-from fleettrio.bridge.courier.transport import open_transport
 from fleettrio.bridge.envelope import Envelope, encode
 from fleettrio.bridge.receipts import Receipt
 from fleettrio.bridge.refusals import HINTS
 from fleettrio.bridge.rendezvous import protocol
-from fleettrio.config.addresses import is_loopback
-from fleettrio.config.uris import standard_uri
+from fleettrio.config.proxies import proxy_for
 from fleettrio.errors import ConfigError, FleetTrioError
 
 _HEADERS = {"Accept-Encoding": "identity", "User-Agent": f"fleettrio-bridge/{__version__}"}
@@ -81,7 +79,7 @@ class Client:
         self.batch_size = 1
         """The most envelopes or ACKs for the next request, according to the previous response."""
         self._timeout_s = timeout_s
-        self._proxy = _proxy_for(self._url)
+        self._proxy = proxy_for(self._url, "https", "all")
         self._tls = _tls_context(ca_file)
         self._transport: httpx2.HTTPTransport | None = None
 
@@ -197,9 +195,7 @@ class Client:
         """Return the reason code and the description of a failed connection."""
         if isinstance(error, _DeadlinePassed):
             return "timeout", f"the request timed out after {self._timeout_s:g} s"
-        cause: BaseException | None = error
-        while cause is not None and not isinstance(cause, OSError):
-            cause = cause.__cause__ or cause.__context__
+        cause = os_error_behind(error)
         if isinstance(cause, ssl.SSLCertVerificationError):
             return "certificate", f"untrusted certificate: {cause.verify_message}"
         if self._proxy is not None and isinstance(error, httpx2.ProxyError | httpx2.ConnectError):
@@ -218,16 +214,3 @@ def _tls_context(ca_file: str) -> ssl.SSLContext:
     except OSError as error:
         problem = f"cannot load certificates from {ca_file or 'SSL_CERT_FILE'}: {error.strerror}"
         raise ConfigError([problem], hint="set `ca_file` in bridge.toml to a PEM file") from None
-
-
-def _proxy_for(url: httpx2.URL) -> httpx2.Proxy | None:
-    """Return the proxy that the environment selects. Loopback addresses never use one."""
-    proxies = urllib.request.getproxies()
-    address = proxies.get("https") or proxies.get("all")
-    if not address or is_loopback(url.host) or urllib.request.proxy_bypass(url.netloc.decode()):
-        return None
-    with contextlib.suppress(httpx2.InvalidURL, ValueError):
-        proxy = httpx2.Proxy(standard_uri(address if "://" in address else f"http://{address}"))
-        if proxy.url.scheme in ("http", "https") and proxy.url.host.encode("idna"):
-            return proxy
-    raise ConfigError(["the proxy is not an http or https URL"], hint="set HTTPS_PROXY to http://HOST:PORT")

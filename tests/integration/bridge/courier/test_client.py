@@ -10,10 +10,11 @@ import traceback
 import httpx2
 import pytest
 
-from fleettrio.bridge.courier.client import Client, RendezvousError, _proxy_for
+from fleettrio.bridge.courier.client import Client, RendezvousError
 from fleettrio.bridge.envelope import Envelope, encode
 from fleettrio.bridge.receipts import receipt_for
 from fleettrio.bridge.rendezvous.protocol import PROGRESS_BYTES, format_batch
+from fleettrio.config.proxies import proxy_for
 from fleettrio.errors import ConfigError
 from fleettrio.testing.certificates import make_certificates
 from fleettrio.testing.rendezvous import RendezvousProcess
@@ -174,13 +175,13 @@ def test_requests_are_tunnelled_through_https_proxy(tmp_path, monkeypatch):
 def test_proxy_is_skipped_for_no_proxy_and_loopback(monkeypatch, host, is_proxied):
     monkeypatch.setenv("HTTPS_PROXY", "proxy.example:3128")
     monkeypatch.setenv("NO_PROXY", ".corp.example")
-    assert (_proxy_for(httpx2.URL(f"https://{host}:8750")) is not None) == is_proxied
+    assert (proxy_for(httpx2.URL(f"https://{host}:8750"), "https") is not None) == is_proxied
 
 
 @pytest.mark.parametrize("password", ["12/ab", "a#b", "a?b", "a@b"])
 def test_proxy_password_ends_at_the_last_at_sign(monkeypatch, password):
     monkeypatch.setenv("HTTPS_PROXY", f"http://user:{password}@proxy.example:3128")
-    proxy = _proxy_for(httpx2.URL("https://relay.example"))
+    proxy = proxy_for(httpx2.URL("https://relay.example"), "https")
     assert (proxy.url.host, proxy.auth) == ("proxy.example", ("user", password))
 
 

@@ -1,5 +1,6 @@
-"""An httpx2 transport that tries all addresses of the rendezvous, or of its proxy, within one time limit.
+"""A blocking httpx2 transport that tries all addresses of a server, or of its proxy, within one time limit.
 
+Unlike a client, a bare transport follows no redirects and logs no URLs, which may contain secrets.
 httpx2 has no option for a network backend, and httpcore2 does not export its stream, so this uses two private names.
 """
 
@@ -17,6 +18,14 @@ def open_transport(tls: ssl.SSLContext, proxy: httpx2.Proxy | None, timeout_s: f
     transport = httpx2.HTTPTransport(verify=tls, proxy=proxy)
     transport._pool._network_backend = _Backend(timeout_s)
     return transport
+
+
+def os_error_behind(error: BaseException) -> OSError | None:
+    """Return the operating system's or the TLS library's error that caused `error`, if there is one."""
+    cause: BaseException | None = error
+    while cause is not None and not isinstance(cause, OSError):
+        cause = cause.__cause__ or cause.__context__
+    return cause
 
 
 class _Backend(httpcore2.SyncBackend):
