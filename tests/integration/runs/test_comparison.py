@@ -1,6 +1,7 @@
 import pytest
 
 from fleettrio.runs.git.comparison import LARGE_BYTES, compare
+from fleettrio.runs.git.memory import Memory
 from fleettrio.schema.runs import Changes
 from tests.support.run_repository import RunRepository, make_source
 
@@ -25,3 +26,21 @@ def test_a_large_file_is_named_even_if_only_the_history_has_it_but_not_when_it_i
     first = run.attempt(script).commit
     assert compare(git, run.base, first).large == {"test.db": LARGE_BYTES + 1, "gone.db": LARGE_BYTES}
     assert compare(git, first, run.attempt("echo >> test.db", first).commit).large == {}
+
+
+def test_prefetched_changes_equal_those_of_single_commands_and_need_no_more_processes(run, monkeypatch):
+    commit = run.attempt(r"""echo new | tee :100644 $(git rev-parse HEAD) "$(printf 'a\n\377')"; rm a""").commit
+    spans = [(run.base, commit), (commit, commit), (commit, run.base)]
+    git = run.repository.objects.git.using()
+    expected = [git.using().changes("diff-tree", *span) for span in spans]
+    git.prefetch_changes(spans)
+    monkeypatch.setenv("PATH", "")
+    assert [git.changes("diff-tree", *span) for span in spans] == expected
+    assert [*map(len, expected)] == [4, 0, 4]
+
+
+def test_the_least_recently_used_answer_is_forgotten():
+    memory = Memory(25_000)
+    for name in "abac":
+        memory.recall((name,), lambda: "x" * 10_000)
+    assert [bool(memory.recall((name,), str)) for name in "abc"] == [True, False, True]

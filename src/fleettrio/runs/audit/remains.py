@@ -13,8 +13,9 @@ _IMPORT = re.compile(r"\s*(?:import|from \S+ import|use|using|#include|package)\
 
 def prefetch(blobs: Blobs, spans: list[tuple[str, str]], result: str) -> None:
     """Load at once what `remains` needs for each pair of an origin and a commit."""
-    blobs.compare([*spans, *((commit, result) for _, commit in spans)])
-    blobs.load(blob for span in spans for one in blobs.changes(*span) for blob in (one.old, one.new))
+    blobs.git.prefetch_changes([*spans, *((commit, result) for _, commit in spans)])
+    changes = (one for span in spans for one in blobs.git.changes("diff-tree", *span))
+    blobs.load(blob for one in changes for blob in (one.old, one.new))
 
 
 def remains(blobs: Blobs, origin: str, commit: str, result: str, ignored: Collection[str] = ()) -> bool:
@@ -22,9 +23,9 @@ def remains(blobs: Blobs, origin: str, commit: str, result: str, ignored: Collec
 
     The files in `ignored` count only if there is no other.
     """
-    own = blobs.changes(origin, commit)
+    own = blobs.git.changes("diff-tree", origin, commit)
     own = [one for one in own if one.path not in ignored] or own
-    later = {one.path: one for one in blobs.changes(commit, result)}
+    later = {one.path: one for one in blobs.git.changes("diff-tree", commit, result)}
     if not own or any(one.path not in later for one in own):
         return True
     blobs.load(blob for one in own for blob in (one.old, one.new, later[one.path].new))

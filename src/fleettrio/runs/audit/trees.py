@@ -2,7 +2,6 @@
 
 import contextlib
 import io
-import os
 import posixpath
 import tempfile
 from collections.abc import Collection, Iterable, Iterator
@@ -16,7 +15,6 @@ from fleettrio.runs.git.objects import Objects
 _BLOB_LIMIT = 512 * 1024
 _LINE_LIMIT = 15_000
 _DEPTH_LIMIT = 100
-_DIFFS_LIMIT = 4 * 2**20
 
 
 class Blobs:
@@ -26,24 +24,6 @@ class Blobs:
         self.git = git
         self._spool = spool
         self._places: dict[str, tuple[int, int] | None] = {}
-        self._changes: dict[tuple[str, str], list[Change]] = {}
-
-    def compare(self, spans: list[tuple[str, str]]) -> None:
-        """Fetch the `changes` of many pairs of commits with one process, unless they are huge."""
-        command = ("diff-tree", "--stdin", "--always", "-z", "--raw", "-r", "--ignore-submodules=none")
-        data, output = lines(f"{new} {old}" for old, new in spans), io.BytesIO()
-        if spans and self.git.copy(*command, data=data, into=output, limit=_DIFFS_LIMIT):
-            found: list[list[Change]] = []
-            for field in (fields := iter(os.fsdecode(output.getvalue()).split("\0")[:-1])):
-                if field.startswith(":"):
-                    old_mode, mode, old, new, status = field[1:].split()
-                    found[-1].append(Change(next(fields), status, old_mode, old, mode, new))
-                else:
-                    found.append([])
-            self._changes.update(zip(spans, found, strict=True))
-
-    def changes(self, old: str, new: str) -> list[Change]:
-        return self._changes.get((old, new)) or self.git.changes("diff-tree", old, new)
 
     def load(self, ids: Iterable[str]) -> None:
         """Fetch any number of blobs with two processes."""

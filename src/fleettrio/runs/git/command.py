@@ -3,18 +3,19 @@
 import contextlib
 import dataclasses
 import errno
-import functools
+import io
 import os
 import re
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, NamedTuple
 
 from fleettrio._util.usertext import escaped
 from fleettrio.errors import FleetTrioError
 from fleettrio.git.safety import GIT_OPTIONS, git_environment
+from fleettrio.runs.git.memory import Memory
 
 _LIMIT_S = 1_800
 _SETTINGS = (
@@ -25,9 +26,14 @@ _SETTINGS = (
 _NO_HOME = {"HOME": os.devnull, "XDG_CONFIG_HOME": os.devnull}
 """Hides the user's ignore and attributes files, and before git 2.32 also their configuration."""
 _HOST_FAULTS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EROFS, errno.ENOMEM, errno.EMFILE)
-_CONSTANT = re.compile(r"(diff-tree -z --raw( -[\w=-]+)*|ls-tree -z|rev-parse)( [0-9a-f]{40,}(\^\{tree\})?)+")
+_CONSTANT = re.compile(
+    r"(diff-tree -z --raw( -[\w=-]+)*|ls-tree -z|rev-parse|rev-list -1)( \^?[0-9a-f]{40,}(\^\{tree\})?)+( --)?"
+)
 """Commands whose output never changes, since they only read objects by their ids. A recursive listing is too large."""
-_REMEMBERED = 32
+_RAW = ("--raw", "-r", "--ignore-submodules=none")
+_DIFF_OF_COMMIT = re.compile(r"[0-9a-f]+\0((?::[^\0]*\0[^\0]*\0)*+)")
+"""A commit's id and its entries, in the output of `diff-tree --stdin -z --raw`."""
+_MAX_PREFETCHED = 4 * 2**20
 
 
 class GitError(FleetTrioError):
@@ -66,6 +72,8 @@ class Git:
     cwd: Path
     env: Mapping[str, str]
     locks: tuple[int, ...] = ()
+    memory: Memory = dataclasses.field(default_factory=Memory, init=False, compare=False)
+    """Not shared with a copy, which may be for another repository."""
 
     def using(self, **variables: Path | str) -> Git:
         """Return a copy with more variables."""
@@ -73,13 +81,13 @@ class Git:
         return Git(Path(env.get("GIT_WORK_TREE", self.cwd)), env, self.locks)
 
     def __call__(self, *command: str, data: str | IO[bytes] = "", codes: tuple[int, ...] = (0,)) -> str:
-        """Return a command's output. Each instance remembers the latest outputs that cannot change."""
-        run = self._remembering if not data and _CONSTANT.fullmatch(" ".join(command)) else self.run
-        return os.fsdecode(run(*command, data=data, codes=codes).stdout).removesuffix("\n")
+        """Return a command's output, from memory if it cannot have changed."""
 
-    @functools.cached_property
-    def _remembering(self) -> Callable[..., subprocess.CompletedProcess[bytes]]:
-        return functools.lru_cache(_REMEMBERED)(self.run)
+        def ask() -> str:
+            return os.fsdecode(self.run(*command, data=data, codes=codes).stdout).removesuffix("\n")
+
+        is_constant = not data and codes == (0,) and _CONSTANT.fullmatch(" ".join(command))
+        return self.memory.recall(command, ask) if is_constant else ask()
 
     def run(
         self, *command: str, data: str | IO[bytes] = "", codes: tuple[int, ...] = (0,)
@@ -115,13 +123,21 @@ class Git:
 
     def changes(self, command: str, *arguments: str, data: str = "") -> list[Change]:
         """Run one of the low-level diff commands."""
-        fields = self.fields(command, "--raw", "-r", "--ignore-submodules=none", *arguments, data=data)
+        fields = self.fields(command, *_RAW, *arguments, data=data)
         changes = []
         for entry, path in zip(fields[::2], fields[1::2], strict=True):
             *versions, status = entry.lstrip(":").split()
             half = len(versions) // 2
             changes.append(Change(path, status, versions[0], versions[half], versions[half - 1], versions[-1]))
         return changes
+
+    def prefetch_changes(self, spans: list[tuple[str, str]]) -> None:
+        """Remember `changes("diff-tree", old, new)` for pairs of commits with one process, unless they are huge."""
+        command = ("diff-tree", "-z", *_RAW)
+        data, output = lines(f"{new} {old}" for old, new in spans), io.BytesIO()
+        if spans and self.copy(*command, "--stdin", "--always", data=data, into=output, limit=_MAX_PREFETCHED):
+            for span, diff in zip(spans, _DIFF_OF_COMMIT.findall(os.fsdecode(output.getvalue())), strict=True):
+                self.memory.add((*command, *span), diff)
 
     def commits(self, names: Iterable[str]) -> dict[str, str]:
         """Map those of `names` that lead to a commit to that commit."""

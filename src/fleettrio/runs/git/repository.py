@@ -2,7 +2,6 @@
 
 import contextlib
 import fnmatch
-import functools
 import io
 import os
 import re
@@ -21,7 +20,6 @@ from fleettrio.git.safety import CACHES, version_problem
 from fleettrio.git.scratch_repository import UNFILTER, ScratchRepository
 from fleettrio.runs.git.checkout import Checkout, begin_merge
 from fleettrio.runs.git.command import Git, GitError, lines, terminated
-from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.objects import ORIGIN_HEAD, Objects
 from fleettrio.runs.git.rules import apply_rules, refuse_drivers
 from fleettrio.runs.git.worktree_files import delete, files_below
@@ -41,11 +39,6 @@ class Repository:
         self._folder = folder
         self.objects = Objects(folder / "repo.git")
         self._git = self.objects.git
-        # Each combining and settlement asks again about the earlier tasks. The answers for commit ids never change.
-        self.changed_files = functools.cache(functools.partial(changed_files, self._git))
-        self.contains = functools.cache(self._git.contains)
-        self.merge = functools.cache(self._merge)
-        self._merged = functools.cache(self._merge_trees)
 
     def create(self, source: Path, request: RunRequest) -> None:
         """Create it from the worktree `source`, which has the base and is not needed afterwards."""
@@ -102,12 +95,14 @@ class Repository:
             data = data[: max(0, limit - len(CUT))] + CUT.encode()[:limit]
         return data.decode(errors="ignore")
 
-    def _merge(self, ours: str, theirs: str, message: str) -> str | None:
+    def merge(self, ours: str, theirs: str, message: str) -> str | None:
         """Return a commit that has both, or None if they conflict."""
-        if self.contains(ours, theirs):
+        if self._git.contains(ours, theirs):
             return ours
-        tree = self.merged_tree(ours, theirs)
-        return self.objects.commit(tree, [ours, theirs], message) if tree else None
+        if not (tree := self.merged_tree(ours, theirs)):
+            return None
+        question = ("merge", ours, theirs, message)  # even a commit that exists is flushed again
+        return self._git.memory.recall(question, lambda: self.objects.commit(tree, [ours, theirs], message))
 
     def merged_tree(self, ours: str, theirs: str) -> str:
         """Return the tree of a merge, or "" if there is a conflict."""
@@ -115,7 +110,7 @@ class Repository:
 
     def conflicts(self, ours: str, theirs: str) -> list[str]:
         """Return the files that conflict in a merge."""
-        _, conflicts = self._merged(ours, theirs)
+        _, *conflicts = self._merged(ours, theirs)
         return sorted(map(escaped, conflicts))
 
     def pack(self, commits: Iterable[str], have: Iterable[str], file: IO[bytes], limit: int, *, thin: bool) -> None:
@@ -126,6 +121,15 @@ class Repository:
             command.append("--thin")
         if not self._git.copy(*command, data=revisions, into=file, limit=limit):
             raise Limit(limit, f"fetch them from {self.objects.path} with git").error("the results exceed", {})
+
+    def _merged(self, ours: str, theirs: str) -> list[str]:
+        """Return the merged tree and then the conflicts. Each combining and settlement asks about the same merges."""
+
+        def ask() -> str:
+            tree, conflicts = self._merge_trees(ours, theirs)
+            return "\0".join((tree, *conflicts))
+
+        return self._git.memory.recall(("merged", ours, theirs), ask).split("\0")
 
     def _merge_trees(self, ours: str, theirs: str) -> tuple[str, set[str]]:
         """Return the merged tree, or else the paths that conflict."""

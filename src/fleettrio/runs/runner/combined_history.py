@@ -48,12 +48,12 @@ class CombinedHistory:
     def _brought_in(self, part: Node, logged: frozenset[int]) -> list[Node]:
         """Return the other tasks that a part's commit has, and that have no commit yet."""
         others = (each for each in self._parts if each.n not in logged and part.contains.get(each.n) == each.commit)
-        return [each for each in others if self._repository.contains(part.commit, each.commit)]
+        return [each for each in others if self._repository.objects.git.contains(part.commit, each.commit)]
 
     def _commit(self, tip: str, part: Node, tree: str) -> str:
         """Without a `tree`, the commit is empty, and the task's changes arrive with the task that has settled them."""
         objects = self._repository.objects
-        is_new = tree and not self._repository.contains(tip, part.commit)
+        is_new = tree and not objects.git.contains(tip, part.commit)
         parents = [tip, part.commit] if is_new else [tip]
         commit = objects.commit(tree or objects.git("rev-parse", f"{tip}^{{tree}}"), parents, self._message(part.n))
         self._logged[commit] = self._logged[tip] | {part.n}

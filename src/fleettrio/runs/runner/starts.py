@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from fleettrio.runs.git.checkout import Checkout
+from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded
@@ -144,8 +145,9 @@ def _others(repository: Repository, base: str, graph: Graph, task: Task, *, is_s
     if task.needs_merge != "conflict":
         return parts
     # Only those that change the same files, so that dropping another does not affect it.
-    own = set(repository.changed_files(base, task.commit))
-    return [part for part in parts if own.intersection(repository.changed_files(base, part.commit))] or parts
+    git = repository.objects.git
+    own = set(changed_files(git, base, task.commit))
+    return [part for part in parts if own.intersection(changed_files(git, base, part.commit))] or parts
 
 
 def _merge_in_order(repository: Repository, tip: str, parts: list[Node]) -> Chain:
