@@ -28,7 +28,7 @@ from fleettrio.runs.laptop.plan_file import Place, place_of, run_name
 from fleettrio.runs.laptop.run_plan import RunPlan
 from fleettrio.runs.laptop.sending import send_run
 from fleettrio.runs.model.rights import check_allowed
-from fleettrio.schema.runs import RunOptions
+from fleettrio.schema.runs import RunOptions, RunView, StartedRun
 
 _MAX_AGENTS = 64
 
@@ -240,12 +240,7 @@ def run(
     """
     if name and name != run_name(name):
         raise click.UsageError(f"--name must be fit for a branch name, such as {run_name(name)}")
-    if extra["verifier"] and not extra["verify"]:
-        raise click.UsageError("--verify and --no-verify conflict")
-    extra["allow"] = [*filter(None, extra["allow"])]
-    check_allowed(extra["allow"])
-    for option in ("read", "write"):
-        extra[option] = [_on_host(option, path, is_local=not host) for path in extra[option] if path]
+    _check_extra(extra, is_local=not host)
     is_file = file != "-" and Path(file).is_file()
     data = load(file)
     place = place_of(Path(file), Path()) if is_file else Place()
@@ -291,18 +286,7 @@ def run(
         print_dry_run(plan, as_json=as_json)
         return 0
     note(describe_reading(tasks))
-    with contextlib.ExitStack() as stack:
-        repo = stack.enter_context(opened(plan.directory))
-        session = stack.enter_context(contextlib.closing(Session()))
-        plan.locate(repo, session.host)
-        with progress_bar("sending the project") as progress:
-            prepared = send_run(session.call, repo, plan, note, progress)
-        needs_tmux = any(each.is_builtin and (extra["terminal"] or not each.is_headless) for each in prepared.profiles)
-        if prepared.host == session.host and needs_tmux:
-            with reporting() as reporter:
-                ensure_tmux(reporter)
-        started, view = start(session, repo, plan, prepared, may_ask=not as_json)
-    report(plan, prepared, started, view, is_local=prepared.host == session.host, as_json=as_json)
+    started, view = _send_and_start(plan, in_terminal=extra["terminal"], as_json=as_json)
     if wait:
         with contextlib.closing(Session()) as session:
             return show_review(session, view.summary, wait=True, as_json=as_json)
@@ -313,3 +297,30 @@ def run(
     else:
         echo("to see the results: fleettrio review")
     return 0
+
+
+def _check_extra(extra: dict[str, Any], *, is_local: bool) -> None:
+    """Validate the options in `extra`, drop their empty values, and make their paths those of the host."""
+    if extra["verifier"] and not extra["verify"]:
+        raise click.UsageError("--verify and --no-verify conflict")
+    extra["allow"] = [*filter(None, extra["allow"])]
+    check_allowed(extra["allow"])
+    for option in ("read", "write"):
+        extra[option] = [_on_host(option, path, is_local=is_local) for path in extra[option] if path]
+
+
+def _send_and_start(plan: RunPlan, *, in_terminal: bool, as_json: bool) -> tuple[StartedRun, RunView]:
+    """Start or update the run on its host, and report that."""
+    with contextlib.ExitStack() as stack:
+        repo = stack.enter_context(opened(plan.directory))
+        session = stack.enter_context(contextlib.closing(Session()))
+        plan.locate(repo, session.host)
+        with progress_bar("sending the project") as progress:
+            prepared = send_run(session.call, repo, plan, note, progress)
+        needs_tmux = any(each.is_builtin and (in_terminal or not each.is_headless) for each in prepared.profiles)
+        if prepared.host == session.host and needs_tmux:
+            with reporting() as reporter:
+                ensure_tmux(reporter)
+        started, view = start(session, repo, plan, prepared, may_ask=not as_json)
+    report(plan, prepared, started, view, is_local=prepared.host == session.host, as_json=as_json)
+    return started, view

@@ -55,13 +55,22 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
     was_accepted = any(format_of(each.run) == format_of(request) != "list" for each in found)
     if request.list_name and not (request.new or was_accepted):
         _check_other_readings(runs_dir, runs, request)
+    run = _new_run(request, profiles, host, runs)
+    check_rights(run, request.extra)
+    check_boundary(run, profiles)
+    check_paths(run, request.extra)
+    return _create(runs_dir, source, carry_over(run, request), run)
+
+
+def _new_run(request: RunRequest, profiles: Sequence[RunProfile], host: str, runs: list[Run]) -> Run:
+    """Return the record of a run, with a name that none of the project's `runs` has."""
     taken = {name.casefold() for name in (*request.taken, *(run.name for run in runs))}
     names = (f"{request.name}-{number}" if number > 1 else request.name for number in itertools.count(1))
     run_id = secrets.token_hex(8)
     extra = extra_options(ExtraOptions(), request)
     team = [each for each in profiles if not each.only_verifies]
     verifiers = [extra.verifier] if extra.verifier else sorted({each.name for each in team if each.is_builtin})
-    run = Run(
+    return Run(
         id=run_id,
         name=next(name for name in names if name.casefold() not in taken),
         stem=request.name,
@@ -90,10 +99,6 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         cwd=request.cwd,
         has_default_agents=not request.profiles,
     )
-    check_rights(run, request.extra)
-    check_boundary(run, profiles)
-    check_paths(run, request.extra)
-    return _create(runs_dir, source, carry_over(run, request), run)
 
 
 def check_committed(uncommitted: Sequence[str]) -> None:

@@ -98,19 +98,10 @@ def continuation(repo: ScratchRepository, plan: RunPlan) -> Continuation:
         _check_reading(runs[-1], progress, plan)
     earlier = EarlierWork(runs=[run.summary.id for run in runs])
     if last and not updated and (error := _refusal(last, progress, keys)):
-        is_for_it = plan.rerun_failed or plan.options.skip_permissions or plan.extra.keys() & _FOR_A_RUN
-        own = {part.key for part in last.parts if part.key and part.state != "removed"}
-        if not (is_for_it and keys <= {*own, *last.omitted} and own <= {*keys, *tasks.ticked}):
+        if not _only_changes_run(plan, tasks, last):
             raise error
         return Continuation(tasks, earlier, last, [f"its tasks start from {last.summary.base[:12]}, and not from HEAD"])
-    for key in (task.key for task in tasks.tasks):
-        item = progress.items[key]
-        if item.state == "merged" or (item.is_done and named):
-            earlier.done.append(key)
-            if item.state == "dropped":
-                earlier.dropped.append(key)
-        elif text := rest_prompt(item.left, item.follow_ups, item.failure, is_begun=item.state == "begun"):
-            earlier.left[key] = text
+    _add_progress(earlier, tasks, progress, has_namesake=bool(named))
     if not (updated or remaining(tasks.tasks, earlier)):
         hint = "add a task, or reword one to have it done again"
         if any(progress.items[key].state != "merged" for key in keys):
@@ -118,6 +109,26 @@ def continuation(repo: ScratchRepository, plan: RunPlan) -> Continuation:
         raise RunError("no-tasks", "no task remains: each one is merged, dropped or changed nothing", hint)
     notes = [] if updated or not runs else [*_notes(runs, progress, earlier, keys)]
     return Continuation(tasks, earlier, updated, notes)
+
+
+def _only_changes_run(plan: RunPlan, tasks: TaskFile, last: RunResults) -> bool:
+    """Return whether the command has an option for a run that exists, and neither adds nor drops a task of `last`."""
+    is_for_it = plan.rerun_failed or plan.options.skip_permissions or plan.extra.keys() & _FOR_A_RUN
+    keys = {task.key for task in tasks.tasks}
+    own = {part.key for part in last.parts if part.key and part.state != "removed"}
+    return bool(is_for_it) and keys <= {*own, *last.omitted} and own <= {*keys, *tasks.ticked}
+
+
+def _add_progress(earlier: EarlierWork, tasks: TaskFile, progress: Progress, *, has_namesake: bool) -> None:
+    """Record which tasks are done, and what is left of the others."""
+    for key in (task.key for task in tasks.tasks):
+        item = progress.items[key]
+        if item.state == "merged" or (item.is_done and has_namesake):
+            earlier.done.append(key)
+            if item.state == "dropped":
+                earlier.dropped.append(key)
+        elif text := rest_prompt(item.left, item.follow_ups, item.failure, is_begun=item.state == "begun"):
+            earlier.left[key] = text
 
 
 def _is_named(run: RunResults, plan: RunPlan) -> bool:

@@ -110,31 +110,38 @@ def _fetch(
     for each, field, branch in missing:
         warnings.append(f"{branch} was not fetched")
         setattr(each, field, None)
-    summary = view.summary
-    names = [f"run/{run.name}/{name}" for name in ("all", "proposed")]
-    branches = {ref.removeprefix(_HEADS): commit for ref, commit in index.items() if ref.startswith(_HEADS)}
-    is_held = False
-    if summary.combined.branch or summary.combined.proposed:
-        if is_held := hold_overwriting(repo, view, accepted):
-            summary.combined = summary.combined.held()
-            branches[names[1]] = branches.pop(names[0], "") or branches[names[1]]
-    else:  # nothing has looked at the combined work that the index may have
-        branches = {name: commit for name, commit in branches.items() if name not in names}
-    if warnings or is_held:
-        summary.exit_code = summary.exit_code or FAILED
-    placed = place_all(repo, branches, last)
-    _keep(repo, {ref: commit for ref, commit in index.items() if ref.startswith(_KEPT)})
-    for each, field, branch in _branches(view):
-        setattr(each, field, placed[branch].branch)
-    warnings += (f"{one.notes[0]}; use {one.branch}" for one in placed.values() if one.notes)
-    stuck = (name for name in names if name not in branches and not withdraw(repo, name, last + name))
-    warnings += (f"{name} is out of date; do not merge it" for name in stuck)
+    if warnings:
+        view.summary.exit_code = view.summary.exit_code or FAILED
+    warnings += _place(repo, run.name, view, index, last, accepted)
     fetch_results(functools.partial(persist, call), repo, run.host, run.id)
     try:
         warnings += filter(None, [persist(call, "run.fetched", transfer).detail])
     except FleetTrioError as error:
         warnings.append(f"{run.host} was not told of this fetch, so it keeps the run: {error}")
     return Review(view, warnings)
+
+
+def _place(
+    repo: ScratchRepository, run_name: str, view: RunView, index: dict[str, str], last: str, accepted: Collection[int]
+) -> list[str]:
+    """Create the branches and refs of `index`, give `view` the branches' local names, and return any warnings."""
+    summary = view.summary
+    names = [f"run/{run_name}/{name}" for name in ("all", "proposed")]
+    branches = {ref.removeprefix(_HEADS): commit for ref, commit in index.items() if ref.startswith(_HEADS)}
+    if summary.combined.branch or summary.combined.proposed:
+        if hold_overwriting(repo, view, accepted):
+            summary.combined = summary.combined.held()
+            summary.exit_code = summary.exit_code or FAILED
+            branches[names[1]] = branches.pop(names[0], "") or branches[names[1]]
+    else:  # nothing has looked at the combined work that the index may have
+        branches = {name: commit for name, commit in branches.items() if name not in names}
+    placed = place_all(repo, branches, last)
+    _keep(repo, {ref: commit for ref, commit in index.items() if ref.startswith(_KEPT)})
+    for each, field, branch in _branches(view):
+        setattr(each, field, placed[branch].branch)
+    warnings = [f"{one.notes[0]}; use {one.branch}" for one in placed.values() if one.notes]
+    stuck = (name for name in names if name not in branches and not withdraw(repo, name, last + name))
+    return warnings + [f"{name} is out of date; do not merge it" for name in stuck]
 
 
 def _branches(view: RunView) -> list[tuple[RunTask | Addition | Combined, str, str]]:

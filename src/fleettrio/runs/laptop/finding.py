@@ -76,15 +76,7 @@ def find_run(
     if recorded and name:
         return recorded
     project = first_commit(repo) if repo and repo.head else ""
-    runs: list[RunSummary] = []
-    unreached: dict[str, CallFailed] = {}
-    for each in [host] if host else hosts:
-        try:
-            runs += _list(call, each, project)
-        except CallFailed as error:
-            if error.reason == "not-a-person" or (host and not is_transient(error)):
-                raise
-            unreached[each] = error
+    runs, unreached = _ask_hosts(call, host, hosts, project)
     for each, problem in unreached.items():
         if is_transient(problem) and not recorded and not any(name in ("", run.name) for run in runs):
             runs += _list(lambda method, params: persist(call, method, params), each, project)
@@ -103,6 +95,22 @@ def find_run(
         hint = f"run this command in the project's repository, and name the run as {name}@HOST"
         raise FileError(f"several runs are named {name}: {places}", reason="ambiguous", hint=hint)
     return max(found, key=lambda run: run.created_at)
+
+
+def _ask_hosts(
+    call: Call, host: str, hosts: Iterable[str], project: str
+) -> tuple[list[RunSummary], dict[str, CallFailed]]:
+    """Return the runs on `host`, or else on all `hosts`, and the error of each host that has not answered."""
+    runs: list[RunSummary] = []
+    unreached: dict[str, CallFailed] = {}
+    for each in [host] if host else hosts:
+        try:
+            runs += _list(call, each, project)
+        except CallFailed as error:
+            if error.reason == "not-a-person" or (host and not is_transient(error)):
+                raise
+            unreached[each] = error
+    return runs, unreached
 
 
 def _list(call: Call, host: str, project: str) -> list[RunSummary]:

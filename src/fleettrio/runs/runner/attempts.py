@@ -15,7 +15,7 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses.confinement import settings_digests
 from fleettrio.runs.audit.new_tests import split_off_tests
-from fleettrio.runs.git.comparison import changed_files, compare
+from fleettrio.runs.git.comparison import Comparison, changed_files, compare
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.git.snapshots import Snapshot
 from fleettrio.runs.git.worktree_files import written_since
@@ -55,9 +55,10 @@ class Slot:
         self.checker = Workspace(paths, store, repository, f"{agent.name}-check", agent.profile)
         self.agent = Agent(paths.socket, token, agent.name, agent.profile, self.worktree.cwd)
         self._journal = journal_of(store, agent.name)
+        self._remembers = agent.profile not in self._run.stateless
         self._reset_at = 0.0
         self._lacked_space = False
-        """Whether the disk was full while the agent worked, so that only a check can vouch for its files."""
+        """True if the disk was full while the agent worked, so that only a check can vouch for its files."""
 
     def advance(self, availability: Availability) -> bool:
         """Carry out one step, and return False if there is none."""
@@ -216,7 +217,7 @@ class Slot:
             stored.attempt.processes = processes
             stored.attempt.settings = settings_digests(self.profile, os.environ)
             stored.attempt.free_bytes = free_bytes(self._store.folder)
-            stored.attempt.opening = prompt if self.profile in run.stateless else ""
+            stored.attempt.opening = "" if self._remembers else prompt
             return states.tell(stored, prompt)
 
     def _set_up(self, task: Task, start: Start, *, has_setup: bool, warm: bool) -> Verdict:
@@ -236,7 +237,7 @@ class Slot:
 
     def _work(self, task: Task, availability: Availability) -> None:
         prompt = task.attempt.prompt
-        if self.profile in self._run.stateless and (task.attempt.commit or task.attempt.continuations):
+        if not self._remembers and (task.attempt.commit or task.attempt.continuations):
             opening = task.attempt.opening or first_prompt(task, self._run, Briefing())  # 0.5.0 stored none
             prompt = f"{opening}\n\nYour work so far is in your files. {prompt}"
         try:
@@ -278,10 +279,9 @@ class Slot:
         self._store.spare_reserve()
         snapshot = self.worktree.checkout.snapshot(task.title)
         origin = task.measured_from(self._run.base)
-        has_changes = task.is_join or bool(changed_files(self._repository.objects.git, origin, snapshot.commit))
-        lost = (
-            "" if snapshot.unclean else lost_in_merge(self._store, self._repository.objects.git, task, snapshot.commit)
-        )
+        git = self._repository.objects.git
+        has_changes = task.is_join or bool(changed_files(git, origin, snapshot.commit))
+        lost = "" if snapshot.unclean else lost_in_merge(self._store, git, task, snapshot.commit)
         with self._store.editing(task.n) as stored:
             for label, commit in snapshot.side.items():  # a repair may delete it
                 stored.keep(label, commit)
@@ -292,7 +292,7 @@ class Slot:
                 lost and self.worktree.checkout.mask(lost),
                 has_changes=has_changes,
                 has_check=bool(self._run.options.check),
-                remembers=self.profile not in self._run.stateless,
+                remembers=self._remembers,
             )
 
     def _take_report(self, task: Task) -> None:
@@ -303,7 +303,7 @@ class Slot:
         tests, edited = split_off_tests(objects, *span, examine_in(self._run, objects, *span))
         edited = bounded([path for path in edited if path not in (self._run.base_modified or ())])
         with self._store.editing(task.n) as stored:
-            states.reported(stored, tests, edited, snapshot.unclean, remembers=self.profile not in self._run.stateless)
+            states.reported(stored, tests, edited, snapshot.unclean, remembers=self._remembers)
 
     def _reproduce(self, task: Task) -> None:
         self.agent.end()
@@ -326,37 +326,42 @@ class Slot:
                 states.checked(stored, findings)
 
     def _end(self, task: Task, availability: Availability) -> None:
-        attempt = task.attempt
-        checkout = self.worktree.checkout
-        remembers = self.profile not in self._run.stateless  # or else a new agent can correct late work just as well
-        if remembers and self._has_late_work(task):
+        if self._remembers and self._has_late_work(task):  # otherwise a new agent can correct it just as well
             return self._take_late_work(task, has_agent=True)
-        self.agent.end()
-        if attempt.boot:
-            collect(self._store, task, checkout.mask)
-        self._journal.unlink(missing_ok=True)
-        self._store.spare_reserve()
-        work = {"answered": attempt.commit}
-        last_commit = attempt.commit
-        if attempt.boot and checkout.path.exists():  # before the boot, the worktree may still be another task's
-            last = checkout.snapshot(task.title)
-            if self._has_late_work(task, last):
-                return self._take_late_work(task, has_agent=not (remembers or self._try_start()))
-            last_commit = last.commit
-            work |= {"unfinished": last.commit, **last.side, **checkout.save_ignored(task.n, last.commit)}
-        states.revise(task, last_commit, lacked_space=self._lacked_space)
+        self._end_agent(task)
+        last = self._last_snapshot(task)
+        if last and self._has_late_work(task, last):
+            return self._take_late_work(task, has_agent=not (self._remembers or self._try_start()))
+        work = self._save_work(task, last)
+        states.revise(task, last.commit if last else task.attempt.commit, lacked_space=self._lacked_space)
         return self._close(task, work, availability)
+
+    def _end_agent(self, task: Task) -> None:
+        self.agent.end()
+        if task.attempt.boot:
+            collect(self._store, task, self.worktree.checkout.mask)
+        self._journal.unlink(missing_ok=True)
+
+    def _last_snapshot(self, task: Task) -> Snapshot | None:
+        """Commit the files that the agent has left. Before its start, the worktree may still be another task's."""
+        self._store.spare_reserve()
+        checkout = self.worktree.checkout
+        return checkout.snapshot(task.title) if task.attempt.boot and checkout.path.exists() else None
+
+    def _save_work(self, task: Task, last: Snapshot | None) -> dict[str, str]:
+        """Commit the ignored files, and return all of the attempt's commits by label."""
+        work = {"answered": task.attempt.commit}
+        if last:
+            work |= {"unfinished": last.commit, **last.side, **self.worktree.checkout.save_ignored(task.n, last.commit)}
+        return work
 
     def _close(self, task: Task, work: dict[str, str], availability: Availability) -> None:
         """Store the attempt's result, and its other commits by label."""
         attempt = task.attempt
         origin = task.measured_from(self._run.base)
-        has_result = states.has_result(attempt)
-        commit = attempt.commit if has_result else origin
+        commit = attempt.commit if states.has_result(attempt) else origin
         comparison = compare(self._repository.objects.git, origin, commit)
-        findings = attempt.findings
-        if findings.commit != commit:
-            findings = audit(self._store, self._repository.objects, task)[0] if has_result else Findings()
+        findings = self._findings_of(task, commit)
         attempt.findings = Findings()
         attempt.processes = None
         changed = dict(attempt.settings.items() - settings_digests(self.profile, os.environ).items())
@@ -365,26 +370,24 @@ class Slot:
             stored.answer, stored.output = task.answer, task.output
             stored.changed_settings = sorted({*stored.changed_settings, *changed})
             if states.replaces_result(attempt):
-                if not has_result or task.commit != task.start:
-                    stored.keep("replaced", task.commit)
-                stored.commit = commit if has_result else ""
-                stored.origin = origin
-                stored.contains = task.contains if has_result else {}
-                stored.changes = comparison.changes
-                stored.files = bounded(comparison.files)
-                stored.large_files = comparison.large
-                stored.findings = findings
-                stored.tests_changed = bounded(sorted({*findings.tests, *findings.check}))
+                _replace_result(stored, task, origin, comparison, findings)
             for label, other in work.items():
                 if other not in (run.base, stored.merge, stored.start, stored.commit):
                     stored.keep(label, other)
             has_other = availability.has_other(self.profile)
             states.close(stored, run.options.attempts, now_ms(), has_other_profile=has_other, team=availability.team)
-            run.revision += stored.state != "queued" and not stored.is_verifying
+            if stored.state != "queued" and not stored.is_verifying:
+                run.revision += 1
             outcome = Obstacle(attempt.outcome, attempt.detail, self._reset_at)
             has_failed = stored.failures != task.failures and not attempt.is_taken_over
             availability.ended(self.profile, outcome, has_failed=has_failed)
         availability.report(self.name)
+
+    def _findings_of(self, task: Task, commit: str) -> Findings:
+        """Return the findings about the attempt's result, and audit it now if no check has."""
+        if task.attempt.findings.commit == commit:
+            return task.attempt.findings
+        return audit(self._store, self._repository.objects, task)[0] if states.has_result(task.attempt) else Findings()
 
     def _has_late_work(self, task: Task, snapshot: Snapshot | None = None) -> bool:
         """Return whether the files are no longer those of the answer, and can still become part of the result."""
@@ -397,3 +400,18 @@ class Slot:
     def _take_late_work(self, task: Task, *, has_agent: bool) -> None:
         with self._store.editing(task.n) as stored:
             states.take_late_work(stored, has_agent=has_agent)
+
+
+def _replace_result(stored: Task, task: Task, origin: str, comparison: Comparison, findings: Findings) -> None:
+    """Give `stored` the result of the current attempt of `task`, or none."""
+    has_result = states.has_result(task.attempt)
+    if not has_result or task.commit != task.start:
+        stored.keep("replaced", task.commit)
+    stored.commit = task.attempt.commit if has_result else ""
+    stored.origin = origin
+    stored.contains = task.contains if has_result else {}
+    stored.changes = comparison.changes
+    stored.files = bounded(comparison.files)
+    stored.large_files = comparison.large
+    stored.findings = findings
+    stored.tests_changed = bounded(sorted({*findings.tests, *findings.check}))

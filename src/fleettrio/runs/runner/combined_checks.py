@@ -42,7 +42,8 @@ class Checks:
         if not (verdict.is_pass or verdict.was_stopped or commit in self._confirmed):
             self._confirmed.add(commit)
             verdict = self._check(commit)
-            self.flaky |= {commit} if verdict.is_pass else set()
+            if verdict.is_pass:
+                self.flaky.add(commit)
         self._keep(commit, verdict)
         return verdict
 

@@ -96,29 +96,21 @@ class Combiner:
         left_out = {part.n: "breaks-check" if part.n in breaking else "conflict" for part in lacking}
         if last and left_out != {parts[-1].n: parts[-1].combined}:
             return False
-        merged = {(part.n, part.commit) for part in parts_of(graph)} & contained
-        combined = {part.n: part.combined for part in parts_of(graph)} | left_out | {n: "yes" for n, _ in merged}
+        candidates = parts_of(graph)
+        merged = {(part.n, part.commit) for part in candidates} & contained
+        combined = {part.n: part.combined for part in candidates} | left_out | {n: "yes" for n, _ in merged}
         flaky = {part.n for part, commit in chain if commit in checks.flaky}
         with store.editing_run() as stored:
             if stored.revision != run.revision:
                 return False
-            for node in (node for node in store.graph() if node.state in SUCCEEDED):
-                if node.combined != combined.get(node.n, "dropped") or node.n in breaking or node.n in flaky:
-                    with store.editing(node.n) as task:
-                        task.combined = combined.get(task.n, "dropped")
-                        task.output = breaking.get(task.n, task.output)
-                        task.findings.is_flaky |= task.n in flaky
-            for task in (task for task in store.tasks("check-failed") if task.is_left_failing and not task.dropped_by):
-                task.combined = "yes" if (task.n, task.commit) in contained else None
-                store.put(task)
+            _mark_succeeded(store, combined, breaking, flaky)
+            _mark_left_failing(store, contained)
             for verification in store.verifications():
                 if verification.repairs:
                     apply_verdicts(store, verification)
             _hand_over(store)
             stored.undecided = undecided(store.tasks())
-            check = None if verdict is None else "passed" if verdict.is_pass else "failed"
-            stored.combined = Combined(combined_branch(run), chain[-1][1], check) if chain else Combined()
-            stored.combined_output = verdict.output if verdict and check == "failed" else ""
+            _record_branch(stored, chain, verdict)
             stored.combined_revision = run.revision
         self._last = _Combination(run.revision, history, chain, merged)
         return True
@@ -132,6 +124,31 @@ def _contained(parts: Iterable[Node]) -> set[tuple[int, str]]:
 def _lacking(wanted: list[Node], merged: Iterable[Node]) -> list[Node]:
     contained = _contained(merged)
     return [part for part in wanted if (part.n, part.commit) not in contained]
+
+
+def _mark_succeeded(
+    store: RunStore, combined: dict[int, str | None], breaking: dict[int, str], flaky: set[int]
+) -> None:
+    """Store each successful task's part in the combined work. One that is not in `combined` is dropped."""
+    for node in (node for node in store.graph() if node.state in SUCCEEDED):
+        if node.combined != combined.get(node.n, "dropped") or node.n in breaking or node.n in flaky:
+            with store.editing(node.n) as task:
+                task.combined = combined.get(task.n, "dropped")
+                task.output = breaking.get(task.n, task.output)
+                task.findings.is_flaky |= task.n in flaky
+
+
+def _mark_left_failing(store: RunStore, contained: set[tuple[int, str]]) -> None:
+    """Store which steps that left the check failing have arrived with a successor."""
+    for task in (task for task in store.tasks("check-failed") if task.is_left_failing and not task.dropped_by):
+        task.combined = "yes" if (task.n, task.commit) in contained else None
+        store.put(task)
+
+
+def _record_branch(run: Run, chain: Chain, verdict: Verdict | None) -> None:
+    check = None if verdict is None else "passed" if verdict.is_pass else "failed"
+    run.combined = Combined(combined_branch(run), chain[-1][1], check) if chain else Combined()
+    run.combined_output = verdict.output if verdict and check == "failed" else ""
 
 
 def _hand_over(store: RunStore) -> None:

@@ -30,7 +30,8 @@ def lost_in_merge(store: RunStore, git: Git, task: Task, commit: str) -> str:
         return ""
     changed = set(changed_files(git, start, commit))
     sides: list[tuple[str, Result]] = [(each.title, each) for each in map(store.task, numbers)]
-    sides += [(task.title, task.earlier[-1])] if task.is_settling else []
+    if task.is_settling:
+        sides.append((task.title, task.earlier[-1]))
     sides = [(title, side) for title, side in sides if _may_be_gone(side, changed)]
     with blobs_of(git) as blobs:
         prefetch(blobs, [(side.origin, side.commit) for _, side in sides if not is_cut(side.files)], commit)

@@ -21,7 +21,7 @@ _MAX_PREDECESSORS = 60
 
 
 class Start(NamedTuple):
-    """What an attempt gets."""
+    """The commits and the briefing with which an attempt starts."""
 
     commit: str
     merges: list[str]
@@ -30,7 +30,7 @@ class Start(NamedTuple):
     """The merge of other tasks' work on which it builds, or the base."""
     contains: dict[int, str]
     is_unproven: bool
-    """Whether a step of a plan cannot rely on `floor` to pass."""
+    """True if a step of a plan cannot rely on `floor` to pass."""
     briefing: Briefing
 
     def merge_in(self, checkout: Checkout) -> tuple[str, Briefing]:
@@ -69,25 +69,10 @@ def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
     has_successors = bool(graph.descendants(task.n))
     is_step = bool(task.after) or has_successors
     chain = _merge_in_order(repository, run.base, _others(repository, run.base, graph, task, is_step=is_step))
-    contains = dict(task.contains) if task.start else {}
-    for n, result in sources.items():
-        contains |= {**result.contains, n: result.commit}
-    for part, _ in chain:
-        contains |= {**part.contains, part.n: part.commit}
-    contains.pop(task.n, None)
-    tips = [commit for _, commit in chain[-1:]]
-    if task.start and task.merge:
-        tips.append(task.merge)
-    tips += (result.commit for result in sources.values())
-    git = repository.objects.git
-    if task.start and all(git.contains(task.start, tip) for tip in tips):
-        floor = task.merge or run.base
-        merges = []
-    else:
-        floor, *merges = _joined(repository, tips or [run.base], f"Merge the work on which task {task.n} builds")
-        merges = [each for each in (floor, *merges) if not git.contains(task.start, each)] if task.start else merges
+    floor, merges = _floor_and_merges(repository, run.base, task, sources, chain)
     proven = {result.commit for result in sources.values() if result.state in SUCCEEDED}
-    proven |= {run.base} if run.options.base_check else set()
+    if run.options.base_check:
+        proven.add(run.base)
     briefing = Briefing(
         titles={node.n: node.title for node in graph if not node.dropped_by or graph.builds_on(task.n, node.n)},
         predecessors=predecessors,
@@ -99,7 +84,33 @@ def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
     commit = task.start or floor
     if task.gets_tests_of and not task.is_settling:
         commit = with_failing_tests(repository.objects, store.task(task.gets_tests_of), graph.family(task.n)[0], commit)
-    return Start(commit, merges, floor, contains, is_unproven, briefing)
+    return Start(commit, merges, floor, _contained(task, sources, chain), is_unproven, briefing)
+
+
+def _contained(task: Task, sources: dict[int, Result], chain: Chain) -> dict[int, str]:
+    """Return the commit of each other task whose work the attempt gets."""
+    contains = dict(task.contains) if task.start else {}
+    for n, result in sources.items():
+        contains |= {**result.contains, n: result.commit}
+    for part, _ in chain:
+        contains |= {**part.contains, part.n: part.commit}
+    contains.pop(task.n, None)
+    return contains
+
+
+def _floor_and_merges(
+    repository: Repository, base: str, task: Task, sources: dict[int, Result], chain: Chain
+) -> tuple[str, list[str]]:
+    """Merge the work on which a task builds. Return that merge, and the commits that its agent must merge."""
+    tips = [commit for _, commit in chain[-1:]]
+    if task.start and task.merge:
+        tips.append(task.merge)
+    tips += (result.commit for result in sources.values())
+    git = repository.objects.git
+    if task.start and all(git.contains(task.start, tip) for tip in tips):
+        return task.merge or base, []
+    floor, *merges = _joined(repository, tips or [base], f"Merge the work on which task {task.n} builds")
+    return floor, [each for each in (floor, *merges) if not git.contains(task.start, each)] if task.start else merges
 
 
 def _start_of_verification(repository: Repository, task: Task, base: str) -> Start:
@@ -165,7 +176,8 @@ def _joined(repository: Repository, tips: list[str], message: str) -> list[str]:
     joined, *others = dict.fromkeys(tip for tip in tips if tip in independent)
     conflicting = []
     for tip in others:
-        merged = repository.merge(joined, tip, message)
-        joined = merged or joined
-        conflicting += [] if merged else [tip]
+        if merged := repository.merge(joined, tip, message):
+            joined = merged
+        else:
+            conflicting.append(tip)
     return [joined, *conflicting]
