@@ -62,7 +62,7 @@ signal.signal(signal.SIGUSR2, lambda *_: switch(False))
 """Keep the text of sent messages after SIGUSR1, and not after SIGUSR2."""
 
 NO_BACKOFF = """\
-from fleettrio.daemon.runtime import backoff
+from fleettrio.daemon.fleet import backoff
 
 assert backoff.STEADY_S
 backoff.STEADY_S = 0.0
