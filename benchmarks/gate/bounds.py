@@ -88,7 +88,9 @@ def _reference_of(table: str, name: str) -> str | None:
 def compare(gates: Gates, counts: Counts) -> Iterator[Bound]:
     """Pair each count with its limit, scaled to this build. Raises `GatesUnreadable` if a bound is missing."""
     for table, found in counts.items():
-        for name, measured in found.items() if table != "reference" else ():
+        if table == "reference":
+            continue
+        for name, measured in found.items():
             limit: float | None = _look_up(gates.bounds.get(table, {}), table, name)
             reference = _reference_of(table, name)
             if reference is not None and (gates.python, gates.machine) != _platform():

@@ -13,7 +13,8 @@ from collections.abc import Iterable, Mapping
 
 from benchmarks.gate import ROOT
 from benchmarks.gate.cachegrind import REPEATABLE, Cachegrind, run_to_end, snapshot
-from fleettrio.bench.cases import build_case
+from fleettrio import _accel
+from fleettrio.bench.cases import Case, build_case, seen_ids
 
 COUNTED: Mapping[str, int] = {
     "encode": 40,
@@ -31,6 +32,12 @@ COUNTED: Mapping[str, int] = {
 }
 """Case → iterations when compiled. The pure implementation is about ten times slower and runs an eighth as many."""
 _SNAPSHOTS = "snapshots.json"
+_FEW_IDS = 20_000
+
+
+def counted_case(name: str) -> Case:
+    """Build a case of `COUNTED`. `seen-few` is the benchmark's `seen` at a size that suits Valgrind."""
+    return seen_ids(_accel, _FEW_IDS) if name == "seen-few" else build_case(name)
 
 
 def count_all(
@@ -42,7 +49,9 @@ def count_all(
         counter = Cachegrind(folder)
         variables = {**os.environ, **REPEATABLE, **(env or {}), "FLEETTRIO_NO_EXTENSIONS": "1" if is_pure else ""}
         variables["PYTHONPATH"] = os.pathsep.join([str(ROOT), *filter(None, [variables.get("PYTHONPATH")])])
-        program = [sys.executable, "-P", "-m", "benchmarks.gate.instructions", "--run", *["--pure"] * is_pure]
+        program = [sys.executable, "-P", "-m", "benchmarks.gate.instructions", "--run"]
+        if is_pure:
+            program.append("--pure")
         run_to_end([*counter.command, *program, *cases], variables, folder)
         return {
             case: (counter.instructions(after) - counter.instructions(before)) / items
@@ -52,7 +61,7 @@ def count_all(
 
 def _run(name: str, *, is_pure: bool) -> tuple[str, int, int, int]:
     """Run a case between two snapshots. Building it warms it up, so one-off costs are not counted."""
-    case, iterations = build_case(name), max(1, COUNTED[name] // 8) if is_pure else COUNTED[name]
+    case, iterations = counted_case(name), max(1, COUNTED[name] // 8) if is_pure else COUNTED[name]
     before = snapshot()
     case.run(iterations)
     return name, before, snapshot(), iterations * case.items

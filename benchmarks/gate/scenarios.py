@@ -1,4 +1,8 @@
-"""Count the work in the scenarios of the benchmark `growth`, at the smallest sizes that show quadratic growth."""
+"""Count the work in the scenarios of the benchmark `growth`, at the smallest sizes that show quadratic growth.
+
+The counts are git processes, new checkouts, printed bytes and *steps*: the calls and jumps in fleettrio's own code, in
+the command and the daemon. Steps exclude the work inside SQLite and other libraries, and no count detects a pause.
+"""
 
 import pathlib
 import secrets
@@ -29,13 +33,18 @@ if "fleettrio.runs" not in sys.orig_argv:  # how often a runner polls depends on
 
 
 def _task(meter: Meter) -> dict[str, float]:
-    projects.instant(meter, 6)
+    projects.measure_run(meter, "instant", projects.new_project(meter, "Add feature {}", 6))
     return {"git": meter.costs["instant"].git / 6}
 
 
 def _conflicts(meter: Meter, tasks: int) -> dict[str, float]:
     projects.conflicts(meter, tasks)
-    return {"git": meter.costs["conflicts"].git / tasks, "checkouts": projects.checkouts(meter)}
+    return {"git": meter.costs["conflicts"].git / tasks, "checkouts": _checkouts(meter)}
+
+
+def _checkouts(meter: Meter) -> int:
+    """Return the number of checkouts that were written from scratch, and used by an agent or a check."""
+    return len(set((meter.folder / "checks.log").read_text().splitlines()))
 
 
 def _commits(meter: Meter) -> dict[str, float]:
@@ -68,7 +77,9 @@ def count_scenarios(folder: pathlib.Path, names: Iterable[str], patch: str = "")
     counts: dict[str, float] = {}
     for name in names:
         own = folder / secrets.token_hex(4)
-        steps = _STEPS.format(folder=own, package=str(ROOT / "src" / "fleettrio"))
-        with metered(own, projects.PROFILE, patch + steps * (name in ("drop", "since")), sample_s=None) as meter:
+        code = patch
+        if name in ("drop", "since"):
+            code += _STEPS.format(folder=own, package=str(ROOT / "src" / "fleettrio"))
+        with metered(own, projects.PROFILE, code, sample_s=None) as meter:
             counts |= {f"{name}-{what}": count for what, count in SCENARIOS[name](meter).items()}
     return counts

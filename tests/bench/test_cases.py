@@ -5,14 +5,14 @@ import sys
 
 import pytest
 
-from benchmarks.gate.instructions import COUNTED
+from benchmarks.gate.instructions import COUNTED, counted_case
 from fleettrio import _pure
 from fleettrio.bench import sample_data
-from fleettrio.bench.cases import CASES, PIPELINES
+from fleettrio.bench.cases import CASES, PIPELINES, seen_ids
 
 
 def test_every_counted_case_exists() -> None:
-    assert COUNTED.keys() <= CASES.keys() | PIPELINES.keys()
+    assert all(counted_case(name).items >= 1 for name in COUNTED)
 
 
 def test_sample_publishes_are_encrypted():
@@ -21,9 +21,9 @@ def test_sample_publishes_are_encrypted():
     assert not any(body in raw.body for (_, _, body, _), raw in zip(sample_data.messages(sent), published, strict=True))
 
 
-@pytest.mark.parametrize("name", [name for name in CASES if name != "seen"])
+@pytest.mark.parametrize("name", list(CASES))
 def test_case_runs_with_pure_implementation(name: str) -> None:
-    case = CASES[name](_pure)
+    case = seen_ids(_pure, 20_000) if name == "seen" else CASES[name](_pure)
     case.run(1)
     assert case.items >= 1
 

@@ -1,16 +1,16 @@
 """The benchmarks of `fleettrio bench`.
 
 Most measurements alternate with a *peer*: another library or client that does comparable work in the same run. A *hop*
-is one message sent between two hosts through the broker. `benchmarks/README.md` describes the methods.
+is one message sent between two hosts through the broker. Each benchmark's docstring has its method and limits.
 
 - `benchmarks`: `headline` and the modules in `BENCHMARKS`. `scale` combines `many_agents`, `many_hosts`, `recovery`
   and `growth`; `wire` includes `single_message`; `micro` runs `cases`; `monitoring` includes `first_view`,
   `metrics_cost`, `peek_time` and `overview_time`. The benchmark `growth` is the package `tenfold`.
-- Fixtures: `context`, `host_pair`, `in_process`, `delivery_paths`, `peers`, `patches`, `sample_data`,
-  `scraper`, `sshd` and `tap`.
+- Fixtures: `context`, `host_pair`, `in_process`, `delivery_paths`, `peers`, `patches`, `sample_data`, `scraper`,
+  `sshd`, `tap`, `busy_agents`, `installed_hook` and `live_blocks`.
 - Load generators, started through `processes`: `traffic`, `readers` and `beats`.
 - Results: `samples`, `hop_result`, `hop_rounds`, `results` and `reporting`.
-- Profiler: `profiling`.
+- Profiler: `profiling`. The regression gate is outside the package, in the checkout's `benchmarks/gate`.
 """
 
 HEADLINE = "headline"

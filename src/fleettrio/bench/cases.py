@@ -3,9 +3,8 @@
 `CASES` take the implementation (compiled or pure Python) as an argument, so one process can measure both. `PIPELINES`
 handle whole messages and use the implementation that this process selected at import.
 
-`python -m fleettrio.bench.cases CASE N` runs a case N times without output, for instruction counting. Without N, it
-prints the CPU seconds per item. Dependencies of individual cases are imported lazily, because start-up would otherwise
-dominate the count.
+`python -m fleettrio.bench.cases CASE` prints the CPU seconds per item. Dependencies of individual cases are imported
+lazily, because imports are slow under the gate's Valgrind.
 """
 
 import hashlib
@@ -15,7 +14,7 @@ from collections.abc import Callable, Mapping
 from types import ModuleType
 from typing import NamedTuple
 
-from fleettrio import _accel, _pure
+from fleettrio import _accel
 from fleettrio.bench import sample_data
 from fleettrio.bench.sample_data import BATCH, CHANNEL, FRAME_MAX, NOW
 from fleettrio.bench.samples import cpu_per_item
@@ -25,8 +24,8 @@ from fleettrio.wire.headers import MAX_TABLE
 from fleettrio.wire.sealing import Sealer
 from fleettrio.wire.signing import Parsed, VerifiedEnvelope, Verifier, parse_many
 
-_LARGE_ID_COUNT, _SMALL_ID_COUNT = 1_000_000, 20_000
-"""Numbers of message ids: as many as a large host keeps, and a smaller set for instruction counting."""
+_LARGE_ID_COUNT = 1_000_000
+"""As many message ids as a large host keeps."""
 
 
 class Case(NamedTuple):
@@ -97,7 +96,7 @@ def _verify_one(implementation: ModuleType) -> Case:
     return _repeated(once, 1)
 
 
-def _seen(implementation: ModuleType, count: int = _LARGE_ID_COUNT) -> Case:
+def seen_ids(implementation: ModuleType, count: int = _LARGE_ID_COUNT) -> Case:
     """Add new ids in batches, then add them all again as duplicates."""
     batches = _id_batches(count)
 
@@ -130,8 +129,7 @@ CASES: Mapping[str, Callable[[ModuleType], Case]] = {
     "decode": _decode,
     "verify": _verify,
     "verify-one": _verify_one,
-    "seen": _seen,
-    "seen-few": lambda implementation: _seen(implementation, _SMALL_ID_COUNT),
+    "seen": seen_ids,
     "publish": _publish,
     "read": _read,
 }
@@ -284,18 +282,10 @@ def _delivered() -> bytes:
     return sample_data.delivered_bytes(_accel.encode_publishes(CHANNEL, FRAME_MAX, MAX_TABLE, sent)[0])
 
 
-def build_case(name: str, *, is_pure: bool = False) -> Case:
-    """Build the named case with this process's implementation, or with the pure one if `is_pure`."""
-    return PIPELINES[name]() if name in PIPELINES else CASES[name](_pure if is_pure else _accel)
-
-
-def main(arguments: list[str]) -> None:
-    case = build_case(arguments[0])
-    if len(arguments) > 1:
-        case.run(int(arguments[1]))
-    else:
-        sys.stdout.write(f"{cost(case)}\n")
+def build_case(name: str) -> Case:
+    """Build the named case with this process's implementation."""
+    return PIPELINES[name]() if name in PIPELINES else CASES[name](_accel)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    print(cost(build_case(sys.argv[1])))

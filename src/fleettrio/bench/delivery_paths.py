@@ -126,18 +126,6 @@ def _client(spec: AgentSpec, mode: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _pull(spec: AgentSpec) -> Iterator[None]:
-    with _client(spec, "pull"):
-        yield
-
-
-@contextlib.contextmanager
-def _mcp(spec: AgentSpec) -> Iterator[None]:
-    with _client(spec, "mcp"):
-        yield
-
-
-@contextlib.contextmanager
 def _stream(spec: AgentSpec, mode: str = "stream", **params: str) -> Iterator[None]:
     """Attach a long-running process. On exit, wait for the daemon to stop it, or it would outlive the daemon."""
     gid = spec.attach(command=spec.reader(mode), stream=True, **params).gid
@@ -188,8 +176,8 @@ def _pane(spec: AgentSpec, *options: str) -> Iterator[None]:
 PATHS = {
     path.name: path
     for path in (
-        DeliveryPath("pull", _pull),
-        DeliveryPath("mcp", _mcp),
+        DeliveryPath("pull", functools.partial(_client, mode="pull")),
+        DeliveryPath("mcp", functools.partial(_client, mode="mcp")),
         DeliveryPath("stream", _stream),
         DeliveryPath("acp", functools.partial(_stream, mode="acp", harness=ACP), reports_idle=True),
         DeliveryPath("process", _process),

@@ -21,7 +21,7 @@ from fleettrio.daemon.runtime.store_reads import run_reads
 from fleettrio.daemon.runtime.sweep import run_sweep
 from fleettrio.daemon.store.store import Store, open_store
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs
-from fleettrio.wire.fleet import FleetHost, HostKey, solo_fleet
+from fleettrio.wire.fleet import Fleet, FleetHost, HostKey, solo_fleet
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer
 
@@ -101,26 +101,12 @@ async def open_host(
     """
     fleet_id, host, clock = FleetId("bench"), HostId("here"), SystemClock({})
     me = GatewayIdentity(host, fleet_id, gateway_of(fleet_id, host), human_of(fleet_id, host), 1)
-    key = HostKey(host, 1, Signer(fleet_id, host, 1, bytes(32)).public_key)
-    fleet = solo_fleet(fleet_id, key)
-    if remote_names:
-        remote_key = HostKey(REMOTE_HOST, 1, Signer(fleet_id, REMOTE_HOST, 1, os.urandom(32)).public_key)
-        fleet = msgspec.structs.replace(
-            fleet, hosts={**fleet.hosts, REMOTE_HOST: FleetHost(REMOTE_HOST, (remote_key,))}
-        )
-    entities = [Entity(gid=me.human, name=HUMAN, salt=HUMAN_SALT)]
-    for name in names:
-        salt = name.encode().ljust(16)
-        entities.append(Entity(gid=derive_gid(fleet_id, host, salt), name=name, salt=salt, takes="pull"))
-    remote_entities = tuple(
-        PeerEntity(gid=derive_gid(fleet_id, REMOTE_HOST, name.encode().ljust(16)), host=REMOTE_HOST, name=name)
-        for name in remote_names
-    )
+    state = _agents(me, names, remote_names)
     async with open_store(folder / "store.db", at=WallMs(clock.wall() - 1_000)) as store:
         contents = await store.load(clock.wall())
         settings = Settings(
             me=me,
-            fleet=fleet,
+            fleet=_fleet(fleet_id, host, has_remote_host=bool(remote_names)),
             version="bench",
             standalone=not remote_names,
             epoch=clock.wall(),
@@ -128,13 +114,33 @@ async def open_host(
             store_created_at=contents.created_at,
             limits=limits or InboxLimits(),
         )
-        gateway = Gateway(settings, RestoredState(entities=tuple(entities), remote_entities=remote_entities))
-        watches, _watched = trio.open_memory_channel[WatchEntity](len(entities))
+        gateway = Gateway(settings, state)
+        watches, _watched = trio.open_memory_channel[WatchEntity](len(state.entities))
         reads, read_requests = trio.open_memory_channel[StoreRequest](_CAPACITY)
         executor = Executor(gateway, store, clock, watches, reads)
         await executor.start()
         async with trio.open_nursery() as nursery:
             await nursery.start(run_sweep, executor)
             await nursery.start(run_reads, read_requests, executor)
-            yield InProcessHost(executor, store, {one.name: one.gid for one in entities})
+            yield InProcessHost(executor, store, {one.name: one.gid for one in state.entities})
             nursery.cancel_scope.cancel()
+
+
+def _fleet(fleet_id: FleetId, host: HostId, *, has_remote_host: bool) -> Fleet:
+    fleet = solo_fleet(fleet_id, HostKey(host, 1, Signer(fleet_id, host, 1, bytes(32)).public_key))
+    if not has_remote_host:
+        return fleet
+    key = HostKey(REMOTE_HOST, 1, Signer(fleet_id, REMOTE_HOST, 1, os.urandom(32)).public_key)
+    return msgspec.structs.replace(fleet, hosts={**fleet.hosts, REMOTE_HOST: FleetHost(REMOTE_HOST, (key,))})
+
+
+def _agents(me: GatewayIdentity, names: Sequence[str], remote_names: Sequence[str]) -> RestoredState:
+    entities = [Entity(gid=me.human, name=HUMAN, salt=HUMAN_SALT)]
+    for name in names:
+        salt = name.encode().ljust(16)
+        entities.append(Entity(gid=derive_gid(me.fleet_id, me.host, salt), name=name, salt=salt, takes="pull"))
+    remote_entities = tuple(
+        PeerEntity(gid=derive_gid(me.fleet_id, REMOTE_HOST, name.encode().ljust(16)), host=REMOTE_HOST, name=name)
+        for name in remote_names
+    )
+    return RestoredState(entities=tuple(entities), remote_entities=remote_entities)

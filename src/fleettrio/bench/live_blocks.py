@@ -20,7 +20,7 @@ traffic.MAX_SAMPLES = 2
 def count(*_):
     gc.collect()
     dead = sum(type(each) is weakref.ref and each() is None for each in gc.get_objects())
-    sys._clear_type_cache()
+    sys._clear_internal_caches()
     os.symlink(str(sys.getallocatedblocks() - dead), os.path.join({folder!r}, f"blocks-{{os.getpid()}}"))
 
 signal.signal(signal.SIGUSR1, count)

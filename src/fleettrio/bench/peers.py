@@ -192,8 +192,9 @@ def command_of(peer: Peer) -> list[str]:
     folder = root / "benchmarks" / "peers" if root else pathlib.Path(__file__).with_name("peer_programs")
     file = folder / peer.file
     if importlib.util.find_spec(peer.library) is None:
-        advice = f"run `pip install {peer.library}`"
-        raise PeerMissing(f"the {peer.name} peer needs {peer.library}, which is not installed; {advice}")
+        raise PeerMissing(
+            f"the {peer.name} peer needs {peer.library}, which is not installed; run `pip install {peer.library}`"
+        )
     if not file.exists():
         raise PeerMissing(f"the {peer.name} peer is missing from {folder}; reinstall fleettrio from a full checkout")
     return [sys.executable, str(file)]

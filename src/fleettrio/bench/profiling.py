@@ -1,6 +1,9 @@
 """Profile both daemons under load, producing flame graphs and each package's share of the time.
 
 py-spy samples the daemons 200 times per second. This slows them down, so a profiling run reports no throughput.
+
+Each sample counts for the innermost package on its stack, so `store` includes SQLite, and `trio` and `asyncio` include
+socket I/O. Shares below 1 % are omitted.
 """
 
 import contextlib
@@ -41,7 +44,7 @@ def profile_hop(context: Context, folder: pathlib.Path) -> Iterator[Row]:
         raise ProfileError(f"cannot create {folder}: {error.strerror}", hint="choose another folder") from None
     with HostPair(context) as pair:
         count = min(_MAX_MESSAGES, int(pair.hop(_WARMUP, pattern=_PATTERN).rate * _SECONDS))
-        labels: dict[str, Any] = {"implementation": pair.implementation, "lane": pair.lane, "fsync": "FULL"}
+        labels = pair.labels
         sides = {"sending": pair.alpha, "receiving": pair.beta}
         raw_files = {side: context.folder / f"{side}.raw" for side in sides}
         with contextlib.ExitStack() as stack:

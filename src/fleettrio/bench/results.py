@@ -14,7 +14,7 @@ import msgspec
 from fleettrio.bench.samples import Samples, ratios
 from fleettrio.errors import FleetTrioError
 
-MORE_IS_BETTER = frozenset({"msg/s", "tasks/s", "ids/s", "×", "MB/s"})
+MORE_IS_BETTER = frozenset({"msg/s", "tasks/s", "×", "MB/s"})
 """Units for which higher values are better. For all other units, lower is better."""
 TOLERANCE = 0.2
 """The fraction by which a ratio may drop between runs, to allow for differences in machine conditions."""
@@ -100,7 +100,11 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         title = self.title
         for size in self.at.values():
             title = re.sub(r"\bN\b", f"{size:,.0f}", title)
-        departures = ["pure Python"] * (self.implementation == "pure") + ["standard path"] * (self.lane == "stock")
+        departures = []
+        if self.implementation == "pure":
+            departures.append("pure Python")
+        if self.lane == "stock":
+            departures.append("standard path")
         return f"{title} ({', '.join(departures)})" if departures else title
 
     @property

@@ -91,9 +91,10 @@ class Sshd:
         return "listening" in said
 
     def _stop(self) -> None:
-        for process in self.sessions() if self._server.poll() is None else ():
-            with contextlib.suppress(psutil.NoSuchProcess):
-                process.kill()
+        if self._server.poll() is None:
+            for process in self.sessions():
+                with contextlib.suppress(psutil.NoSuchProcess):
+                    process.kill()
         end_process(self._server)
 
 

@@ -50,8 +50,8 @@ class _Stream:
 
     def feed(self, data: bytes) -> None:
         frames = self._split_frames(data)
-        messages = [found for kind, payload in frames for found in self._messages(kind, payload)] * self._to_broker
-        self._tap.add(len(data), frames, messages)
+        messages = [found for kind, payload in frames for found in self._messages(kind, payload)]
+        self._tap.add(len(data), frames, messages if self._to_broker else [])
 
     def _split_frames(self, data: bytes) -> list[tuple[int, bytes]]:
         self._buffer += data

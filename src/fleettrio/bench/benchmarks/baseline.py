@@ -1,7 +1,10 @@
 """fleettrio against a peer with equal guarantees, and 100 active inboxes against one.
 
 The peer is `benchmarks/peers/baseline.py`. At 1 KiB, each side uses its fastest window; at 256 KiB, both keep 32
-messages in flight. For the inboxes, consecutive messages go to different agents, each with its own connection.
+messages in flight. For the inboxes, consecutive messages go to different agents, each with its own connection, so too
+few for one inbox are ready together to form a bundle.
+
+The methods are those of `hop` and `latency`. This benchmark has more rounds, so it is the reference for shared rows.
 """
 
 import functools

@@ -2,6 +2,11 @@
 
 Spools are filled beforehand, and timing starts when a courier reports that it is running. Every run ends by checking
 that the inbox holds exactly the messages that were sent.
+
+The couriers have default settings, and there is no daemon or broker. Each envelope is signed, verified, and committed
+with fsync at the rendezvous and in the Maildir. The limit is the receiving courier, which syncs two files per envelope.
+A courier makes one request at a time to preserve order, so over a real network it receives at most ten envelopes per
+round trip.
 """
 
 import contextlib
@@ -47,16 +52,8 @@ def measure(context: Context) -> Iterator[Row]:
     cases = {str(count): functools.partial(_backlog_cost, context, count, peaks) for count in _BACKLOGS}
     (base, small), (size, large) = interleaved(cases, rounds).items()
     title = f"time to push and poll an envelope, backlog of {size}"
-    yield row(
-        "bridge.backlog",
-        title,
-        "ms",
-        large,
-        small,
-        peer_name=f"backlog of {base}:",
-        goal=ratio_at_least(1 / 1.5),
-        fsync="FULL",
-    )
+    peer, goal = f"backlog of {base}:", ratio_at_least(1 / 1.5)
+    yield row("bridge.backlog", title, "ms", large, small, peer_name=peer, goal=goal, fsync="FULL")
 
     for name, load, peak in (
         ("bridge.memory", f"a backlog of {size}", max(peaks)),

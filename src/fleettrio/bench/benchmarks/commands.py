@@ -1,10 +1,14 @@
 """The time from start to exit of `send`, `reply`, `inbox --take` and a hook, compared with `python -c pass`.
 
-Each command runs as a process against a standalone daemon and moves one message, first outside a git repository and
-then inside one. There, HEAD does not move and the messages name no file; `bench.repository` measures those cases.
-The hook runs as `setup` installs it, shells included, and reports the starts and ends of turns.
+Each command runs as a process against a standalone daemon, directly after `python -c pass`, and moves one message. It
+runs first outside a git repository and then inside one. There, HEAD does not move and the messages name no file, which
+would each start git; `repository` measures those cases.
 
-The commands that only report are compared with `send`, by CPU time, on a host whose agents each have a task.
+The hook runs as `setup` installs it, shells included, and reports the starts and ends of turns. Its goal is for CPU
+time, because its wall time includes the daemon's commit. Without that launcher it starts Python with `site`, and is
+slower.
+
+The commands that only report are compared with `send`, by their own CPU time, on a host whose agents each have a task.
 """
 
 import contextlib
@@ -40,27 +44,35 @@ _STEPS = {
 
 
 def measure(context: Context) -> Iterator[Row]:
-    """Yield the rows of the hook, an exchange (with the installed script, if any, and `python -m`) and the views."""
-    script = Path(sys.executable).with_name("fleettrio")
-    programs = [("", "fleettrio", [str(script)])] * script.exists() + [(".module", "python -m fleettrio", [*COMMAND])]
+    """Yield the rows of the hook, an exchange and the views."""
     # An installed package has compiled bytecode, but a checkout may be unable to store it.
     cache = {"PYTHONPYCACHEPREFIX": str(context.folder / "bytecode"), "PYTHONDONTWRITEBYTECODE": ""}
     with Fleet(None, "alpha", more="", folder=context.folder / "commands") as fleet:
-        host = fleet["alpha"]
-        yield from _hook_rows(context, host)
+        yield from _hook_rows(context, fleet["alpha"])
         tree = make_history(context.folder / "commands-worktree", _COMMITS)
         for place, where, folder in (("", "", fleet.folder), (".git", " in a git repository", tree)):
             with contextlib.chdir(folder):
-                attached = host.ok("attach", "--name", "worker", "--take", "--json", cwd=folder)
-                tokens = {"operator": host.operator_token, "worker": attached.json()["token"]}
-                envs = {caller: {**host.env, **cache, "FLEETTRIO_TOKEN": token} for caller, token in tokens.items()}
-                for suffix, label, program in programs:
-                    for step, (empty, ours) in _rounds(context, host, label + where, program, envs).items():
-                        name = f"commands.{step}{place}{suffix}"
-                        title = f"Run {label} {'inbox --take' if step == 'take' else step}{where}"
-                        yield row(name, title, "ms", ours, empty, peer_name="python -c pass", goal=_GOAL)
+                yield from _exchange_rows(context, fleet["alpha"], place, where, cache)
     with Fleet(None, "alpha", more="", folder=context.folder / "views") as fleet, contextlib.chdir(fleet.folder):
-        yield from _view_rows(context, fleet["alpha"], tree, programs[0][2], cache)
+        yield from _view_rows(context, fleet["alpha"], tree, _programs()[0][2], cache)
+
+
+def _programs() -> list[tuple[str, str, list[str]]]:
+    """Return the id suffix, label and command of the installed script, if there is one, and of `python -m`."""
+    script, module = Path(sys.executable).with_name("fleettrio"), (".module", "python -m fleettrio", [*COMMAND])
+    return [("", "fleettrio", [str(script)]), module] if script.exists() else [module]
+
+
+def _exchange_rows(context: Context, host: Host, place: str, where: str, cache: Mapping[str, str]) -> Iterator[Row]:
+    attached = host.ok("attach", "--name", "worker", "--take", "--json", cwd=Path.cwd())
+    tokens = {"operator": host.operator_token, "worker": attached.json()["token"]}
+    envs = {caller: {**host.env, **cache, "FLEETTRIO_TOKEN": token} for caller, token in tokens.items()}
+    for suffix, label, program in _programs():
+        for step, (empty, ours) in _rounds(context, host, label + where, program, envs).items():
+            title = f"Run {label} {'inbox --take' if step == 'take' else step}{where}"
+            yield row(
+                f"commands.{step}{place}{suffix}", title, "ms", ours, empty, peer_name="python -c pass", goal=_GOAL
+            )
 
 
 def _view_rows(

@@ -2,13 +2,15 @@
 
 The set-up is that of `hop`: two hosts with default settings, connected through the broker. Where it applies, the peer
 is pika, which neither signs nor stores messages. `fleettrio bench plot` draws the curves.
+
+One parameter varies at a time, from bodies of 1 KiB and 256 messages in flight. More messages in flight make larger
+batches until the CPU is saturated; after that, only latency grows.
 """
 
 import contextlib
 import dataclasses
 import functools
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
 
 from fleettrio.bench.benchmarks.hop import implementations
 from fleettrio.bench.benchmarks.many_agents import open_inboxes
@@ -155,7 +157,7 @@ def _rows(
     curve: Curve, point: Point, pair: HostPair, ours: list[HopResult] | str, theirs: list[HopResult] | str
 ) -> Iterator[Row]:
     """Yield the throughput and latency rows of one point, even if the peer failed."""
-    labels: dict[str, Any] = {"implementation": pair.implementation, "lane": pair.lane, "fsync": "FULL"}
+    labels = pair.labels
     labels["at"] = {curve.at: float(point.size)}
     row_id = f"curve.{curve.at.replace(' ', '-')}.{point.size}"
     if isinstance(ours, str):

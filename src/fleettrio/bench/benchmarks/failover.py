@@ -1,4 +1,8 @@
-"""The time until messages flow again after a node of a three-node cluster with quorum queues is killed."""
+"""The time until messages flow again after a node of a three-node cluster with quorum queues is killed.
+
+Each node is killed in turn, while one host sends up to 20 messages a second to an agent on another. The time runs from
+the kill until a later message is injected. A run that loses, repeats or reorders a confirmed message has no result.
+"""
 
 from collections.abc import Iterator
 

@@ -3,6 +3,8 @@
 A separate process uses the Python client to attach a file on alpha and save it on beta. Each round has new hosts, so
 the stores never fill up and the peak memory belongs to the files. Its content is random, because a file that a host
 already has is not transferred again.
+
+For comparison, as many bytes as the larger file has are then sent in messages of 256 KiB.
 """
 
 import filecmp

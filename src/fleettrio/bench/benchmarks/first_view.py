@@ -1,4 +1,8 @@
-"""Time the dashboard's first view in headless Chromium."""
+"""Time the dashboard's first view in headless Chromium.
+
+The time runs from navigation until the first frame with the host's data is painted, and excludes starting the browser
+and the dashboard.
+"""
 
 from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.testing.dashboard import open_browser, running_dashboard

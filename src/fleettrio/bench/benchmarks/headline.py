@@ -1,6 +1,8 @@
 """The short default run: compiled against pure Python, the local bus, the hop and a batch of tasks.
 
 It needs only the installed package. A row that lacks the extension, the broker, pika or Celery says what to install.
+
+It runs short parts of `micro`, `local`, `baseline` and `tasks`. The batch is a single sample, so it has no goal.
 """
 
 import functools

@@ -3,6 +3,10 @@
 Searches are timed through the socket once the index is built, and their results are checked. The messages are synthetic
 prose whose words follow Zipf's law. As in `metrics_cost`, signals switch the keeping of text in the same daemons.
 Indexing waits for an idle host, so it is not part of the hop, and has a row of its own.
+
+The search is on one standalone host with 100,000 messages of 80 words, and a round is one search for each case. The
+hop's CPU time comes from pairs of batches in random order, and its throughput from alternating rounds of 10,000
+messages.
 """
 
 import functools

@@ -4,6 +4,10 @@ fleettrio runs as two daemons with default settings. A source keeps sends in fli
 counts messages at the other. Each message is encrypted, signed, verified, deduplicated and committed with fsync on both
 hosts. A peer is a publisher and a consumer process that use confirms and acknowledgements. Only the baseline also
 encrypts, signs and stores messages, so only that comparison has a goal.
+
+Time runs from the first send to the last message received. CPU time also includes the receipts, but not the history's
+index, which the daemons build between rounds. The broker, source and sink share the daemons' cores; with a core for
+each process, the slower daemon would set the limit.
 """
 
 import contextlib

@@ -1,4 +1,16 @@
-"""Latency of single messages: request and reply against the peers, an agent's requests, and each delivery path."""
+"""Latency of single messages: request and reply against the peers, an agent's requests, and each delivery path.
+
+In a round trip, a request of 1 KiB reaches a stream or pull agent on another host, which calls `reply` at once with 1
+KiB. That needs four sequential commits, so the row for plain SQLite is a lower bound. Terminal delivery would need one
+more, and an automatic reply would also wait for the daemon to poll the agent's output.
+
+Delivery paths are timed from the send until an idle fake agent reads the message, in a single round. `process` and
+`hook` start processes, which dominates their time. `tmux` pastes, checks the screen and presses Enter, with Claude
+Code's settings; `make real` prints the time for each real client. A p99 is the slowest of its 100 or 60 samples.
+
+The ACP adapter's delay excludes its wait for trailing text after each turn, which delays the reply and the next queued
+message. Its memory excludes the agent and the agent's MCP server.
+"""
 
 import contextlib
 import functools
@@ -8,7 +20,6 @@ import pathlib
 import sqlite3
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any
 
 from fleettrio.bench.benchmarks.hop import implementations
 from fleettrio.bench.benchmarks.many_agents import rss_mib
@@ -17,7 +28,7 @@ from fleettrio.bench.delivery_paths import PATHS, Agent, DeliveryPath, run_agent
 from fleettrio.bench.host_pair import BODY, HostPair
 from fleettrio.bench.peers import BASELINE, PEERS, Peer, PeerMissing, Peers
 from fleettrio.bench.processes import MeasurementFailed
-from fleettrio.bench.results import Goal, Row, at_most, failed_row, ratio_at_least, row, single_round
+from fleettrio.bench.results import Row, at_most, failed_row, ratio_at_least, row, single_round
 from fleettrio.bench.samples import Samples, alternate, interleaved, quantile
 from fleettrio.client import blocking
 from fleettrio.client.connection import Client
@@ -66,8 +77,7 @@ def measure_round_trips(
     context: Context, pairs: Mapping[str, HostPair], with_peers: Sequence[Peer], rounds: int | None = None
 ) -> Iterator[Row]:
     """Time a 1 KiB request and its 1 KiB reply on each running pair of hosts, in alternation with the peers."""
-    rounds = rounds or context.rounds
-    peers, trips, failures = Peers(context), dict[str, list[list[float]]](), dict[str, str]()
+    peers = Peers(context)
     with contextlib.ExitStack() as stack:
         cases: dict[str, Callable[[int], list[float]]] = {}
         for (implementation, pair), path in itertools.product(pairs.items(), _GOALS):
@@ -79,18 +89,7 @@ def measure_round_trips(
             cases[peer.name] = functools.partial(peers.trips, peer)
         if PEERS["aio-pika"] in with_peers:
             cases[_DISK] = functools.partial(_commits, context.folder / "commits.db")
-        for name in list(cases):
-            context.progress.step(f"{name}: warming up")
-            try:
-                cases[name](_WARMUP)
-                trips[name] = []
-            except (MeasurementFailed, PeerMissing) as error:
-                failures[name] = str(error)
-                del cases[name]
-        bound = {name: functools.partial(run, CALLS) for name, run in cases.items()}
-        for number, name, found in alternate(bound, rounds):
-            trips[name].append(found)
-            context.progress.step(f"{name}: {1e3 * quantile(found, 0.5):.2f} ms", number + 1, rounds)
+        trips, failures = _time_cases(context, cases, rounds or context.rounds)
     for pair in pairs.values():
         yield from _round_trip_rows(trips, failures, pair, "stream", with_peers)
         yield from _round_trip_rows(trips, failures, pair, "pull", [peer for peer in with_peers if peer is BASELINE])
@@ -98,6 +97,24 @@ def measure_round_trips(
         theirs = None if "aio-pika" in failures else _ms(trips["aio-pika"], 0.5)
         title = f"{_COMMITS} sequential 1 KiB commits in plain SQLite: median"
         yield row("room.commits", title, "ms", _ms(trips[_DISK], 0.5), theirs, peer_name="aio-pika")
+
+
+def _time_cases(
+    context: Context, cases: Mapping[str, Callable[[int], list[float]]], rounds: int
+) -> tuple[dict[str, list[list[float]]], dict[str, str]]:
+    """Return each case's times per round, and the errors of the cases that failed while warming up."""
+    trips, failures = dict[str, list[list[float]]](), dict[str, str]()
+    for name, run in cases.items():
+        context.progress.step(f"{name}: warming up")
+        try:
+            run(_WARMUP)
+            trips[name] = []
+        except (MeasurementFailed, PeerMissing) as error:
+            failures[name] = str(error)
+    for number, name, found in alternate({name: functools.partial(cases[name], CALLS) for name in trips}, rounds):
+        trips[name].append(found)
+        context.progress.step(f"{name}: {1e3 * quantile(found, 0.5):.2f} ms", number + 1, rounds)
+    return trips, failures
 
 
 def _round_trip_rows(
@@ -210,8 +227,7 @@ def _measure_paths(context: Context, pair: HostPair, room: TmuxRoom) -> Iterator
 def _path_rows(
     context: Context, path: DeliveryPath, origin: str, client: Client, agent: Agent, pair: HostPair
 ) -> Iterator[Row]:
-    goal: Goal = at_most(path.goal_ms)
-    labels: dict[str, Any] = {"implementation": pair.implementation, "lane": pair.lane, "fsync": "FULL"}
+    goal, labels = at_most(path.goal_ms), pair.labels
     title, prefix = (f"send to read by {path.name}, {origin}", "here." if origin == "local" else "")
     seconds = list[float]()
     try:

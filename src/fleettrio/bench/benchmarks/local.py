@@ -3,6 +3,8 @@
 fleettrio runs in process, without its socket or a broker. The sender keeps 64 messages in flight, refilling in batches
 as the recipient pulls and acknowledges them. The peer inserts a body and a status row under a random key and reads the
 body back, with 64 messages per commit. Both commit with fsync.
+
+fleettrio also records each message's lease, acknowledgement and outcome, which takes several commits to the peer's one.
 """
 
 import contextlib
@@ -68,7 +70,8 @@ async def _send_and_pull(folder: pathlib.Path, count: int) -> float:
         async def send() -> None:
             nonlocal free, has_capacity
             while len(sent) < count:
-                await has_capacity.wait() if not free else None
+                if not free:
+                    await has_capacity.wait()
                 number, free, has_capacity = min(free, count - len(sent)), 0, trio.Event()
                 sent.extend(await host.send(*itertools.repeat("worker", number), body=_BODY))
 

@@ -1,4 +1,8 @@
-"""Attach time, memory and idle CPU of a host with a thousand agents."""
+"""Attach time, memory and idle CPU of a host with a thousand agents.
+
+Each inbox needs three broker round trips: declare, bind and consume. Heartbeats are per host, so idle agents use almost
+no CPU.
+"""
 
 import contextlib
 import pathlib

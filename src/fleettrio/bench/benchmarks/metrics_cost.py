@@ -2,6 +2,9 @@
 
 The cost is far below the noise between two runs, and even two identical daemons differ by about as much. So signals
 switch recording on and off in the same daemons, between batches that are short enough to share machine conditions.
+
+Each round charges one scrape of each daemon to the side with metrics. Tracking each inbox's oldest message cannot be
+switched off, and counts on both sides. The margin of error is half the 95 % confidence interval of the mean ratio.
 """
 
 import os
@@ -82,8 +85,9 @@ def run_round(
             for pid in pids:
                 os.kill(pid, signal.SIGUSR1 if is_on else signal.SIGUSR2)
             before = sum(map(_exact_cpu_s, pids))
-            for scraper in scrapers if is_on and number == 0 else ():
-                scraper.scrape()
+            if is_on and number == 0:
+                for scraper in scrapers:
+                    scraper.scrape()
             _hop(source, sink, batch)
             spent[is_on] += sum(map(_exact_cpu_s, pids)) - before
     return {is_on: 1e6 * seconds / (pairs * BATCH) for is_on, seconds in spent.items()}

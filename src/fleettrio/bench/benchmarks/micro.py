@@ -1,4 +1,9 @@
-"""Microbenchmarks of the hot path against other libraries and the pure-Python implementation."""
+"""Microbenchmarks of the hot path against other libraries and the pure-Python implementation.
+
+The figures are CPU time per item. Header coding is limited by creating and reading Python objects, verification by
+libsodium, and deduplication by cache misses. A batch has one signature, so each further message costs only a few
+hashes. Both implementations call libsodium for the cipher, and the content key is already cached.
+"""
 
 import os
 import subprocess

@@ -1,4 +1,9 @@
-"""Scrape time and the dashboard's first view on a large host, the cost of metrics, `peek` and the overview."""
+"""Scrape time and the dashboard's first view on a large host, the cost of metrics, `peek` and the overview.
+
+The host has 1,000 agents and 100,000 messages of 1 KiB, of which 30,000 stay queued. It is connected to a broker and
+gets no further traffic. A scrape is `GET /metrics` on a new connection, until the whole response is read. One view is
+loaded while the daemon still builds its search index; the goal applies to the views after that.
+"""
 
 import time
 from collections.abc import Iterator
@@ -42,31 +47,39 @@ def measure_large_host(context: Context, agents: int = 1_000, messages: int = 10
     with Scraper() as scraper, Fleet(context.broker(), "alpha", fleet_id="bench", more="", env=scraper.env) as fleet:
         host = fleet["alpha"]
         _fill(context, host, agents, messages // agents)
-        context.progress.step("scraping")
-        scrapes = tuple(_time_scrape(scraper) for _ in range(_SCRAPES))
-        if (stored := scraper.total("fleettrio_received_messages_total")) != messages:
-            raise MeasurementFailed(f"the host stored {stored:.0f} of {messages} messages")
-        notes = [f"{scraper.total('fleettrio_inbox_messages'):.0f} messages are queued"]
-        for suffix, which, values in (
-            ("", "median", scrapes),
-            (".first", "first", scrapes[:1]),
-            (".worst", f"slowest of {_SCRAPES}", (max(scrapes),)),
-        ):
-            title = f"HTTP scrape, {size}: {which}"
-            yield row(f"monitoring.scrape{suffix}", title, "ms", Samples(values), goal=at_most(100), notes=notes)
-        context.progress.step("loading the dashboard")
-        title, goal = f"dashboard's first view, {size}", at_most(1_000)
-        try:
-            while_indexing = time_first_views(host, 1)
-            wait_for_index(host)
-            views = time_first_views(host, context.rounds)
-        except MeasurementFailed as error:
-            yield failed_row("monitoring.view", f"{title}: median", "ms", str(error), goal=goal)
-            yield failed_row("monitoring.view.first", f"{title}: first", "ms", str(error), goal=goal)
-        else:
-            yield row("monitoring.view", f"{title}: median", "ms", Samples(views), goal=goal)
-            yield row("monitoring.view.first", f"{title}: first", "ms", Samples(views[:1]), goal=goal)
-            yield row("monitoring.view.busy", f"{title}: straight after the fill", "ms", Samples(while_indexing))
+        yield from _scrape_rows(context, scraper, size, messages)
+        yield from _view_rows(context, host, size)
+
+
+def _scrape_rows(context: Context, scraper: Scraper, size: str, messages: int) -> Iterator[Row]:
+    context.progress.step("scraping")
+    scrapes = tuple(_time_scrape(scraper) for _ in range(_SCRAPES))
+    if (stored := scraper.total("fleettrio_received_messages_total")) != messages:
+        raise MeasurementFailed(f"the host stored {stored:.0f} of {messages} messages")
+    notes = [f"{scraper.total('fleettrio_inbox_messages'):.0f} messages are queued"]
+    for suffix, which, values in (
+        ("", "median", scrapes),
+        (".first", "first", scrapes[:1]),
+        (".worst", f"slowest of {_SCRAPES}", (max(scrapes),)),
+    ):
+        title = f"HTTP scrape, {size}: {which}"
+        yield row(f"monitoring.scrape{suffix}", title, "ms", Samples(values), goal=at_most(100), notes=notes)
+
+
+def _view_rows(context: Context, host: Host, size: str) -> Iterator[Row]:
+    context.progress.step("loading the dashboard")
+    title, goal = f"dashboard's first view, {size}", at_most(1_000)
+    try:
+        while_indexing = time_first_views(host, 1)
+        wait_for_index(host)
+        views = time_first_views(host, context.rounds)
+    except MeasurementFailed as error:
+        yield failed_row("monitoring.view", f"{title}: median", "ms", str(error), goal=goal)
+        yield failed_row("monitoring.view.first", f"{title}: first", "ms", str(error), goal=goal)
+    else:
+        yield row("monitoring.view", f"{title}: median", "ms", Samples(views), goal=goal)
+        yield row("monitoring.view.first", f"{title}: first", "ms", Samples(views[:1]), goal=goal)
+        yield row("monitoring.view.busy", f"{title}: straight after the fill", "ms", Samples(while_indexing))
 
 
 def _time_scrape(scraper: Scraper) -> float:

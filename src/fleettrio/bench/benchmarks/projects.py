@@ -1,4 +1,8 @@
-"""The traffic of a second `spawn --from-here`, after one commit, as a share of the repository."""
+"""The traffic of a second `spawn --from-here`, after one commit, as a share of the repository.
+
+The repository has 50 MiB of random files, which do not compress. A proxy counts all bytes that either host sends to the
+broker during each spawn. Each spawn runs once.
+"""
 
 import os
 from collections.abc import Iterator
@@ -16,7 +20,6 @@ _FILE_BYTES = 2**16
 
 
 def measure(context: Context, size_mib: int = 50) -> Iterator[Row]:
-    """Count all bytes that either host sends to the broker during each spawn. The files do not compress."""
     context.progress.step("spawn --from-here")
     broker, sent = context.broker(), [0]
 
@@ -38,6 +41,7 @@ def measure(context: Context, size_mib: int = 50) -> Iterator[Row]:
             sent.append(0)
             laptop.ok("spawn", "idle@box", "--from-here", cwd=repo.folder)
         _, first, second = sent
-    title, share = f"second spawn --from-here: share of a {size_mib} MiB repository", 100 * second / (size_mib * 2**20)
+    title = f"traffic of a second spawn --from-here, as a share of a {size_mib} MiB repository"
+    share = 100 * second / (size_mib * 2**20)
     notes = [f"the first spawn sent {first / 2**20:.1f} MiB, and the second {second / 2**10:.1f} KiB"]
     yield row("spawn.second", title, "%", Samples((share,)), goal=at_most(1), notes=notes)

@@ -1,4 +1,12 @@
-"""Ping times during floods, and the throughput that quality of service and encryption each cost."""
+"""Ping times during floods, and the throughput that quality of service and encryption each cost.
+
+A flood is 240 messages of 256 KiB from 24 clients, or 24 messages through a proxy that shares 2 Mbit/s fairly between
+one host's connections. It runs once, and both hosts ping each other until it has arrived. A link with one shared queue
+would add that queue's delay to the pings.
+
+Throughput is compared with two patched pairs of daemons. One has a single lane and no window. The other sends messages
+and receipts unencrypted, which no setting allows.
+"""
 
 import contextlib
 import functools

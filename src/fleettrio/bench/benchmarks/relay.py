@@ -1,6 +1,8 @@
 """Throughput of one relay link compared with the direct hop, and the relays' memory with a backlog.
 
 The relayed case has four daemons with default settings: two end hosts and two relays, in two virtual hosts of one node.
+
+All four share the cores. For the backlog, the far relay is killed first, and restarted once every message is queued.
 """
 
 from collections.abc import Iterator

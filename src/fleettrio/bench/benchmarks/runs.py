@@ -1,6 +1,16 @@
-"""What a run costs for each task, if the agent and the check take no time."""
+"""What a run costs for each task, if the agent and the check take no time.
+
+The repository has 5,000 files of 1 KiB. The agent is a shell command that adds a file, and the check is `true`. Each
+run happens once, on a new standalone host with one agent, so a list gains nothing from parallelism, which a chain
+cannot have.
+
+The time spans the stored run's life, including its checkouts and the combined branch, and is divided by the number of
+tasks. Fixed costs favour the longer run, so a note also gives the median interval between tasks. The runner's peak
+memory is read every second, and excludes git's.
+"""
 
 import contextlib
+import functools
 import itertools
 import json
 import os
@@ -17,12 +27,13 @@ import psutil
 
 from fleettrio.bench.benchmarks.many_agents import rss_mib
 from fleettrio.bench.context import Context
-from fleettrio.bench.processes import MeasurementFailed
+from fleettrio.bench.processes import MeasurementFailed, Process
 from fleettrio.bench.results import Row, at_most, ratio_at_least, row
 from fleettrio.bench.samples import Samples
+from fleettrio.client.connection import Client
 from fleettrio.demo.repository import Repository
 from fleettrio.git.safety import git_environment
-from fleettrio.schema.runs import ListRuns, OneTask
+from fleettrio.schema.runs import AttemptView, ListRuns, OneTask, RunSummary
 from fleettrio.testing.agents import headless
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, unconfined_options
@@ -56,7 +67,6 @@ done
 """
 """The least that gives each task a clean worktree, a commit, and a check in another clean worktree."""
 _POLL_S = 1.0
-_CHAIN_COST = 1.2
 
 
 class _Cost(NamedTuple):
@@ -68,10 +78,36 @@ class _Cost(NamedTuple):
 
 
 def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 400)) -> Iterator[Row]:
-    """Time a shell loop and a short list, then that list with a built-in driver, unconfined, chained and longer.
+    """Time a shell loop and a short list, then that list with a built-in driver, unconfined, chained and longer."""
+    project = _create_project(context, files)
+    run = functools.partial(_run, context, project.folder)
+    loop_s = _loop_s(context, project, sizes[0])
+    short = run(sizes[0])
+    title = f"time per task in a run of {sizes[0]}, {files:,} files"
+    yield _time_row("runs.task", title, short, loop_s, "shell loop", 4)
+    driven = run(sizes[0], "--no-verify", profile="claude")  # verification is work beyond the tasks
+    yield _time_row("runs.driver", f"{title}, with a built-in driver", driven, loop_s, "shell loop", 6)
 
-    Each run has a new host and one agent, so a list gains nothing from parallelism, which a chain cannot have.
-    """
+    unconfined, chain, long = run(sizes[0], "--skip-permissions"), run(sizes[0], in_order=True), run(sizes[1])
+    title = f"time per step in a chain of {sizes[0]}, with one agent like the list"
+    yield _time_row("runs.chain", title, chain, short.task_s, "list", 1.2)
+    title = f"time per task in a run of {sizes[1]}"
+    note = f"without start-up and combining: {long.interval_s:.2f} s against {short.interval_s:.2f} s"
+    yield _time_row("runs.growth", title, long, short.task_s, str(sizes[0]), 1, note)
+    added = Samples((1_000 * max(0.0, short.interval_s - unconfined.interval_s),))
+    notes = [f"from one task to the next: {short.interval_s:.3f} s against {unconfined.interval_s:.3f} s"]
+    yield row("runs.boundary", "time that the boundary adds to a task", "ms", added, goal=at_most(50), notes=notes)
+    peak = Samples((max(short.peak_mib, chain.peak_mib, long.peak_mib),))
+    yield row("runs.memory", "peak memory of the runner", "MiB", peak, goal=at_most(50))
+
+
+def _time_row(row_id: str, title: str, cost: _Cost, peer_s: float, peer: str, slowdown: float, *notes: str) -> Row:
+    """Compare the time per task with `peer_s`. The goal allows `slowdown` times as long."""
+    ours, theirs = Samples((cost.task_s,)), Samples((peer_s,))
+    return row(row_id, title, "s", ours, theirs, peer_name=peer, goal=ratio_at_least(1 / slowdown), notes=notes)
+
+
+def _create_project(context: Context, files: int) -> Repository:
     context.progress.step(f"creating a repository of {files:,} files")
     project = Repository.create(context.folder / "run-project", "README", "0\n")
     project.git("config", "gc.auto", "0")
@@ -81,37 +117,7 @@ def measure(context: Context, files: int = 5_000, sizes: tuple[int, int] = (40, 
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(f"{number:>15}\n" * 64)
     project.commit("lead", "README", "1\n")
-    loop = Samples((_loop_s(context, project, sizes[0]),))
-    short = _run(context, project.folder, sizes[0])
-    peer = Samples((short.task_s,))
-    title = f"time per task in a run of {sizes[0]}, {files:,} files"
-    yield row("runs.task", title, "s", peer, loop, peer_name="shell loop", goal=ratio_at_least(1 / 4))
-    unverified = "--no-verify"  # only a built-in profile would verify, which is work beyond the tasks
-    driven = Samples((_run(context, project.folder, sizes[0], unverified, profile="claude").task_s,))
-    title = "the same with a built-in driver and a stand-in client"
-    yield row("runs.driver", title, "s", driven, loop, peer_name="shell loop", goal=ratio_at_least(1 / 6))
-
-    unconfined = _run(context, project.folder, sizes[0], "--skip-permissions")
-    chain = _run(context, project.folder, sizes[0], in_order=True)
-    long = _run(context, project.folder, sizes[1])
-
-    ours = Samples((long.task_s,))
-    title = f"time per step in a chain of {sizes[0]}, with one agent like the list"
-    steps = Samples((chain.task_s,))
-    notes = [
-        f"a step costs {chain.task_s / short.task_s:.2f} times a task of the list; the aim is {_CHAIN_COST} or less"
-    ]
-    yield row(
-        "runs.chain", title, "s", steps, peer, peer_name="list", goal=ratio_at_least(1 / _CHAIN_COST), notes=notes
-    )
-    title = f"time per task in a run of {sizes[1]}"
-    notes = [f"without start-up and combining: {long.interval_s:.2f} s against {short.interval_s:.2f} s"]
-    yield row("runs.growth", title, "s", ours, peer, peer_name=str(sizes[0]), goal=ratio_at_least(1), notes=notes)
-    added = Samples((1_000 * max(0.0, short.interval_s - unconfined.interval_s),))
-    notes = [f"from one task to the next: {short.interval_s:.3f} s against {unconfined.interval_s:.3f} s"]
-    yield row("runs.boundary", "time that the boundary adds to a task", "ms", added, goal=at_most(50), notes=notes)
-    peak = Samples((max(short.peak_mib, chain.peak_mib, long.peak_mib),))
-    yield row("runs.memory", "peak memory of the runner", "MiB", peak, goal=at_most(50))
+    return project
 
 
 def _loop_s(context: Context, project: Repository, size: int) -> float:
@@ -135,36 +141,41 @@ def _run(
     context.progress.step(f"a {'chain' if in_order else 'list'} of {size} tasks for {profile}")
     tasks = context.folder / f"tasks-{size}.md"
     tasks.write_text("".join(f"- Add file {number}\n" for number in range(size)))
-    (program := context.folder / "run-programs/claude").parent.mkdir(exist_ok=True)
+    options = ["--with", f"{profile}:1", "--check", "true", *unconfined_options(), *more]
+    if in_order:
+        options.append("--in-order")
+    with Fleet(None, "box", more=_PROFILE, env=_install_client(context)) as fleet, fleet["box"].client() as client:
+        with fleet["box"].popen("run", str(tasks), *options, cwd=project) as command:
+            run, peak_mib = _watch(client, command, fleet["box"].pid)
+        details = [client.call("run.task", OneTask("", run.id, n + 1)) for n in range(size)]
+    if sum(bool(each.task.after) for each in details) != (size - 1 if in_order else 0):
+        raise MeasurementFailed("the tasks were not run in the order that was asked for")
+    return _cost(run, [attempt for each in details for attempt in each.history], size, peak_mib)
+
+
+def _install_client(context: Context) -> dict[str, str]:
+    """Write the stand-in for Claude Code, and return the environment that finds it."""
+    program = context.folder / "run-programs/claude"
+    program.parent.mkdir(exist_ok=True)
     program.write_text(_CLIENT)
     program.chmod(0o755)
-    env = {"PATH": f"{program.parent}:{os.environ['PATH']}"}
+    return {"PATH": f"{program.parent}:{os.environ['PATH']}"}
+
+
+def _watch(client: Client, command: Process, daemon: int) -> tuple[RunSummary, float]:
+    """Wait until the run ends, and return it with its runner's peak memory in MiB."""
     peak_mib = 0.0
-    with Fleet(None, "box", more=_PROFILE, env=env) as fleet, fleet["box"].client() as client:
-        box = fleet["box"]
-        options = (
-            "--with",
-            f"{profile}:1",
-            "--check",
-            "true",
-            *["--in-order"] * in_order,
-            *unconfined_options(),
-            *more,
-        )
-        with box.popen("run", str(tasks), *options, cwd=project) as command:
-            while True:
-                peak_mib = max(peak_mib, _runner_mib(box.pid))
-                if command.poll():
-                    raise MeasurementFailed(f"the run did not start: {command.communicate()[1].decode()}")
-                runs = client.call("run.list", ListRuns()).runs
-                if runs and runs[0].state in ("stalled", "finished"):
-                    break
-                time.sleep(_POLL_S if peak_mib else _POLL_S / 20)
-        [run] = runs
-        details = [client.call("run.task", OneTask("", run.id, n + 1)) for n in range(size)]
-    if sum(bool(each.task.after) for each in details) != (size - 1) * in_order:
-        raise MeasurementFailed("the tasks were not run in the order that was asked for")
-    attempts = [attempt for each in details for attempt in each.history]
+    while True:
+        peak_mib = max(peak_mib, _runner_mib(daemon))
+        if command.poll():
+            raise MeasurementFailed(f"the run did not start: {command.communicate()[1].decode()}")
+        runs = client.call("run.list", ListRuns()).runs
+        if runs and runs[0].state in ("stalled", "finished"):
+            return runs[0], peak_mib
+        time.sleep(_POLL_S if peak_mib else _POLL_S / 20)
+
+
+def _cost(run: RunSummary, attempts: list[AttemptView], size: int, peak_mib: float) -> _Cost:
     problems = {f"{each.outcome} {each.detail}" for each in attempts if each.outcome != "passed"}
     if run.exit_code or problems:
         raise MeasurementFailed(f"not every task passed and was combined: {run.reason or '; '.join(problems)}")

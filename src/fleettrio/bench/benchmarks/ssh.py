@@ -2,6 +2,14 @@
 
 The laptop runs a managed broker. Box reaches it through the link, and desk directly, with the same TLS. The hosts are
 set up with a user's commands, so their daemons are not child processes.
+
+Round trips are timed as in `latency`, on loopback. Attachments are timed as in `files`, through a proxy in front of
+sshd that adds 50 ms each way, with no loss, rate limit or TCP slow start. `scp` copies as many bytes through it.
+Neither can exceed ssh's window of 2 MiB per round trip; `scp` comes closer to that with larger files.
+
+The laptop's memory is that of its `ssh` processes, plus the daemon's growth during `connect`. Box's is that of the
+tunnel and of its login's `sshd` processes. The goals apply to a new link, because allocators keep buffers after a
+transfer.
 """
 
 import contextlib

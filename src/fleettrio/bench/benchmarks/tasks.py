@@ -2,6 +2,14 @@
 
 An agent on alpha sends tasks to four worker processes on beta, which echo them. The peer is
 `benchmarks/peers/celery_tasks.py`, with as many worker processes. Both have their default prefetch, or the same one.
+
+A batch is `client.map` with bodies of 1 KiB, from the first send to the last reply; Celery calls `delay` for each body,
+then `get` for each result. Single calls are sequential. The two alternate after a warm-up of a tenth of the size, in
+which fleettrio's prefetch grows. The largest batch runs once, and is compared with the median usual one.
+
+The daemons build the history's index in the pause after a batch, so it counts for their CPU time but not for the
+batch's time. A body is one word; `history` measures the indexing of many. CPU time excludes the sender, the workers and
+the broker.
 """
 
 import contextlib

@@ -1,4 +1,7 @@
-"""Wire overhead in bytes and frames per message, batch signature checks, and the latency cost of batching."""
+"""Wire overhead in bytes and frames per message, batch signature checks, and the latency cost of batching.
+
+A proxy counts the broker traffic of both hosts, including receipts, in a single round.
+"""
 
 import collections
 import os
@@ -30,7 +33,7 @@ def measure(context: Context) -> Iterator[Row]:
     for implementation in implementations():
         tap = FrameTap()
         with Proxy(context.broker().port, tap) as proxy, HostPair(context, implementation, port=proxy.port) as pair:
-            labels: dict[str, Any] = {"implementation": implementation, "lane": pair.lane, "fsync": "FULL"}
+            labels = pair.labels
             yield from _traffic_rows(context, pair, Peers(context, proxy.port), tap, labels)
             context.progress.step(f"{implementation}: batches of {', '.join(map(str, SIZES))}")
             yield _batches(pair, tap, labels)

@@ -53,7 +53,7 @@ def history(root: pathlib.Path) -> list[str]:
 
 def cores() -> int:
     """Return the number of cores that this process may run on."""
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return os.process_cpu_count() or 1
 
 
 def load() -> str:

@@ -2,6 +2,8 @@
 
 `fleettrio.bench.beats` simulates the remote hosts on the same broker. The measured daemon has default settings and
 starts with an empty roster once all of them are sending heartbeats.
+
+The cost grows with the hosts, because each heartbeat is a separate delivery with its own signature.
 """
 
 import contextlib

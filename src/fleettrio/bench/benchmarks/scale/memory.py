@@ -1,4 +1,13 @@
-"""The daemons' memory during a long exchange of requests and replies, with repeated link cuts."""
+"""The daemons' memory during a long exchange of requests and replies, with repeated link cuts.
+
+An agent on each of two hosts takes turns to send 60 requests of 1 KiB, and the other replies. In each of 400 rounds, a
+proxy cuts both hosts' links halfway. Once the hosts have settled, each daemon counts its live Python memory blocks.
+Growth is the mean of the last 50 rounds minus that of rounds 201 to 250. Its goal is half of what one object leaked per
+cut would add. The count varies by about 130 blocks between rounds, and includes SQLite's cache of statements.
+
+Resident memory has no goal, because it rises while SQLite's page cache fills, and then moves in the allocator's steps.
+But only it shows what C libraries allocate, or a list that gains references to existing objects.
+"""
 
 import statistics
 from collections.abc import Iterator
@@ -55,6 +64,13 @@ def measure(context: Context, rounds: int = 400, blocks_per_round: float = 0.5) 
                 sizes.append(rss_mib(host.pid))
                 counts.append(count_blocks(context.folder, host.pid))
             handles.append(sum(_handles(host) for host in hosts))
+    yield from _rows(memory, blocks, handles, blocks_per_round)
+
+
+def _rows(
+    memory: list[list[float]], blocks: list[list[float]], handles: list[float], blocks_per_round: float
+) -> Iterator[Row]:
+    rounds = len(handles)
     size = f"{2 * _REQUESTS * rounds:,} messages and {rounds} link cuts"
     parts = [max(both) for both in zip(*map(_by_part, memory), strict=True)]
     yield row("memory.level", f"daemon memory after {size}", "MiB", Samples((parts[-1],)))

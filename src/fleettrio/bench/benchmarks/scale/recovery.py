@@ -1,4 +1,7 @@
-"""Recovery time after a broker restart, from the port opening until fifty inboxes are open."""
+"""Recovery time after a broker restart, from the port opening until fifty inboxes are open.
+
+The time consists of the reconnection back-off and of declaring each inbox again.
+"""
 
 import time
 from collections.abc import Iterator

@@ -1,6 +1,10 @@
 """`bench growth`: what each feature costs with a usual input, and with one ten times as large.
 
 The scenarios in `projects` and `messages` use only what users call. `meter` measures all processes of their host.
+
+Each scenario runs once at each size, on a new standalone host, so a ratio of 0.1 is linear growth. The conflicting
+tasks are only four times as many. Peak memory is the largest process in samples 30 ms apart: usually the daemon, with
+what earlier cases on that host left. A script on the PATH counts git processes, which adds a shell's start to each.
 """
 
 import functools
@@ -67,28 +71,24 @@ _MAX_GROWTH = {
 
 
 def measure(context: Context, scenarios: Mapping[str, Scenario] = SCENARIOS) -> Iterator[Row]:
-    """Play each scenario once at each size, on a new host."""
     for name, scenario in scenarios.items():
         usual, large = (_play(context, name, scenario, size) for size in scenario.sizes)
         for case, title in scenario.titles.items():
-            for what, unit in _UNITS.items():
-                limit = _MAX_GROWTH.get(f"{case}.{what}")
-                if limit or what in ("cpu", "memory"):
-                    ours, peer = (Samples((getattr(costs[case], what),)) for costs in (large, usual))
-                    yield row(
-                        f"growth.{case}.{what}",
-                        f"{title}: {_LABELS[what]}",
-                        unit,
-                        ours,
-                        peer,
-                        peer_name=str(scenario.sizes[0]),
-                        goal=ratio_at_least(1 / limit) if limit else None,
-                        at={"size": scenario.sizes[1]},
-                    )
+            yield from _case_rows(case, title, scenario.sizes, usual[case], large[case])
         if "settlement" in large:
             task, settlement = (Samples((large[each].cpu,)) for each in ("task", "settlement"))
             title = f"CPU time of a settlement, {scenario.sizes[1]:,} files"
             yield row("growth.settlement", title, "s", settlement, task, peer_name="task", goal=ratio_at_least(1 / 2))
+
+
+def _case_rows(case: str, title: str, sizes: tuple[int, int], usual: Cost, large: Cost) -> Iterator[Row]:
+    for what, unit in _UNITS.items():
+        limit = _MAX_GROWTH.get(f"{case}.{what}")
+        if limit or what in ("cpu", "memory"):
+            ours, peer = (Samples((getattr(cost, what),)) for cost in (large, usual))
+            row_id, name = f"growth.{case}.{what}", f"{title}: {_LABELS[what]}"
+            goal = ratio_at_least(1 / limit) if limit else None
+            yield row(row_id, name, unit, ours, peer, peer_name=str(sizes[0]), goal=goal, at={"size": sizes[1]})
 
 
 def _play(context: Context, name: str, scenario: Scenario, size: int) -> dict[str, Cost]:

@@ -57,9 +57,21 @@ def busy_host(meter: Meter, messages: int) -> None:
     with _program(meter, _WORKER, token):
         meter.time("each", "send", "worker", "--each", str(batch))
     _, task = add_busy_agents(meter.host, range(messages // 100), make_history(meter.folder / "project", 1))
+    _socket(meter, messages // 100)
+    for name in ("list", "status", "inbox", "history", "doctor"):
+        meter.time(name, name)
+    meter.time("search", "history", "--search", "crash 7.")
+    meter.time("trace", "trace", task)
+    meter.time("backup", "backup", str(meter.folder / "backup"))
+    _mcp(meter, token)
+    _dashboard(meter)
+    _attachment(meter, messages * 2_048)
+
+
+def _socket(meter: Meter, agents: int) -> None:
     with meter.host.client() as operator:
         with meter.measuring("socket-send"):
-            for number in range(messages // 100):
+            for number in range(agents):
                 sends = [Send(to=[name], body=b"A build has ended.") for name in [f"busy-{number}"] * 8 + ["human"] * 2]
                 results = operator.call("send_many", SendMany(sends)).results
                 if any(sent.error or sent.messages[0].exit_code for sent in results):
@@ -69,14 +81,6 @@ def busy_host(meter: Meter, messages: int) -> None:
             for _ in range(_CALLS):
                 operator.call("status", Empty())
                 operator.call("history", History(search="crash 7."))
-    for name in ("list", "status", "inbox", "history", "doctor"):
-        meter.time(name, name)
-    meter.time("search", "history", "--search", "crash 7.")
-    meter.time("trace", "trace", task)
-    meter.time("backup", "backup", str(meter.folder / "backup"))
-    _mcp(meter, token)
-    _dashboard(meter)
-    _attachment(meter, messages * 2_048)
 
 
 def _mcp(meter: Meter, token: str) -> None:

@@ -38,7 +38,7 @@ class Cost:
     printed: float = 0.0
     """The bytes of the commands' output."""
     steps: float = 0.0
-    """Function calls and loop iterations. They are counted only under `counts.scenarios`."""
+    """Function calls and loop iterations. They are counted only under the gate's patch."""
     cpu_at: list[tuple[float, float]] = dataclasses.field(default_factory=list)
     """Samples of the Unix time and `cpu`."""
 

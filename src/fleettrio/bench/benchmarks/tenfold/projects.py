@@ -37,11 +37,12 @@ cwd = "/"
 runs = true
 """
 _CHECK = "stat -c '%i %w' check >> {log}\ntest -s news.txt\n"
-"""Logs the inode and birth time of a file that no task changes, which tell its checkouts apart."""
+"""Logs the inode and birth time of a file that no task changes, by which the gate tells checkouts apart."""
 _LOGGED = "Add feature {}, and mention it in the changelog"
 
 
-def _project(meter: Meter, task: str, tasks: int, files: int = 20) -> Repository:
+def new_project(meter: Meter, task: str, tasks: int, files: int = 20) -> Repository:
+    """Create a repository, and a list of tasks from the template `task`."""
     project = Repository.create(meter.folder / "project", "news.txt", "Changes\n\n")
     project.git("config", "gc.auto", "0")
     project.git("config", "maintenance.auto", "false")
@@ -56,35 +57,25 @@ def _tasks_file(meter: Meter) -> Path:
     return meter.folder / "tasks.md"
 
 
-def _run(meter: Meter, name: str, project: Repository, *more: str, codes: Container[int] = (0,)) -> None:
+def measure_run(meter: Meter, name: str, project: Repository, *more: str, codes: Container[int] = (0,)) -> None:
     """Measure a run from its command to its review."""
     options = ("--with", "script:1", "--check", "sh check", "--no-base-check", "--wait", *unconfined_options(), *more)
     meter.time(name, "run", str(_tasks_file(meter)), *options, cwd=project.folder, codes=codes)
 
 
-def instant(meter: Meter, tasks: int) -> None:
-    """Run independent tasks."""
-    _run(meter, "instant", _project(meter, "Add feature {}", tasks))
-
-
 def plan(meter: Meter, steps: int) -> None:
     """Run a chain of steps, and review it."""
-    project = _project(meter, _LOGGED, steps)
-    _run(meter, "plan", project, "--in-order")
+    project = new_project(meter, _LOGGED, steps)
+    measure_run(meter, "plan", project, "--in-order")
     meter.time("review", "review", cwd=project.folder)
     meter.time("markdown", "review", "--markdown", cwd=project.folder)
 
 
 def conflicts(meter: Meter, tasks: int, files: int = 20) -> None:
     """Run tasks that all add a line to the same place, so that each but the first needs a settlement."""
-    _run(meter, "conflicts", _project(meter, _LOGGED, tasks, files))
+    measure_run(meter, "conflicts", new_project(meter, _LOGGED, tasks, files))
     if (settled := sum(each.is_settlement for each in _attempts(meter))) != tasks - 1:
         raise MeasurementFailed(f"{tasks} conflicting tasks had {settled} settlements")
-
-
-def checkouts(meter: Meter) -> int:
-    """Return the number of checkouts that were written from scratch, and used by an agent or a check."""
-    return len(set((meter.folder / "checks.log").read_text().splitlines()))
 
 
 def large_repository(meter: Meter, files: int) -> None:
@@ -107,8 +98,8 @@ def _attempts(meter: Meter) -> list[AttemptView]:
 
 def later_commits(meter: Meter, commits: int) -> None:
     """Merge a run, edit one of its lines in each of many commits, then prune and run the extended list."""
-    project = _project(meter, _LOGGED, 2)
-    _run(meter, "first-night", project, "--in-order")
+    project = new_project(meter, _LOGGED, 2)
+    measure_run(meter, "first-night", project, "--in-order")
     project.git("merge", "--quiet", "run/tasks/all")
     changes = (project.folder / "news.txt").read_text().rstrip()
     import_commits(project.folder, [{"news.txt": f"{changes} (revision {number})\n"} for number in range(commits)])
@@ -116,16 +107,16 @@ def later_commits(meter: Meter, commits: int) -> None:
         raise MeasurementFailed("prune did not find the merged branch")
     with _tasks_file(meter).open("a") as file:
         file.write(f"- {_LOGGED.format('of the next night')}\n")
-    _run(meter, "next-night", project, "--in-order")
+    measure_run(meter, "next-night", project, "--in-order")
     if len(json.loads(meter.command("review", "--json", cwd=project.folder))["tasks"]) != 1:
         raise MeasurementFailed("the next run repeated merged tasks")
 
 
 def drop(meter: Meter, steps: int, *, is_chain: bool = True) -> None:
     """Drop the second half of a plan whose first step has failed. The others form a chain, or follow only that."""
-    project = _project(meter, "Give up on feature {}", 1)
+    project = new_project(meter, "Give up on feature {}", 1)
     with _tasks_file(meter).open("a") as file:
         file.writelines(f"- Add feature {n}\n  After: {n if is_chain else 1}\n" for n in range(1, steps))
-    _run(meter, "blocked", project, "--attempts", "1", codes=(3,))
+    measure_run(meter, "blocked", project, "--attempts", "1", codes=(3,))
     name = "drop" if is_chain else "drop-list"
     meter.time(name, "review", f"{steps // 2 + 1}-{steps}", "--drop", cwd=project.folder, codes=(3, 6))
