@@ -18,7 +18,6 @@ def main() -> None:
     state_tables.draw()
     bundled_tools.write_table()
     figures.draw()
-    figures.draw(figures.GOALS_PAGE)
 
 
 if __name__ == "__main__":

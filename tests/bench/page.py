@@ -1,58 +1,97 @@
-"""Generate the tables in `docs/performance.md` and `benchmarks/README.md` from `benchmarks/results`.
+"""Generate the tables in `docs/performance.md` from `benchmarks/results`.
 
 `make docs` replaces the text between each pair of markers. The rest of the page is edited directly.
 """
 
+import functools
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from fleettrio.bench.reporting.recorded import Recorded, read_csv
 from fleettrio.bench.reporting.report import format_spread, format_value
-from fleettrio.bench.results import MORE_IS_BETTER, Row
+from fleettrio.bench.results import Row
 
 ROOT = Path(__file__).parents[2]
 PAGE, RESULTS = ROOT / "docs" / "performance.md", ROOT / "benchmarks" / "results"
-GOALS_PAGE = ROOT / "benchmarks" / "README.md"
 _MARKED = re.compile(r"<!-- figures: ([a-z-]+) -->\n(.*?)<!-- end -->\n", re.DOTALL)
 NO_RESULTS = "No results are recorded.\n"
-OTHERS = {
-    "hop": ("G5", "Hop throughput"),
-    "local": ("G11", "Message on one host"),
-    "pool": ("pool.cpu", "CPU per task, pool of 20"),
-    "files": ("files.rate", "Attachment, 200 MiB"),
-    "spawn": ("spawn.second", "Second spawn, 50 MiB repository"),
-    "runs": ("runs.task", "Task of a run, 5,000 files"),
-    "curve": ("curve.in-flight.1", "One message in flight"),
-    "scale": ("G10", "CPU tracking 200 hosts"),
-    "memory": ("memory.level", "After 48,000 messages"),
-    "failover": ("failover", "Recovery from node failure"),
-    "qos": ("qos.uplink", "Ping during a flood"),
-    "relay": ("relay.rate", "Between regions"),
-    "bridge": ("bridge.rate", "Without a broker"),
-    "monitoring": ("monitoring.scrape", "Scrape, 100,000 messages"),
-    "history": ("history.search", "Search, 100,000 messages"),
-    "micro": ("receive", "Receive path"),
-    "wire": ("wire.bytes", "Traffic per message"),
-}
-"""Benchmark → the id and short name of the one row that the page shows."""
-_BASELINE = {
-    "hop.baseline": "Throughput, 1 KiB",
-    "hop.baseline.large": "Throughput, 256 KiB",
-    "latency.baseline.pull": "Round trip, pull agent",
-    "latency.baseline": "Round trip, stream agent",
-    "hop.baseline.cpu": "CPU per message",
-    "hop.inboxes": "100 active inboxes, against one",
-}
-_TASKS = {
-    "tasks.rate.default.small": "Batch of 1,000, against Celery",
-    "tasks.rate.default": "Batch of 3,000, against Celery",
-    "tasks.rate": "Batch of 3,000, prefetch of 64, against Celery",
-    "tasks.call": "Single call, against Celery",
-    "tasks.cpu": "CPU of both daemons per task, with indexing",
-    "tasks.scaling": "Time per task in a batch of 30,000, against 3,000",
-    "tasks.memory": "Peak memory of the larger daemon in that batch",
-}
+_REFERENCE = "baseline"
+"""The benchmark with the most rounds. Where another repeats one of its rows, this one decides the goal."""
+
+
+class Line(NamedTuple):
+    """A recorded row, with the page's words for what it measures and for what that is compared with."""
+
+    benchmark: str
+    id: str
+    measure: str
+    peer: str = ""
+
+
+_RUNS = (
+    Line("runs", "runs.task", "Time per task in a run of 40", "shell loop"),
+    Line("runs", "runs.driver", "The same through a built-in driver, with a stand-in client", "shell loop"),
+    Line("runs", "runs.chain", "Time per step in a chain of 40", "independent tasks"),
+    Line("runs", "runs.growth", "Time per task in a run of 400", "run of 40"),
+    Line("runs", "runs.boundary", "Time that the boundary adds to a task"),
+    Line("runs", "runs.memory", "Peak memory of the runner"),
+)
+_HOSTS = (
+    Line("baseline", "hop.baseline", "Throughput, 1 KiB", "baseline"),
+    Line("baseline", "latency.baseline", "Round trip to a stream agent, 1 KiB each way", "baseline"),
+)
+_HOST_RATIOS = (
+    Line("baseline", "hop.baseline.large", "Throughput, 256 KiB", "baseline"),
+    Line("baseline", "hop.baseline.cpu", "CPU time per message", "baseline"),
+    Line("baseline", "latency.baseline.pull", "Round trip to a pull agent", "baseline"),
+    Line("baseline", "hop.inboxes", "Throughput to 100 active inboxes", "one inbox"),
+    Line("hop", "G5", "Throughput", "plain pika, which does not encrypt, sign or store"),
+    Line("curve", "curve.in-flight.1", "Throughput with one message in flight", "plain pika"),
+    Line("wire", "wire.bytes", "Broker traffic per message", "plain pika"),
+    Line("qos", "qos.encryption", "Throughput", "daemons patched not to encrypt"),
+    Line("relay", "relay.rate", "Throughput between two regions", "one region"),
+    Line("files", "files.rate", "Rate of an attachment of 200 MiB", "messages of 256 KiB"),
+    Line("ssh", "ssh.round-trip", "Round trip through the ssh link of `connect`", "a direct connection"),
+    Line("ssh", "ssh.files.to", "Rate of an attachment through that link, with a 100 ms round trip", "`scp`"),
+    Line("tasks", "tasks.rate.default", "Rate of a batch of 3,000 tasks for four Python workers", "Celery"),
+    Line("tasks", "tasks.call", "Time of a single call to those workers", "Celery"),
+    Line("pool", "pool.cpu", "Sender's CPU time per task in a pool of 20", "a pool of 2"),
+)
+_COMMANDS = (
+    Line("commands", "commands.send", "Time of `send`", "empty Python"),
+    Line("commands", "commands.reply", "Time of `reply`", "empty Python"),
+    Line("commands", "commands.take", "Time of `inbox --take`", "empty Python"),
+    Line("commands", "commands.hook", "Time of a hook", "empty Python"),
+    Line("commands", "commands.list.cpu", "CPU time of `list`, 20 busy agents", "`send`"),
+    Line("commands", "commands.status.cpu", "CPU time of `status`, 20 busy agents", "`send`"),
+    Line("repository", "repository.send", "Time of a socket send in a repository of 50,000 commits", "100 commits"),
+    Line("repository", "repository.first", "Time of the first such send, which reads the history", "100 commits"),
+)
+_GROWTH = (
+    Line("growth", "growth.plan.cpu", "A chain of 50 steps", "5 steps"),
+    Line("growth", "growth.conflicts.cpu", "40 conflicting tasks", "10 tasks"),
+    Line("growth", "growth.settlement", "A settlement with 20,000 files", "a task"),
+    Line("growth", "growth.next-night.cpu", "The next run after 2,000 commits", "200 commits"),
+    Line("growth", "growth.drop-list.cpu", "Dropping half of 1,000 steps", "100 steps"),
+    Line("growth", "growth.since.cpu", "`status --since` with 20,000 messages", "2,000 messages"),
+    Line("growth", "growth.search.cpu", "`history --search` with 20,000 messages", "2,000 messages"),
+)
+OTHERS = (
+    Line("micro", "receive", "CPU time to decode, verify and decrypt a message, with Cython", "pure Python"),
+    Line("local", "G11", "Time per message on one host", "plain SQLite"),
+    Line("history", "history.search", "Time to search 100,000 messages"),
+    Line("monitoring", "monitoring.scrape", "Time to scrape the metrics of 1,000 agents"),
+    Line("scale", "G10", "Share of a core to track 200 hosts"),
+    Line("memory", "memory.level", "A daemon's memory after 48,000 messages"),
+    Line("ssh", "ssh.memory.there", "Memory of an idle ssh link, on the far host"),
+    Line("spawn", "spawn.second", "Traffic of a second `spawn --from-here`, as a share of a 50 MiB repository"),
+    Line("qos", "qos.uplink", "Slowest ping while a 2 Mbit/s uplink is flooded"),
+    Line("failover", "failover", "Time until messages flow after a broker node is killed"),
+    Line("bridge", "bridge.rate", "Throughput of the bridge, which needs no broker"),
+)
+LINES = (*_RUNS, *_HOSTS, *_HOST_RATIOS, *_COMMANDS, *_GROWTH, *OTHERS)
 _MAX_IDLE_LOAD_PER_CORE = 0.5
 _PROFILED_PACKAGES = 5
 
@@ -74,7 +113,7 @@ def draw(page: Path = PAGE, folder: Path = RESULTS) -> None:
 
 
 def tables_on_page() -> dict[str, str]:
-    return dict(_MARKED.findall(_text(PAGE) + _text(GOALS_PAGE)))
+    return dict(_MARKED.findall(_text(PAGE)))
 
 
 def _text(page: Path) -> str:
@@ -113,19 +152,28 @@ def _was_busy(record: Recorded) -> bool:
     return float(record.load.split()[0]) > _MAX_IDLE_LOAD_PER_CORE * int(record.machine.split()[0])
 
 
-def _comparison(benchmark: str, peer: str, names: Mapping[str, str]) -> Callable[[Results], str]:
-    """Return a renderer for the rows whose ids `names` maps to short names."""
+def _found(results: Results, lines: Iterable[Line]) -> list[tuple[Line, Row]]:
+    return [(line, row) for line in lines if (row := _rows(results, line.benchmark).get(line.id))]
 
-    def table(results: Results) -> str:
-        rows = _rows(results, benchmark)
-        lines = [
-            (name, _value(row.measured, row.unit), _value(row.peer, row.unit), _ratio(row))
-            for row_id, name in names.items()
-            if (row := rows.get(row_id))
-        ]
-        return _table(("Measure", "fleettrio", peer, "Ratio"), lines)
 
-    return table
+def _link(benchmark: str) -> str:
+    return f"[{benchmark}](../benchmarks/results/{benchmark}.csv)"
+
+
+def _figures(lines: Sequence[Line], results: Results) -> str:
+    cells = [(line.measure, _measured(row), _peer(line, row), _ratio(row)) for line, row in _found(results, lines)]
+    return _table(("Measure", "fleettrio", "Compared with", "Ratio"), cells)
+
+
+def _peer(line: Line, row: Row) -> str:
+    return f"{line.peer}: {_value(row.peer, row.unit)}" if line.peer else "–"
+
+
+def _host_ratios(results: Results) -> str:
+    cells = [
+        (_link(line.benchmark), line.measure, line.peer, _ratio(row)) for line, row in _found(results, _HOST_RATIOS)
+    ]
+    return _table(("Benchmark", "Measure", "Compared with", "Ratio"), cells)
 
 
 def _paths(results: Results) -> str:
@@ -139,19 +187,9 @@ def _paths(results: Results) -> str:
     costs = " and ".join(
         _value(row.measured, row.unit) if row.measured > 0 else "no measurable delay" for row in adapter
     )
-    return _table(("Path", "Local", "Remote"), lines) + (f"\nThe ACP adapter adds {costs}.\n" if costs else "")
-
-
-def _ssh(results: Results) -> str:
-    names = {
-        "ssh.round-trip": "Round trip, against direct",
-        "ssh.files.to": "Attachment to the other host, against `scp`",
-        "ssh.files.from": "Attachment from it, against `scp`",
-        "ssh.memory.here": "Idle link, on the host that opens it",
-        "ssh.memory.there": "Idle link, on the other host",
-        "ssh.memory.used": "The same, after the transfers",
-    }
-    return _comparison("ssh", "Compared with", names)(results)
+    return _table(("Path", "From the same host", "From another host"), lines) + (
+        f"\nThe ACP adapter adds {costs} of memory.\n" if costs else ""
+    )
 
 
 def _profile(results: Results) -> str:
@@ -169,75 +207,37 @@ def _profile(results: Results) -> str:
 
 
 def _others(results: Results) -> str:
-    lines = []
-    for benchmark, (row_id, name) in OTHERS.items():
-        rows = _rows(results, benchmark)
-        if row := rows.get(row_id):
-            peer = "" if row.peer is None else f" ({row.peer_label}: {_value(row.peer)})"
-            link = f"[{benchmark}](../benchmarks/results/{benchmark}.csv)"
-            lines.append((link, f"{name}: {_value(row.measured, row.unit)}{peer}"))
-    return _table(("Benchmark", "Example"), lines)
+    cells = []
+    for line, row in _found(results, OTHERS):
+        peer = f" ({_peer(line, row)})" if line.peer else ""
+        cells.append((_link(line.benchmark), line.measure, _measured(row) + peer))
+    return _table(("Benchmark", "Measure", "Result"), cells)
 
 
 def _missed_goals(results: Results) -> str:
-    lines = [
-        (f"`{name}`", row.name, _ratio(row) if row.goal.endswith("×") else _value(row.measured, row.unit), _goal(row))
+    reference = _rows(results, _REFERENCE)
+    cells = [
+        (f"`{name}`", row.name, _against_goal(row), _compact(row.goal))
         for name in results
         for row in _rows(results, name).values()
-        if row.goal and row.status != "met"
+        if row.goal and row.status != "met" and (name == _REFERENCE or row.id not in reference)
     ]
-    return _table(("Benchmark", "Measure", "Result", "Goal"), lines)
+    return _table(("Benchmark", "Measure", "Result", "Goal"), cells)
+
+
+def _against_goal(row: Row) -> str:
+    if not _bounds_ratio(row):
+        return _measured(row)
+    return f"{_ratio(row)} against {row.peer_label.removesuffix(':')}" if row.ratio else "–"
 
 
 TABLES: dict[str, Callable[[Results], str]] = {
-    "tasks": _comparison("tasks", "Compared with", _TASKS),
-    "commands": _comparison(
-        "commands",
-        "Empty Python",
-        {
-            "commands.hook.cpu": "Hook, CPU time",
-            "commands.hook": "Hook",
-            "commands.send": "`send`",
-            "commands.reply": "`reply`",
-            "commands.take": "`inbox --take`",
-            "commands.send.git": "`send` in git",
-            "commands.take.git": "`inbox --take` in git",
-        },
-    ),
-    "views": _comparison(
-        "commands",
-        "`send`",
-        {
-            "commands.list.cpu": "`list`",
-            "commands.list.many.cpu": "`list`, 200 agents",
-            "commands.status.cpu": "`status`",
-            "commands.show.cpu": "`show`",
-            "commands.peek.cpu": "`peek`",
-            "commands.overview.cpu": "Overview",
-        },
-    ),
-    "repository": _comparison(
-        "repository",
-        "100 commits",
-        {"repository.send": "Send", "repository.commit": "After a commit", "repository.first": "First send"},
-    ),
-    "growth": _comparison(
-        "growth",
-        "Usual input",
-        {
-            "growth.plan.cpu": "A chain of 50 steps, against 5",
-            "growth.conflicts.cpu": "40 conflicting tasks, against 10",
-            "growth.settlement": "A settlement with 20,000 files, against a task",
-            "growth.next-night.cpu": "The next run after 2,000 commits, against 200",
-            "growth.drop-list.cpu": "Dropping half of 1,000 steps, against 100",
-            "growth.since.cpu": "`status --since` with 20,000 messages, against 2,000",
-            "growth.search.cpu": "`history --search`, likewise",
-        },
-    ),
+    "runs": functools.partial(_figures, _RUNS),
+    "baseline": functools.partial(_figures, _HOSTS),
+    "ratios": _host_ratios,
+    "commands": functools.partial(_figures, _COMMANDS),
     "paths": _paths,
-    "baseline": _comparison("baseline", "Baseline", _BASELINE),
-    "encryption": _comparison("qos", "Unencrypted", {"qos.encryption": "Throughput, 1 KiB"}),
-    "ssh": _ssh,
+    "growth": functools.partial(_figures, _GROWTH),
     "profile": _profile,
     "others": _others,
     "goals": _missed_goals,
@@ -253,20 +253,30 @@ def _table(headers: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join((f"| {' | '.join(headers)} |", f"|{'---|' * len(headers)}", *lines, ""))
 
 
-def _value(value: float | None, unit: str = "") -> str:
-    return "–" if value is None else f"{format_value(value).replace(' ', ',')} {unit}".strip().replace(" %", "%")
+def _compact(figure: str) -> str:
+    return figure.strip().replace(" %", "%").replace(" ×", "×")
+
+
+def _value(value: float | None, unit: str, missed_goal: str = "") -> str:
+    """Format a figure as `fleettrio bench` does, with more digits if it would round to the goal that it misses."""
+    if value is None:
+        return "–"
+    text = format_value(value).replace(" ", ",")
+    if missed_goal:
+        bound = float(missed_goal.split()[1])
+        while float(text.replace(",", "")) == bound != value:
+            text = f"{value:,.{len(text.partition('.')[2]) + 1}f}"
+    return _compact(f"{text} {unit}")
+
+
+def _bounds_ratio(row: Row) -> bool:
+    return row.goal.endswith("×") and row.unit != "×"
+
+
+def _measured(row: Row) -> str:
+    return _value(row.measured, row.unit, row.goal if row.met is False and not _bounds_ratio(row) else "")
 
 
 def _ratio(row: Row) -> str:
-    """Format fleettrio's figure divided by the peer's. For times, that is the inverse of the recorded ratio."""
-    if row.ratio is None:
-        return "–"
-    spread = f" ±{format_spread(max(row.spread, 0.01))}" if row.spread else ""
-    return f"{row.ratio if row.unit in MORE_IS_BETTER else 1 / row.ratio:.2f}×{spread}"
-
-
-def _goal(row: Row) -> str:
-    sign, bound, unit = row.goal.split()
-    if unit == "×" and row.unit not in MORE_IS_BETTER:
-        sign, bound = "≤", f"{1 / float(bound):.2g}"
-    return f"{sign}{bound}{'' if unit == '×' else ' '}{unit}"
+    ratio = _value(row.ratio, "×", row.goal if row.met is False and _bounds_ratio(row) else "")
+    return f"{ratio} ±{format_spread(max(row.spread, 0.01))}" if row.ratio and row.spread else ratio

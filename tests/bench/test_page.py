@@ -9,7 +9,7 @@ from fleettrio.bench import BENCHMARKS
 from fleettrio.bench.reporting.recorded import write_csv
 from fleettrio.bench.results import Row, at_most, failed_row, ratio_at_least, row
 from fleettrio.bench.samples import Samples
-from tests.bench.page import NO_RESULTS, OTHERS, PAGE, TABLES, draw, recorded, tables_on_page
+from tests.bench.page import LINES, NO_RESULTS, PAGE, TABLES, draw, recorded, tables_on_page
 
 FLAME_GRAPHS = PAGE.parent / "performance" / "flamegraphs"
 
@@ -36,8 +36,9 @@ def record(folder: Path, name: str, *rows: Row, commit: str = "abc", load: str =
 
 
 def test_every_benchmark_has_a_place_on_the_page() -> None:
-    assert BENCHMARKS.keys() == {"commands", "repository", "tasks", "baseline", "latency", "growth", "ssh", *OTHERS}
-    assert TABLES["others"](recorded()).count("../benchmarks/results/") == len(OTHERS)
+    assert BENCHMARKS.keys() == {"latency", *(line.benchmark for line in LINES)}
+    known = {(name, one.row.id) for name, records in recorded().items() for one in records}
+    assert [line for line in LINES if (line.benchmark, line.id) not in known] == []
 
 
 def test_missing_results_are_marked(tmp_path: Path) -> None:
@@ -49,27 +50,34 @@ def test_missing_results_are_marked(tmp_path: Path) -> None:
     assert text.count(NO_RESULTS) == len(TABLES)
 
 
-def test_ratios_and_goals_are_plain_quotients(tmp_path: Path) -> None:
+def test_ratios_are_those_of_the_command_and_a_missed_goal_is_listed_once(tmp_path: Path) -> None:
+    ours, peer = Samples((12.0, 15.0, 18.0)), Samples((5.0,) * 3)
+    trip = row("latency.baseline", "title", "ms", ours, peer, peer_name="pika", goal=ratio_at_least(0.4))
+    record(tmp_path, "latency", trip)
     record(
         tmp_path,
         "baseline",
         row("hop.baseline", "title", "msg/s", Samples((4e3,)), Samples((5e3,)), goal=ratio_at_least(0.75)),
-        row(
-            "latency.baseline",
-            "title",
-            "ms",
-            Samples((12.0, 15.0, 18.0)),
-            Samples((5.0,) * 3),
-            goal=ratio_at_least(1 / 2.3),
-        ),
+        trip,
         failed_row("hop.baseline.large", "title", "msg/s", "why", goal=ratio_at_least(0.6)),
     )
-    table = TABLES["baseline"](recorded(tmp_path))
-    assert "| 4,000 msg/s | 5,000 msg/s | 0.80× |" in table
-    assert "| 15.0 ms | 5.00 ms | 3.00× ±10% |" in table
-    assert "| – | – | – |" in table
-    missed = re.findall(r"\| title \| (.*) \|", TABLES["goals"](recorded(tmp_path)))
-    assert missed == ["3.00× ±10% | ≤2.3×", "– | ≥0.6×"]
+    results = recorded(tmp_path)
+    assert "| 4,000 msg/s | baseline: 5,000 msg/s | 0.800× |" in TABLES["baseline"](results)
+    assert "| 15.0 ms | baseline: 5.00 ms | 0.333× ±10% |" in TABLES["baseline"](results)
+    assert "| baseline | – |" in TABLES["ratios"](results)
+    missed = re.findall(r"\| title \| (.*) \|", TABLES["goals"](results))
+    assert missed == ["0.333× ±10% against pika | ≥ 0.4×", "– | ≥ 0.6×"]
+
+
+def test_a_figure_is_not_rounded_to_the_goal_that_it_misses(tmp_path: Path) -> None:
+    record(
+        tmp_path,
+        "runs",
+        row("runs.task", "title", "s", Samples((1.0,)), Samples((0.24996,)), goal=ratio_at_least(0.25)),
+        row("runs.memory", "title", "MiB", Samples((128.2,)), goal=at_most(128)),
+    )
+    for name in ("runs", "goals"):
+        assert re.findall(r"0\.24996×|128\.2 MiB", TABLES[name](recorded(tmp_path))) == ["0.24996×", "128.2 MiB"]
 
 
 def test_costs_of_the_acp_adapter_follow_the_delivery_paths(tmp_path):
