@@ -84,7 +84,7 @@ def stop(
             return code
         query = Team(list(targets), stopped=discard_ignored, local=True, cwd=reportable_directory(required=False))
         team: Members = client.call("team", query)
-        deadline, results = time.monotonic() + timeout * wait, list[TeamResult]()
+        deadline, results = time.monotonic() + (timeout if wait else 0), list[TeamResult]()
         members = team.members
         if team.project:  # a name means this project's agent, if there is one
             own = {member.address for member in members if not member.is_foreign}

@@ -117,7 +117,7 @@ class Worker:
         self._pool.check_process()
         if message.kind == "ASK":
             try:
-                yield from self._answer(message.msg_id, b"error: " * result.failed + result.body)
+                yield from self._answer(message.msg_id, b"error: " + result.body if result.failed else result.body)
             except ClientError as problem:  # for example, the asker has stopped waiting
                 log.warning("cannot answer: %s", problem)
         with self._lock:

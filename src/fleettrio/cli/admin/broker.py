@@ -336,7 +336,8 @@ def _print_plan(view: PlanView) -> None:
     )
     for queue in view.queues:
         labels = ["shared" if queue.shared else f"created by {view.host}", "durable" if queue.durable else "transient"]
-        labels += ["exclusive"] * queue.exclusive
+        if queue.exclusive:
+            labels.append("exclusive")
         echo(f"\n{queue.name}  ({', '.join(labels)})", indent="  ")
         for exchange, key in queue.bindings:
             echo(f"  bound to {exchange}: {key or '(any key)'}", indent="    ")

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 
 import click
 
+from fleettrio._util.phrases import counted
 from fleettrio.cli.admin.checks import offline_checks
 from fleettrio.cli.admin.probe import probe
 from fleettrio.cli.admin.setup import display_path
@@ -129,6 +130,7 @@ def _print_checks(checks: list[Check]) -> None:
         if mark != "ok" and check.fix:
             advise(f"{'':<{width}}  → {one_line(check.fix, 400)}", indent=" " * (width + 4))
     failures, warnings = sum(not check.ok for check in checks), sum(check.warning for check in checks)
-    summary = [f"{failures} of {len(checks)} checks failed"] * bool(failures)
-    summary += [f"{warnings} warning{'s' * (warnings != 1)}"] * bool(warnings)
+    summary = [f"{failures} of {len(checks)} checks failed"] if failures else []
+    if warnings:
+        summary.append(counted(warnings, "warning"))
     print(", ".join(summary) or "all checks passed")

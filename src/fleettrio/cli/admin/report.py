@@ -4,6 +4,7 @@ import functools
 from collections import Counter
 
 from fleettrio._util.durations import format_duration
+from fleettrio._util.phrases import counted
 from fleettrio.cli.common.output import echo, format_time
 from fleettrio.client.connection import Client
 from fleettrio.ids import short_id
@@ -30,7 +31,7 @@ def print_report(report: Report, since: int, here: str) -> None:
     for task in report.tasks:
         _print_task(task, here)
     counts = ", ".join(f"{count} {word}" for word, count in Counter(map(_word, report.tasks)).most_common())
-    total = f"{'at least ' * bool(report.unreached)}{len(report.tasks)} task{'s' * (len(report.tasks) != 1)}"
+    total = ("at least " if report.unreached else "") + counted(len(report.tasks), "task")
     if report.tasks:
         print()
     echo(f"{total} since {format_time(since)}" + (counts and f": {counts}"), indent="  ")
@@ -44,7 +45,7 @@ def _word(task: TaskReport) -> str:
 
 def _print_task(task: TaskReport, here: str) -> None:
     def reference(msg_id: str) -> str:
-        return short_id(msg_id) + f"@{task.host}" * (task.host != here)
+        return short_id(msg_id) if task.host == here else f"{short_id(msg_id)}@{task.host}"
 
     parts = [reference(task.msg_id), format_time(task.sent_at), task.agent, _word(task)]
     if task.duration_ms is not None:

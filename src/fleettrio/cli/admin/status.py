@@ -3,6 +3,7 @@
 import click
 import msgspec
 
+from fleettrio._util.phrases import counted
 from fleettrio.cli.admin.status_view import show_status
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.display import one_line
@@ -57,7 +58,7 @@ def _dismiss(client: Client, ids: tuple[str, ...], *, as_json: bool) -> int:
     if as_json:
         print_json(result)
     else:
-        echo(f"dismissed {result.count} item{'s' * (result.count != 1)}")
+        echo(f"dismissed {counted(result.count, 'item')}")
     for name in result.unknown:
         print_error(f"no item has the id {one_line(name, 200)}", "`fleettrio status` lists the items, as ID@HOST")
     for item in result.unreached:

@@ -118,10 +118,10 @@ def _fleet_steps(paths: Paths) -> list[str]:
         return []
     if not paths.owner_key_file.exists():
         heading = "the fleet trusts this host until you run this on its owner's host:"
-        return [heading, f"  fleettrio host remove {key.host}"] * fleet.trusts(key.host)
+        return [heading, f"  fleettrio host remove {key.host}"] if fleet.trusts(key.host) else []
     others = [host for host in fleet.hosts if host != key.host and fleet.trusts(host)]
     heading = f"the fleet has lost its owner; to remove fleettrio from {', '.join(others)}, run there:"
-    return [heading, "  fleettrio uninstall --purge"] * bool(others)
+    return [heading, "  fleettrio uninstall --purge"] if others else []
 
 
 def _close_logins(paths: Paths) -> None:

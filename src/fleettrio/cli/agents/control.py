@@ -55,10 +55,10 @@ def result_of(agent: str, view: MessageView) -> TeamResult:
 
 def print_result(result: TeamResult) -> None:
     detail = result.detail.removeprefix(f"{result.outcome}: ")
-    line = one_line(f"{result.agent}: {result.outcome}" + f": {detail}" * bool(detail), 1_200)
+    line = one_line(f"{result.agent}: {result.outcome}" + (f": {detail}" if detail else ""), 1_200)
     if result.outcome == "failed":
         return print_error(line, f"fleettrio show {result.id[-8:]}" if result.id else "")
-    return advise(line + f", on the branch {result.branch}" * bool(result.branch), indent="  ")
+    return advise(f"{line}, on the branch {result.branch}" if result.branch else line, indent="  ")
 
 
 def exit_code(results: Sequence[TeamResult], *, wait: bool) -> int:

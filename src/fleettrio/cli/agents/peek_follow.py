@@ -61,7 +61,7 @@ def _redraw(reports: Iterable[Peeked | str]) -> None:
             if isinstance(report, Peeked):
                 sections, seen_at, notice = format_peeked(report), time.strftime("%H:%M:%S"), []
             else:
-                notice = [report, *[f"last report, from {seen_at}:"] * bool(seen_at)]
+                notice = [report, f"last report, from {seen_at}:"] if seen_at else [report]
             console, output = live.console, list(sections.output)
             excess = len(Text("\n".join(notice + sections.lines())).wrap(console, console.width)) - console.height + 1
             while excess > 0 and output:  # drop the oldest output until the report fits
@@ -100,13 +100,17 @@ def _changed_lines(old: Peeked, new: Peeked) -> list[str]:
     before, after = format_peeked(_without_times(old)), format_peeked(new)
     old, new = _without_times(old), _without_times(new)
     edits = difflib.SequenceMatcher(a=before.output, b=after.output, autojunk=False).get_opcodes()
-    return [
-        *after.state * any(getattr(old, name) != getattr(new, name) for name in _STATE_FIELDS),
-        *after.task * ((old.task, old.waiting) != (new.task, new.waiting)),
-        *(after.queue or ["queued: 0"]) * ((old.queued, old.queue) != (new.queued, new.queue)),
-        *(line for edit, _, _, start, end in edits if edit != "equal" for line in after.output[start:end]),
-        *after.dialog * (before.dialog != after.dialog),
-    ]
+    lines = []
+    if any(getattr(old, name) != getattr(new, name) for name in _STATE_FIELDS):
+        lines += after.state
+    if (old.task, old.waiting) != (new.task, new.waiting):
+        lines += after.task
+    if (old.queued, old.queue) != (new.queued, new.queue):
+        lines += after.queue or ["queued: 0"]
+    lines += (line for edit, _, _, start, end in edits if edit != "equal" for line in after.output[start:end])
+    if before.dialog != after.dialog:
+        lines += after.dialog
+    return lines
 
 
 def _without_times(peeked: Peeked) -> Peeked:

@@ -75,7 +75,7 @@ def command_line(*arguments: str) -> str:
 
 def decision_command(method: str, agent: str, dialog: DialogView) -> str:
     """Return the `approve` or `deny` command for exactly this request."""
-    option = ["--incomplete"] * (dialog.incomplete and method == "approve")
+    option = ["--incomplete"] if dialog.incomplete and method == "approve" else []
     return command_line(method, agent, "--request", dialog.request, *option)
 
 

@@ -208,7 +208,9 @@ def _remedy(agent: Candidate, restored: Restored, dropped: list[str]) -> str:
     options = [name for name in restored.differences if name in dropped]
     given = " ".join(f"{name}=..." if " " in name else f"{name} ..." for name in options)
     command = f"run `fleettrio relaunch {agent.name}{f' --with={shlex.quote(given)}' if options else ''}`"
-    return command + " with the variables that it was started with" * (len(options) < len(restored.differences))
+    if len(options) < len(restored.differences):
+        command += " with the variables that it was started with"
+    return command
 
 
 def _record(agent: Candidate, records: LaunchRecords) -> LaunchRecord:

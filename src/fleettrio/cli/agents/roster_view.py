@@ -105,18 +105,18 @@ def _print_places(agents: list[AgentView], places: dict[str, Place]) -> None:
 
 def _format_role(agent: AgentView) -> str:
     groups = f"groups: {', '.join(agent.groups)}" if agent.groups else ""
-    return " · ".join(filter(None, (agent.harness, agent.role, groups, "fresh" * agent.fresh))) or "-"
+    return " · ".join(filter(None, (agent.harness, agent.role, groups, "fresh" if agent.fresh else ""))) or "-"
 
 
 def _print_hosts(hosts: list[HostView]) -> None:
     has_links = any(host.link for host in hosts)
     print_table(
-        ("HOST", "STATE", *["SSH LINK"] * has_links, "CLOCK", "AGENTS", "VERSION", "TRUST"),
+        ("HOST", "STATE", *(["SSH LINK"] if has_links else []), "CLOCK", "AGENTS", "VERSION", "TRUST"),
         (
             (
                 host.host + (" (here)" if host.is_self else ""),
                 format_host_status(host),
-                *[host.link or "-"] * has_links,
+                *([host.link or "-"] if has_links else []),
                 "-" if host.is_self or host.bridge or not host.heard_at else f"{host.offset_ms / 1000:+z.1f} s",
                 str(host.agents),
                 host.version or "-",

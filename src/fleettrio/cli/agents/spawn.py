@@ -123,7 +123,8 @@ def spawn(
     with connect() as client:
         if from_here or count:
             report = _send_project(client, request) if from_here else TeamReport([])
-            _spawn_team(client, request, report, count or 1, time.monotonic() + timeout * wait, as_json=as_json)
+            deadline = time.monotonic() + (timeout if wait else 0)
+            _spawn_team(client, request, report, count or 1, deadline, as_json=as_json)
             return exit_code(report.agents, wait=wait)
         result: ControlResult = client.call("spawn", request)
         code = report_outcome(client, result, timeout, wait=wait, as_json=as_json)
@@ -165,7 +166,9 @@ def _spawn_team(
     host = request.host or client.welcome.host
     for number in range(1, count + 1):
         name = f"{request.name}-{number}" if request.name and count > 1 else request.name
-        label = f"{name or request.profile}@{host}" + f" ({number} of {count})" * (count > 1 and not name)
+        label = f"{name or request.profile}@{host}"
+        if count > 1 and not name:
+            label += f" ({number} of {count})"
         try:
             sent: ControlResult = client.call("spawn", msgspec.structs.replace(request, name=name))
         except CallFailed as error:
@@ -176,7 +179,8 @@ def _spawn_team(
             result = result_of(label, view := await_outcome(client, sent, deadline))
             if result.outcome == "ready":
                 result.agent = f"{view.detail}@{host}"
-                result.branch = f"{BRANCH_PREFIX}{view.detail}-{sent.gid[:8]}" * bool(request.worktree or request.start)
+                if request.worktree or request.start:
+                    result.branch = f"{BRANCH_PREFIX}{view.detail}-{sent.gid[:8]}"
                 result.outcome = _pass_on_questions(client, sent.gid, may_ask=not as_json)
         report.agents.append(result)
         if not as_json:

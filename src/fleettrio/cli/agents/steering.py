@@ -142,7 +142,8 @@ def _confirm_current(method: str, params: Decide, problem: CallFailed, *, may_as
     print(sections.state[0], *sections.task, *sections.dialog, sep="\n", file=sys.stderr)
     if not peeked.dialog.request:
         text = f"the dialog of {peeked.agent} can only be answered in its terminal"
-        raise FleetTrioError(text, hint=command_line("peek", agent, *["--terminal"] * bool(peeked.attach)))
+        options = ["--terminal"] if peeked.attach else []
+        raise FleetTrioError(text, hint=command_line("peek", agent, *options))
     lacks_option = method == "approve" and peeked.dialog.incomplete and not params.incomplete
     if lacks_option or not (may_ask and sys.stdin.isatty() and sys.stderr.isatty()):
         command = decision_command(method, peeked.agent, peeked.dialog)

@@ -100,5 +100,5 @@ def apply_file(
             "for other hosts": skipped,
         }
         summary = ", ".join(f"{count} {label}" for label, count in counts.items() if count)
-        echo(summary or f"no envelopes in {', '.join(map(str, places))}" + " or the quarantine" * retry)
+        echo(summary or f"no envelopes in {', '.join(map(str, places))}" + (" or the quarantine" if retry else ""))
     return report_refusals(refused)

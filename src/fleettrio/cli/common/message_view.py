@@ -72,7 +72,7 @@ def print_details(shown: Shown, *, as_json: bool) -> int:
                     m.recipient,
                     state_word(m.state, m.reason),
                     format_time(m.at),
-                    for_reader(m.sentence) + " (reported later)" * m.late,
+                    for_reader(m.sentence) + (" (reported later)" if m.late else ""),
                 )
                 for m in members
             ],
@@ -241,5 +241,5 @@ def _summary(message: MessageView, preview: str) -> str:
     if _lacks_files(message):
         return f"({message.detail}) {preview}"
     if count := len(message.files):
-        return f"({count} file{'s' * (count > 1)}) {preview}"
+        return f"({count} file{'s' if count > 1 else ''}) {preview}"
     return message.sentence if message.is_head else preview

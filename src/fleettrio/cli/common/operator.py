@@ -25,11 +25,10 @@ def require_operator(paths: Paths) -> None:
             welcome = client.welcome
         reason = "" if welcome.is_person else welcome.caller_problem or f"the caller is {welcome.caller}"
     if reason:
-        raise ConfigError(
-            [f"only this host's operator can run this command: {reason}"],
-            hint="give the command to the operator, to run in a terminal outside any agent"
-            + f" and without {TOKEN_VARIABLE}" * (TOKEN_VARIABLE in os.environ),
-        )
+        hint = "give the command to the operator, to run in a terminal outside any agent"
+        if TOKEN_VARIABLE in os.environ:
+            hint += f" and without {TOKEN_VARIABLE}"
+        raise ConfigError([f"only this host's operator can run this command: {reason}"], hint=hint)
 
 
 def _detect_agent(paths: Paths) -> str:

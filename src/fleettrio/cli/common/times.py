@@ -125,7 +125,7 @@ def _time(text: str, now: float, *, is_past: bool = False) -> Reading | None:
     if found["half"]:
         if not 1 <= hour <= 12:
             return None
-        hour = hour % 12 + 12 * (found["half"] == "p")
+        hour = hour % 12 + (12 if found["half"] == "p" else 0)
     elif not (found["separator"] == ":" or (found["minute"] and (day or found["at"]))):
         return None  # `at 9` could be morning or evening
     try:

@@ -317,8 +317,10 @@ class Runner:
             self._printed.append(question.msg_id)
         bar = "#" * (_BAR_WIDTH * summary.count // max(1, self.total))
         count = f"{summary.count}/{self.total}{'+' if self._stream else ''}"
-        count += f", {summary.failed} failed" * bool(summary.failed)
-        count += f", {summary.cancelled} cancelled" * bool(summary.cancelled)
+        if summary.failed:
+            count += f", {summary.failed} failed"
+        if summary.cancelled:
+            count += f", {summary.cancelled} cancelled"
         self._line.show(f"[{bar:-<{_BAR_WIDTH}}] {count}  {self._elapsed()}")
 
     def _elapsed(self) -> str:
@@ -466,7 +468,7 @@ def _print_for_terminal(task: Task, error: NotSent | None) -> None:
 def _print_line_for_terminal(task: Task, text: str, earlier_ts: int, warned: Sequence[str]) -> None:
     """Print a line of text with each answer to it, or the reason that there is none."""
     title = text.partition("\n\n")[0]
-    print(one_line(f"── line {task.number}: {title}{' …' * (title != text)}", width()))
+    print(one_line(f"── line {task.number}: {title}{'' if title == text else ' …'}", width()))
     if earlier_ts:
         print(f"sent {format_duration(max(0, int(time.time() - earlier_ts / 1000)))} ago, by an earlier run")
     for reply in task.tracker.replies:
@@ -474,8 +476,8 @@ def _print_line_for_terminal(task: Task, text: str, earlier_ts: int, warned: Seq
         print(reply.framed or quote_body(reply.body, reply.short))
     for view in task.tracker.outcomes:
         if view.exit_code or not view.answered_by:
-            is_lost = view.exit_code and view.reason != INCOMPLETE
-            advise(f"{'no answer to ' * bool(is_lost)}{view.short}: {one_line(view.sentence, 600)}", indent="  ")
+            subject = f"no answer to {view.short}" if view.exit_code and view.reason != INCOMPLETE else view.short
+            advise(f"{subject}: {one_line(view.sentence, 600)}", indent="  ")
     for warning in task.sent.warnings:
         if warning not in warned:
             echo(f"warning: {warning}", indent="  ")

@@ -96,7 +96,7 @@ def _is_cancelled(status: SentStatus) -> bool:
 def name_lines(numbers: Sequence[int]) -> str:
     named = ", ".join(map(str, sorted(numbers)[:_MAX_NAMED]))
     more = f" and {len(numbers) - _MAX_NAMED} more" if len(numbers) > _MAX_NAMED else ""
-    return f"line{'s' * (len(numbers) > 1)} {named}{more}"
+    return f"line{'s' if len(numbers) > 1 else ''} {named}{more}"
 
 
 def print_command(purpose: str, command: str) -> None:

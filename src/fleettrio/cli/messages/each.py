@@ -76,7 +76,7 @@ def send_each(
             stream,
             (_requests(template, batch) for batch in batches),
             until,
-            Repeat(arguments, " < FILE" * (path == "-")),
+            Repeat(arguments, " < FILE" if path == "-" else ""),
             is_text=True,
             earlier=earlier,
             head=_requests(template, head),

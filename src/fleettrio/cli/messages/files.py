@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 import msgspec
 
+from fleettrio._util.phrases import counted
 from fleettrio._util.sizes import format_size
 from fleettrio._util.transfers import FileError
 from fleettrio.attachments.handover import handover_instructions
@@ -90,7 +91,7 @@ def _prune(yes: bool, as_json: bool) -> int:
     if as_json:
         print_json(pruned)
         return 0
-    amount = f"{pruned.count} file{'s' * (pruned.count != 1)} of finished messages ({format_size(pruned.size)})"
+    amount = f"{counted(pruned.count, 'file')} of finished messages ({format_size(pruned.size)})"
     echo(f"{'deleted' if yes else 'can delete'} {amount}")
     echo(f"still needed: {format_size(pruned.kept)} of {format_size(pruned.limit)}")
     if pruned.count and not yes:

@@ -172,7 +172,9 @@ def _print(message: HistoryMessage, *, is_first: bool) -> None:
         parts.append(message.kind.lower())
     parts.append(state_word(message.state, message.reason))
     heading = " · ".join(one_line(part, _PART_LIMIT) for part in parts)
-    print("\n" * (not is_first) + f"{format_time(message.ts)} {heading}")
+    if not is_first:
+        print()
+    print(f"{format_time(message.ts)} {heading}")
     print(BODY_MARK + clean(message.text).replace("\n", "\n" + BODY_MARK))
     for line in file_lines(message.files, message.short):
         echo(line, indent="  ")

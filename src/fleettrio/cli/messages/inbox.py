@@ -173,7 +173,9 @@ def cancel(message_id: str | None, key: str, interrupt: bool, as_json: bool) -> 
     if code == FAILED:
         short = shown.messages[0].short
         text, can_interrupt = why_too_late(shown)
-        hint = f"to stop the work on it: fleettrio cancel {short} --interrupt" * (can_interrupt and not interrupt)
+        hint = (
+            f"to stop the work on it: fleettrio cancel {short} --interrupt" if can_interrupt and not interrupt else ""
+        )
         print_error(text, hint)
     elif code and not as_json:
         why = "its recipient has already fetched it, or that host has not responded"

@@ -60,7 +60,7 @@ def _run(argv: list[str]) -> tuple[bytes, str]:
     if not (code := program.returncode):
         if stdout in open_pipes and output.strip():
             output += omission(_STILL_OPEN).encode()
-        return output, "wrote more than the 1 MiB that a reply can hold" * (len(output) > BODY_LIMIT)
+        return output, "wrote more than the 1 MiB that a reply can hold" if len(output) > BODY_LIMIT else ""
     ending = f"exited with code {code}" if code > 0 else f"was ended by signal {-code}"
     return b"", ": ".join(filter(None, (ending, _tail(output), _tail(errors))))
 
@@ -95,4 +95,5 @@ def _discard_rest(pipe: int) -> None:
 
 
 def _tail(output: bytes) -> str:
-    return "…" * (len(output) > _QUOTED_BYTES) + output[-_QUOTED_BYTES:].decode(errors="replace").strip()
+    text = output[-_QUOTED_BYTES:].decode(errors="replace").strip()
+    return f"…{text}" if len(output) > _QUOTED_BYTES else text

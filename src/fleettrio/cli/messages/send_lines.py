@@ -184,7 +184,7 @@ def _syntax_error(value: bytes, message: str) -> str:
     offset = int(found[2])
     line = value.count(b"\n", 0, offset) + 1
     text = value[offset : offset + 20].partition(b"\n")[0].decode(errors="ignore")
-    return f"{found[1]} at {text!r}" + f", on line {line} of this value" * (b"\n" in value)
+    return f"{found[1]} at {text!r}" + (f", on line {line} of this value" if b"\n" in value else "")
 
 
 def _absolute(folder: str) -> str:

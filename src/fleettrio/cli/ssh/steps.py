@@ -92,7 +92,8 @@ class _Steps:
         owner = self._here if plan.is_owner else self._there
         changes = grant_changes(self._request.own, plan, me, peer)
         for change in changes:
-            owner.run("host", "grant", *["--remove"] * change.removes, "--", change.host, *sorted(change.grants))
+            options = ["--remove"] if change.removes else []
+            owner.run("host", "grant", *options, "--", change.host, *sorted(change.grants))
             if change.removes:
                 note(one_line(f"{change.host} no longer has the grants {', '.join(sorted(change.grants))}", 600))
         _wait(f"waiting for {plan.peer}", lambda status: _ping(status, plan.peer))
@@ -136,7 +137,8 @@ class _Steps:
         with ProgressLine() as line:
             line.show(f"adding {joiner} to the fleet")
             owner.run("up", "--wait-ready")
-            invitation = owner.run("invite", "--broker", broker, *["--replace"] * plan.replaces, "--", joiner)
+            options = ["--replace"] if plan.replaces else []
+            invitation = owner.run("invite", "--broker", broker, *options, "--", joiner)
             member.run("join", "--through-link", given=invitation)
 
     def _report(self, plan: Plan, owner: Description, peer: Description) -> None:
