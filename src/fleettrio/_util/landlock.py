@@ -48,9 +48,9 @@ def _around(path: str, hidden: list[str]) -> list[str]:
 
 
 def _confine(version: int, write: list[str], read: list[str], *, has_own_signals: bool) -> None:
-    of_files = _WRITE_FILE | _READ_FILE | _TRUNCATE * (version >= 3)
+    of_files = _WRITE_FILE | _READ_FILE | (_TRUNCATE if version >= 3 else 0)
     rights = of_files | _CHANGE_FOLDER | _REFER
-    scopes = _OWN_SIGNALS * (has_own_signals and version >= 6)
+    scopes = _OWN_SIGNALS if has_own_signals and version >= 6 else 0
     ruleset = _call(_CREATE_RULESET, struct.pack("QQQ", rights, 0, scopes), 24, 0)
     rules = dict.fromkeys(read, _READ_FILE) | {path: rights if os.path.isdir(path) else of_files for path in write}
     for path, allowed in rules.items():

@@ -30,7 +30,7 @@ class OutputTail:
         text = self._text + _SEQUENCE.sub(b"", _TO_FIRST_COLUMN.sub(b"\r", data[:end]))
         if b"\r" in text:
             lines = (line.rstrip(b"\r").rpartition(b"\r")[2] for line in text.split(b"\n"))
-            text = b"\n".join(lines) + b"\r" * text.endswith(b"\r")
+            text = b"\n".join(lines) + (b"\r" if text.endswith(b"\r") else b"")
         self._is_cut |= len(text) > self._limit
         self._text = text[-self._limit :]
 

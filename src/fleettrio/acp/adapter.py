@@ -381,7 +381,7 @@ class Adapter:
         if key == self._last_key:
             self._last_call = call
         if is_new or title_of(call) != title_of(before) or call.get("status") == "failed":
-            record(f"[tool{' failed' * (call.get('status') == 'failed')}] {title_of(call)}")
+            record(f"[tool{' failed' if call.get('status') == 'failed' else ''}] {title_of(call)}")
         return call
 
     def _starts_call(self, key: str, update: Json, known: Json) -> bool:

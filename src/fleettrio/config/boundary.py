@@ -139,7 +139,9 @@ def boundary_of(
     )
     repository = checkout.parent.parent / "repo.git"
     public = _real(("/", repository / "objects", repository / "lfs", *installation(env), *located(_PUBLIC, env)))
-    system = (*_SYSTEM.split(), *glob.glob("/dev/nvidia*"), *["/proc"] * (os.geteuid() != 0))  # as for Chromium
+    system = [*_SYSTEM.split(), *glob.glob("/dev/nvidia*")]
+    if os.geteuid() != 0:
+        system.append("/proc")  # as for Chromium
     return Boundary((), public, (*hidden, *linked), _variables(env)).opening(
         write=(str(checkout), *system, *located(caches, env), *located(caches, usual), *map(os.path.expanduser, write)),
         read=map(os.path.expanduser, read),
@@ -205,9 +207,9 @@ def missing_boundary() -> str:
         if error.errno == errno.EOPNOTSUPP:
             return "Landlock is turned off; the kernel's parameter `lsm` turns it on"
         return "the kernel has no Landlock, or a container blocks it"
-    return f"the kernel's Landlock has ABI {version}, and {_OLDEST_ABI} (Linux 5.19) is needed" * (
-        version < _OLDEST_ABI
-    )
+    if version < _OLDEST_ABI:
+        return f"the kernel's Landlock has ABI {version}, and {_OLDEST_ABI} (Linux 5.19) is needed"
+    return ""
 
 
 def require_boundary() -> None:

@@ -171,10 +171,13 @@ def _harness_errors(profile: Profile, own: Path) -> list[str]:
 def _acp_errors(profile: Profile) -> list[str]:
     if profile.runtime != "acp":
         given = [key for key in _ACP_KEYS if getattr(profile, key) != getattr(Profile(), key)]
-        given += ["harness"] * (profile.harness == "acp")
+        if profile.harness == "acp":
+            given.append("harness")
         return [f'{key}: has no effect unless runtime = "acp"' for key in given]
     errors = [] if is_operator_address(profile.approver) else [f"approver: {OPERATOR_RULE}"]
-    return errors + ['harness: must be empty with runtime = "acp"'] * (profile.harness not in ("", "acp"))
+    if profile.harness not in ("", "acp"):
+        errors.append('harness: must be empty with runtime = "acp"')
+    return errors
 
 
 def _fresh_errors(profile: Profile) -> list[str]:

@@ -181,7 +181,7 @@ async def run_local_socket(
         ),
         functools.partial(socket, config.paths.socket, methods, streams={"mcp": mcp.serve}, on_call=operator.on_call),
         runners.run,
-        *[attention.watch] * config.notify.is_on,
+        *([attention.watch] if config.notify.is_on else []),
         task_status=task_status,
     )
 

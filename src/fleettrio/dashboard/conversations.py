@@ -47,5 +47,5 @@ def search(client: Client, words: str, filters: Mapping[str, object]) -> dict[st
     found: schema.HistoryResult = client.call("history", {"search": words, **filters})
     for message in found.messages:
         start = max(0, locate(message.text, words) - _EXCERPT_LEAD)
-        message.text = "…" * bool(start) + message.text[start : start + _EXCERPT_LENGTH]
+        message.text = ("…" if start else "") + message.text[start : start + _EXCERPT_LENGTH]
     return {"search": found}

@@ -178,7 +178,7 @@ def _summary(facts: Facts, python: Python | None, tmux: str) -> str:
     elif seen == PYTHON and (sqlite := facts["old_sqlite"]):
         interpreter = "Python {} (its SQLite {} is older than {}.{})".format(seen, sqlite, *OLDEST_SQLITE)
     else:
-        interpreter = f"Python {seen}{' (not usable)' * (seen == PYTHON)}" if seen else "no Python"
+        interpreter = f"Python {seen}{' (not usable)' if seen == PYTHON else ''}" if seen else "no Python"
     return f"{interpreter}, {tmux or next(filter(None, _tmuxes(facts).values()), 'no tmux')}"
 
 
@@ -196,5 +196,5 @@ def _program(folders: Sequence[str], facts: Facts, home: str, env: Mapping[str, 
         path = "fleettrio"
     else:
         whole = f"{folders[0]}/fleettrio"
-        path = "~/" * whole.startswith(f"{home}/") + shlex.quote(whole.removeprefix(f"{home}/"))
+        path = ("~/" if whole.startswith(f"{home}/") else "") + shlex.quote(whole.removeprefix(f"{home}/"))
     return " ".join((*map(shlex.quote, _with_variables(env, given, pins=False)), path))

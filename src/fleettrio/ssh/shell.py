@@ -66,7 +66,8 @@ def is_destination(text: str) -> bool:
 def framed(script: str, *, marks_errors: bool = True) -> bytes:
     """Return the input for `sh`. It reads all of this before it prints the marker, so later input reaches `script`."""
     mark = f"echo {MARKER.decode().strip()}"
-    return os.fsencode(f"{{ {f'{mark} >&2; ' * marks_errors}{mark}; set -e; {script}\nexit; }}\n")
+    marks = f"{mark} >&2; {mark}" if marks_errors else mark
+    return os.fsencode(f"{{ {marks}; set -e; {script}\nexit; }}\n")
 
 
 def last_lines(output: str) -> str:

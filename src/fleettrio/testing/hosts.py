@@ -58,7 +58,7 @@ Test hosts raise the limit, because they share a machine and a slow daemon must 
 
 def unconfined_options() -> list[str]:
     """Return the option without which a run would be refused on this machine, if there is one."""
-    return ["--skip-permissions"] * bool(missing_boundary())
+    return ["--skip-permissions"] if missing_boundary() else []
 
 
 def clean_environment() -> dict[str, str]:

@@ -208,7 +208,7 @@ class ChildProcess:
                     os.utime(pipe, ns=(0, 0))
                     self._save(msgspec.structs.replace(self._saved, part=_TAIL))
                 try:
-                    size = len(remaining) - select.PIPE_BUF * (self._saved.part == _HEAD)
+                    size = len(remaining) - select.PIPE_BUF if self._saved.part == _HEAD else len(remaining)
                     remaining = remaining[os.write(pipe, remaining[:size]) :]
                 except BlockingIOError:
                     await trio.lowlevel.wait_writable(pipe)

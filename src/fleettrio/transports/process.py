@@ -213,7 +213,7 @@ class ProcessTransport:
         """Return the end of the latest run's standard error, as the last part of a cause."""
         tail = read_tail(self._errors, _QUOTED_BYTES + 1) if self._errors else b""
         text = error_line(tail[-_QUOTED_BYTES:], 2 * _QUOTED_BYTES)
-        return text and f": {'…' * (len(tail) > _QUOTED_BYTES)}{text}"
+        return text and f": {'…' if len(tail) > _QUOTED_BYTES else ''}{text}"
 
     async def interrupt(self, is_running: Callable[[], bool]) -> None:
         """End the running command. The agent counts as working until its children have exited too."""

@@ -33,7 +33,8 @@ class Selector(NamedTuple):
     host: str
 
     def __str__(self) -> str:
-        return f"{self.kind}:{self.name}" + f"#{self.project}" * bool(self.project) + f"@{self.host}" * bool(self.host)
+        text = f"{self.kind}:{self.name}#{self.project}" if self.project else f"{self.kind}:{self.name}"
+        return f"{text}@{self.host}" if self.host else text
 
     def within(self, repo: str) -> Selector:
         """Limit the selector to the repository with this root commit."""
@@ -45,7 +46,9 @@ class Selector(NamedTuple):
     def explain_miss(self, agents: Iterable[_Agent]) -> tuple[str, str]:
         """Return the error and the hint for a selector that matches none of `agents`."""
         known = sorted({label for agent in agents for label in self._labels(agent)} - {""})
-        where = f" on {self.host}" * bool(self.host) + " in this project" * bool(self.project)
+        where = f" on {self.host}" if self.host else ""
+        if self.project:
+            where += " in this project"
         text = f"no agent{where} {'has' if self.kind == 'role' else 'is in'} the {self.kind} {self.name!r}"
         if self.project and self.name in known:
             return text, "start one here, or send with --no-same-project"

@@ -62,7 +62,8 @@ def claude_arguments(session: Unattended, conversation: str, *, is_new: bool) ->
     servers = json.dumps({"mcpServers": {MCP_NAME: configuration.mcp_entry()}})
     plan = Launch((*_OPTIONS, "--mcp-config", servers, "--settings", json.dumps({"permissions": {"allow": allowed}})))
     plan = plan.adding("--session-id" if is_new else "--resume", conversation)
-    plan = plan.adding(*[f"--model={session.permit.model}"] * bool(session.permit.model))
+    if session.permit.model:
+        plan = plan.adding(f"--model={session.permit.model}")
     return permit(plan, session).arguments
 
 

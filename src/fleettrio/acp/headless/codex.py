@@ -148,7 +148,7 @@ class Codex(Driver):
             return self._spawn(lambda: self._begin(_AFTER_OVERFLOW))
         text = self._limit.text if self._limit else str(error.get("message") or "the turn failed")
         status = count(*(as_object(each).get("httpStatusCode") for each in as_object(code).values()))
-        until_ms = self._reset_ms * (code == "usageLimitExceeded")
+        until_ms = self._reset_ms if code == "usageLimitExceeded" else 0
         return self._finish("", text, self._limit or classify(text, code=str(code), status=status, until_ms=until_ms))
 
     def _on_item(self, item: Json, *, is_own: bool, is_over: bool) -> None:

@@ -132,6 +132,9 @@ def no_model(client: str, model: str, offered: list[str]) -> Failure:
 
 def usage_limit(resets_at: int, *, is_paid: bool) -> Outage:
     """Describe a subscription's limit. `resets_at` is in Unix seconds, or 0."""
-    reset = time.strftime(", and resets at %Y-%m-%d %H:%M:%S UTC", time.gmtime(resets_at)) * bool(resets_at)
-    text = f"the usage limit is reached{reset}" + "; --overage goes on with paid extra usage" * is_paid
+    text = "the usage limit is reached"
+    if resets_at:
+        text += time.strftime(", and resets at %Y-%m-%d %H:%M:%S UTC", time.gmtime(resets_at))
+    if is_paid:
+        text += "; --overage goes on with paid extra usage"
     return Outage(USAGE_LIMIT, text, WallMs(1_000 * resets_at))

@@ -30,7 +30,9 @@ class Supervisor:
 
     def introduce(self, program: str, model: str, *notes: str, login: str = "") -> None:
         """Record what the trial of an agent prints."""
-        client = f"{program}, model {model or 'unknown'}" + f", with {login}" * bool(login)
+        client = f"{program}, model {model or 'unknown'}"
+        if login:
+            client += f", with {login}"
         self._append(Entry(about="; ".join((client, *notes))))
 
     def deny(self, tool: str, arguments: Mapping[str, object]) -> None:

@@ -252,7 +252,7 @@ def open_store(
 
 def _queue_of(label: Label) -> str:
     handle = label.dest_alias.partition("/")[2]
-    return label.dest_alias + _CHUNK_QUEUE * is_chunk(handle, str(label.source_message_id))
+    return label.dest_alias + (_CHUNK_QUEUE if is_chunk(handle, str(label.source_message_id)) else "")
 
 
 def _pragma(db: sqlite3.Connection, name: str) -> int:

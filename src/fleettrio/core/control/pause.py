@@ -182,7 +182,7 @@ class Pauses:
             if gids := [one.gid for one in agents if one.unavailable and body.target in (ALL, self._me.host, one.gid)]:
                 actions += [action for gid in gids for action in self._on_resume(gid, now)]
                 available = "1 agent is" if len(gids) == 1 else f"{len(gids)} agents are"
-                detail = f"{available} available again" + f"; {released}" * is_held
+                detail = f"{available} available again" + (f"; {released}" if is_held else "")
             if body.budget and is_trace:
                 actions += self._loop_guard.budgets.set(TraceId(body.target), body.budget, row.ts)
                 detail += f"; the budget is {body.budget}"

@@ -417,7 +417,9 @@ class Roster:
         text = f"unknown agent {address!r}" + (f" in the latest directory from {host}" if host in self.bridged else "")
         if suggestions:
             return UnknownRecipient(text, f"did you mean {' or '.join(suggestions)}?")
-        shows = "shows the known agents" + "; a new one takes a few seconds to appear" * (host in self.peers)
+        shows = "shows the known agents"
+        if host in self.peers:
+            shows += "; a new one takes a few seconds to appear"
         return UnknownRecipient(text, f"`fleettrio list` {shows}", f"fleet_list {shows}")
 
     def _not_seen_yet(self, address: str, host: str) -> UnknownRecipient:

@@ -32,7 +32,8 @@ _BEHIND_LINK, _OWNER = "SSH", "OWNER"
 
 def announced_words(settings: Settings) -> tuple[str, ...]:
     """Return the words by which a host says that it is behind a link, or owns the fleet and thus a link's broker."""
-    return (_BEHIND_LINK,) * settings.is_behind_link + (_OWNER,) * settings.is_owner
+    words = (_BEHIND_LINK,) if settings.is_behind_link else ()
+    return (*words, _OWNER) if settings.is_owner else words
 
 
 class LinkOutage(msgspec.Struct, frozen=True):

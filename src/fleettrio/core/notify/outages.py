@@ -89,4 +89,6 @@ def _describe(address: str, outage: Outage, is_urgent: bool, now: Now) -> str:
     why, advice = outage_text(address, outage.reason), outage_advice(address, outage.reason)
     if outage.until:
         return f"{why} for another {format_duration((outage.until - now.wall) / 1000)}; {advice}"
-    return f"{why}{' after several tries, so check its account' * (is_urgent and outage.is_transient)}; {advice}"
+    if is_urgent and outage.is_transient:
+        return f"{why} after several tries, so check its account; {advice}"
+    return f"{why}; {advice}"

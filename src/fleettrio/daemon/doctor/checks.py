@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 import msgspec
 
+from fleettrio._util.phrases import counted
 from fleettrio._util.sizes import format_size
 from fleettrio.config.broker import BrokerSection
 from fleettrio.config.settings import Config, load_config, written_settings
@@ -385,7 +386,7 @@ class Diagnostics:
         head, count = next(lane.in_order(), None), lane.count
         if head is None:
             return []
-        backlog = f"{count} message{'s' * (count != 1)} queued" + (", its inbox is full" * is_full)
+        backlog = f"{counted(count, 'message')} queued{', its inbox is full' if is_full else ''}"
         if entity.status == "away":
             fix = f"start it and run `fleettrio attach --name {name} …`"
             return [Check(f"agent {name}", False, f"{name} is away, {backlog}", fix)]
@@ -445,9 +446,9 @@ def _sandbox(agents: list[Entity]) -> Check:
     """List unsandboxed agents. The check always passes, because most users choose this set-up."""
     if not agents:
         return Check("sandbox", ok=True, detail="every local agent is sandboxed")
-    names = ", ".join(sorted(agent.name for agent in agents)[:_MAX_NAMES_SHOWN]) + ", …" * (
-        len(agents) > _MAX_NAMES_SHOWN
-    )
+    names = ", ".join(sorted(agent.name for agent in agents)[:_MAX_NAMES_SHOWN])
+    if len(agents) > _MAX_NAMES_SHOWN:
+        names += ", …"
     detail = (
         f"not sandboxed: {names}; they run as your user and could read this host's key "
         "(to isolate an agent, spawn it from a profile that sets `sandbox`)"

@@ -33,7 +33,7 @@ log = get_logger("logins")
 
 
 class LoginReconciler:
-    """Runs `managed.logins.reconcile` for the daemon. It does nothing on a host without a managed broker."""
+    """Runs `deploy.broker.logins.reconcile` for the daemon. It does nothing on a host without a managed broker."""
 
     def __init__(self, config: Config, executor: Executor) -> None:
         self._config = config

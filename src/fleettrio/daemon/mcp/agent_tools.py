@@ -51,7 +51,7 @@ def _line(entry: dict[str, Any]) -> str:
     columns = (
         f"{_LABELS.get(key, key)} {', '.join(value) if isinstance(value, list) else value}" for key, value in rest
     )
-    return f"{'host ' * ('host' in entry)}{name}: {' · '.join((status, *columns))}"
+    return f"{'host ' if 'host' in entry else ''}{name}: {' · '.join((status, *columns))}"
 
 
 async def trace(call: Call, params: args.TraceArgs) -> ToolResult:

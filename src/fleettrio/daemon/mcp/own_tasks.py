@@ -106,7 +106,8 @@ async def outlook(call: Call, *, is_empty: bool) -> dict[str, Any]:
     if stranded:
         steps.append(NO_MEMBERS.format(pools=", ".join(sorted(set(stranded)))))
     if wakes(call):
-        steps += ["No messages. You can end your turn; new messages will wake you."] * is_empty
+        if is_empty:
+            steps.append("No messages. You can end your turn; new messages will wake you.")
     elif len(held) + len(stranded) < len(tasks.open):
         steps.append(POLL_AGAIN)
         await expect_questions(call)

@@ -54,7 +54,7 @@ class Ticket:
         self.work = work
         self.may_wait = may_wait
         self.frees_space = frees_space
-        self.due = time.monotonic() + WAIT_S * may_wait
+        self.due = time.monotonic() + (WAIT_S if may_wait else 0.0)
         self._handoff = handoff
         self._event = trio.Event()
         self._error: StoreError | None = None

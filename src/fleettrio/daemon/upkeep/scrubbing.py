@@ -123,4 +123,4 @@ def _other_files(paths: Paths, bridge_root: Path) -> list[Path]:
     patterns = [f"{paths.store.name}.v*", f"{paths.store.name}.replaced-*", f"{reply_spool.FOLDER}/[0-9]*"]
     found = [path for pattern in patterns for path in sorted(paths.state_dir.glob(pattern))]
     found += sorted(paths.run_dir.glob("hooks/[0-9]*"))
-    return [*found, *[bridge_root] * bridge_root.is_dir()]
+    return [*found, bridge_root] if bridge_root.is_dir() else found

@@ -88,7 +88,8 @@ class Digests:
         """Return one sanitised line for each of the `endings`, and mark them as reported."""
         if rows := self.endings(gid):
             await self._executor.handle(FailuresReported(gid, endings=True))
-        return self._lines(rows, interface) + [interface.qualify(_MAYBE_MORE)] * (len(rows) >= MAX_PER_SENDER)
+        lines = self._lines(rows, interface)
+        return [*lines, interface.qualify(_MAYBE_MORE)] if len(rows) >= MAX_PER_SENDER else lines
 
     async def framed_failures(self, gid: Gid) -> str:
         """Return the result of `take_failures` framed as hook output, or an empty string if nothing failed."""

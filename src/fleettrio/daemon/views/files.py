@@ -47,7 +47,7 @@ def stalled_transfers(gateway: Gateway, now: WallMs) -> list[Check]:
             by_host.setdefault(row.from_host, []).append(row)
     checks = []
     for host, rows in by_host.items():
-        short, more = short_id(rows[0].msg_id), f" (and {len(rows) - 1} more)" * (len(rows) > 1)
+        short, more = short_id(rows[0].msg_id), f" (and {len(rows) - 1} more)" if len(rows) > 1 else ""
         detail = f"{short}{more} waits for files from {host}, which is offline; its sender's later messages wait too"
         fix = f"bring {host} online (there: fleettrio up) to resume the transfer; otherwise the wait ends at expiry"
         checks.append(Check(f"files {host}", False, detail, fix, "files-pending"))

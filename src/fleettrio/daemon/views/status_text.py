@@ -514,7 +514,7 @@ def _peek_hint(address: str, agent: Entity | PeerEntity, since: int, now: WallMs
     if tools or not is_worth_a_peek(agent.status, now - since):
         return ""
     is_asking = (agent.harness, agent.status) == (ACP, "blocked")  # its approver may lack the grant to peek
-    return f"; see `fleettrio peek {address}`" + " or, as its approver, `fleettrio inbox`" * is_asking
+    return f"; see `fleettrio peek {address}`" + (" or, as its approver, `fleettrio inbox`" if is_asking else "")
 
 
 def _delivered(row: SentRow | InboxRow, name: str) -> str:
@@ -530,7 +530,9 @@ def _unfinished(row: SentRow | InboxRow, name: str, gateway: Gateway) -> str:
 def _unconfirmed(row: SentRow | InboxRow, name: str) -> str:
     why = _reason(UNCONFIRMED, row, name)
     text = f"unconfirmed: it may have reached {name} ({why}) and will not be resent automatically"
-    return text + "; no reply is expected, but a later one will still be delivered" * (row.answer is Answer.ENDED)
+    if row.answer is Answer.ENDED:
+        text += "; no reply is expected, but a later one will still be delivered"
+    return text
 
 
 def _undecided_sent_claim(row: SentRow, gateway: Gateway, now: WallMs) -> str:

@@ -36,7 +36,7 @@ def outage_of(error: Mapping[str, Any], text: str, quota_ms: int = 0) -> Outage 
     until_ms = _iso_ms(data.get("resetsAt")) or rejected_until_ms(data.get("rateLimit"))
     until_ms = until_ms or reset_ms_in(text, datetime.now(UTC))
     is_limit = status == _STATUSES[-32003] or code == "rate_limit"
-    return classify(text, code=code, status=status, until_ms=until_ms or quota_ms * is_limit)
+    return classify(text, code=code, status=status, until_ms=until_ms or (quota_ms if is_limit else 0))
 
 
 def quota_reset_ms(status: Mapping[str, Any]) -> int:

@@ -51,7 +51,8 @@ def with_table(text: str, path: tuple[str, str], values: Mapping[str, Any]) -> t
     newline = "\r\n" if "\r\n" in text else "\n"
     lacks_newline = bool(text) and not text.endswith("\n")
     lines = [f"[{'.'.join(path)}]", *(f"{key} = {_value(value)}" for key, value in values.items())]
-    after = text + newline * lacks_newline + newline * bool(text) + newline.join(lines) + newline
+    ended = text + newline if lacks_newline else text
+    after = newline.join([ended, *lines] if text else lines) + newline
     wanted = {**before, path[0]: {**before.get(path[0], {}), path[1]: dict(values)}}
     if _means(after, wanted):
         return after, lacks_newline

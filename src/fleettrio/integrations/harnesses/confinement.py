@@ -53,8 +53,11 @@ def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[
         read.append(str(session.shell_script))
         # It would write this file without its lock, which is outside. Only its terminal has to.
         (write if has_terminal else read).extend(located("$HOME/.claude.json", env))
-    write += [str(session.paths.run_dir / "hooks")] * has_terminal
-    outlets = ("SSH_AUTH_SOCK", "DBUS_SESSION_BUS_ADDRESS", *["TMUX"] * (not has_terminal))
+    outlets = ["SSH_AUTH_SOCK", "DBUS_SESSION_BUS_ADDRESS"]
+    if has_terminal:
+        write.append(str(session.paths.run_dir / "hooks"))
+    else:
+        outlets.append("TMUX")
     return boundary.opening(write=write, read=read).command(argv, "signals=own", *(f"env={name}=" for name in outlets))
 
 

@@ -21,7 +21,7 @@ def too_old(client: str) -> str:
     """Say why a client needs its terminal, or return "". This can take seconds."""
     version = _installed_version(client)
     needed = HEADLESS_SINCE[client]
-    return f"{client} {version} is older than {needed}, and so works in a terminal" * predates(version, needed)
+    return f"{client} {version} is older than {needed}, and so works in a terminal" if predates(version, needed) else ""
 
 
 def _installed_version(client: str) -> str:

@@ -45,7 +45,8 @@ class Inheritance(Environments):
 
     def refusal(self, entity: Entity, restored: Restored) -> Relaunched:
         is_held = entity.transport in COMMAND_TRANSPORTS
-        return restored.refusal(entity.name, _REMEDY + f" and `fleettrio relaunch {entity.name}`" * (not is_held))
+        remedy = _REMEDY if is_held else f"{_REMEDY} and `fleettrio relaunch {entity.name}`"
+        return restored.refusal(entity.name, remedy)
 
     def unreadable(self, entity: Entity, error: ConfigError) -> Relaunched:
         remedy = error.hint or "to accept the current settings, delete that file and run `fleettrio restart`"

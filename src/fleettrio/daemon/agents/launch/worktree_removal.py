@@ -77,7 +77,7 @@ async def remove_worktree(path: Path, host: str = "", *, discard_ignored: bool =
                     records.record_unfetched(path)
             if work:
                 kinds = (f"{kind} ({_some(names)})" if names else kind for kind, names in work.items())
-                remedy = ", which `stop --discard-ignored` deletes" * (set(work) == {IGNORED})
+                remedy = ", which `stop --discard-ignored` deletes" if set(work) == {IGNORED} else ""
                 return _kept(f"it has {', '.join(kinds)}{remedy}", path)
             for commit in abandoned:
                 await shared.git("update-ref", f"{SAVED_PREFIX}{path.name}/{commit[:12]}", commit)

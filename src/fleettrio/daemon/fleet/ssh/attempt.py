@@ -67,7 +67,7 @@ class Attempt:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._collect_errors, ssh.stderr)
                 ending = await self._converse(ssh.stdio)
-                nursery.cancel_scope.deadline = trio.current_time() + _EXIT_LIMIT_S * (ending.reason == "closed")
+                nursery.cancel_scope.relative_deadline = _EXIT_LIMIT_S if ending.reason == "closed" else 0
                 await ssh.wait()
             return self._explain(ending, ssh.returncode)
         finally:

@@ -1,6 +1,7 @@
 """Track the operator's activity, summarise events since they were last active, and test notifications."""
 
 from fleettrio import schema
+from fleettrio._util.phrases import counted
 from fleettrio.core.model.actions import Notify
 from fleettrio.core.notify.operator import OperatorActed
 from fleettrio.daemon.notify import Notifier
@@ -96,19 +97,15 @@ def _summarise(activity: ActivitySummary) -> list[str]:
         counts = ", ".join(f"{activity.sent[state]} {state}" for state in _ORDER if activity.sent[state])
         lines.append(f"sent from this host: {counts} (fleettrio inbox --sent --all)")
     if activity.received:
-        lines.append(f"{_plural(activity.received, 'message')} received (fleettrio inbox --all)")
+        lines.append(f"{counted(activity.received, 'message')} received (fleettrio inbox --all)")
     if activity.blocked:
         lines.append(f"blocked by a dialog: {', '.join(activity.blocked)} (fleettrio peek AGENT)")
     if activity.unavailable:
         agents = ", ".join(f"{address} ({reason})" for address, reason in activity.unavailable.items())
         lines.append(f"became unavailable: {agents} (fleettrio list shows who still is)")
     if activity.loops:
-        lines.append(f"{_plural(activity.loops, 'loop')} held (fleettrio doctor)")
+        lines.append(f"{counted(activity.loops, 'loop')} held (fleettrio doctor)")
     if activity.hosts:
         events = (_HOST_EVENTS.get(event, "{}").format(host) for host, event in activity.hosts.items())
         lines.append("hosts: " + ", ".join(events))
     return lines or ["nothing happened"]
-
-
-def _plural(count: int, noun: str) -> str:
-    return f"{count} {noun}{'s' * (count != 1)}"

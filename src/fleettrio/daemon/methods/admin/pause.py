@@ -88,7 +88,8 @@ class PauseMethods:
             for host in hosts
         ]
         if was_resting and (here := results[0]).state == "done":
-            here.sentence = "it gets pool tasks again" + f"; {here.sentence}" * (here.sentence != NOTHING_TO_RESUME)
+            more = "" if here.sentence == NOTHING_TO_RESUME else f"; {here.sentence}"
+            here.sentence = f"it gets pool tasks again{more}"
         holders = set() if on else self._holders(target)
         for result in results:
             if result.state == "refused" and result.host in holders:

@@ -168,8 +168,10 @@ class ManagedHosts:
 
     def _first_part(self, data: memoryview, origin: Origin) -> _Part:
         size = origin.room - _PART_OVERHEAD
-        if token := secrets.token_hex(8) * (len(data) > size):
-            self._rests.put((origin.host, token), data[size:])
+        if len(data) <= size:
+            return _Part(bytes(data), "")
+        token = secrets.token_hex(8)
+        self._rests.put((origin.host, token), data[size:])
         return _Part(bytes(data[:size]), token)
 
 

@@ -8,6 +8,7 @@ from shlex import quote
 
 from msgspec.structs import replace
 
+from fleettrio._util.phrases import counted
 from fleettrio.ids import short_id
 from fleettrio.schema.attention import AttentionItem
 from fleettrio.states import OUTAGE_FIXES, inactive_text, outage_text
@@ -41,7 +42,7 @@ def worded(item: AttentionItem, host: str, here: str) -> AttentionItem:
 
 def _words(item: AttentionItem, here: str) -> tuple[str, str]:
     agent, host, reason = item.agent, item.host, item.reason
-    message = quote(short_id(item.msg_id) + f"@{host}" * (host != here))
+    message = quote(short_id(item.msg_id) if host == here else f"{short_id(item.msg_id)}@{host}")
     resume = f"resume {quote(item.target) if item.target else '--all'}"
     match item.kind:
         case "unreached":
@@ -58,7 +59,7 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
             return f"{outage_text(agent, reason)}; {advice}", resume
         case "held":
             which = f"for {agent}" if agent else "that may have been cancelled after its backup"
-            return f"{host} holds {item.count} message{'s' * (item.count != 1)} {which} ({reason})", resume
+            return f"{host} holds {counted(item.count, 'message')} {which} ({reason})", resume
         case "stalled":
             look = f"show {message}" if item.msg_id else "list"
             fix = f"relaunch {quote(item.target)}" if item.target else look
@@ -74,7 +75,7 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
             text = f"a task for {agent} got no answer" if item.kind == "task" else lost
             return f"{text} ({cause})", f"show {message}"
         case "message":
-            return f"{agent} sent you a message", "inbox --take" + f" --host {host}" * (host != here)
+            return f"{agent} sent you a message", "inbox --take" if host == here else f"inbox --take --host {host}"
         case "more":
             return f"{host} has {item.count} older items of the kind {reason}", f"status --dismiss {quote(item.id)}"
     return f"{host} has an item that only a later release can show ({item.kind})", f"ping {host}"
@@ -84,7 +85,7 @@ def _run_words(item: AttentionItem, here: str) -> tuple[str, str]:
     if item.state == "unreadable":
         place = f"its commits are in runs/{item.target}/repo.git in the state directory"
         return f"{item.host} cannot read the database of a run; {place}", f"status --dismiss {quote(item.id)}"
-    name = item.target + f"@{item.host}" * (item.host != here)
+    name = item.target if item.host == here else f"{item.target}@{item.host}"
     state = _RUN_STATES.get(item.state, f"is {item.state}")
     cause = ", but not every task succeeded" if item.reason == "incomplete" else item.reason and f" ({item.reason})"
     return f"the run {name} {state}{cause}", f"review --name {quote(name)}"

@@ -109,7 +109,8 @@ class ProjectRules:
         remedy = (
             "--same-project keeps it in this one" if ":" in address else f"address it as {names} if that is intended"
         )
-        return f"this task may run in another repository, where {names} work{'s' * (len(others) == 1)}; {remedy}"
+        verb = "works" if len(others) == 1 else "work"
+        return f"this task may run in another repository, where {names} {verb}; {remedy}"
 
 
 def _as_before(now: list[str], before: list[str]) -> list[str]:

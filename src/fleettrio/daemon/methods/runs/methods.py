@@ -12,6 +12,7 @@ import msgspec
 import trio
 
 from fleettrio._util.answers import shorten
+from fleettrio._util.phrases import counted
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.agents.launch.launcher import resolve_cwd
 from fleettrio.daemon.agents.spawning import LaunchRunner
@@ -237,7 +238,7 @@ class RunMethods:
             return Done("ended its agents")
         count = await self._edit(edits.stop, self._runners.store(params.run))
         self._runners.note_stop(params.run)
-        return Done(f"cancelled {count} unfinished task{'s' * (count != 1)}")
+        return Done(f"cancelled {counted(count, 'unfinished task')}")
 
     # --- fetching
 

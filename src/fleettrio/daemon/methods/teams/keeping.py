@@ -53,7 +53,10 @@ class KeepMethods:
         return Done()
 
     async def _relaunch(self, params: RelaunchOn, _origin: Origin) -> Relaunched:
-        options = [*["--fresh"] * params.fresh, *["--dry-run"] * params.dry_run, f"--with={params.options}"]
+        options = ["--fresh"] if params.fresh else []
+        if params.dry_run:
+            options.append("--dry-run")
+        options.append(f"--with={params.options}")
         options += (f"--accept={name}" for name in params.accept)
         [result] = await run_relaunch(self._launches.env, self._launches.operator_token, *options, "--", params.name)
         return result

@@ -64,7 +64,8 @@ class PlaceMethods:
                 for place in (await self._calls.call(host, "places", _Agents(page), Places, limit_s=ASK_S)).places:
                     if place.task:
                         place.task.since -= offset_ms
-                    result.places += [place] * (place.gid in page)
+                    if place.gid in page:
+                        result.places.append(place)
         except CallError as error:
             if error.reason != "steering-off":
                 return

@@ -139,7 +139,7 @@ class WorkMethods:
                 )
             scope = Scope(self._private) if is_own else project_scope(repo, folder, self._private, ())
             snapshot = take_snapshot(repo, repo.folder, scope, limit)
-            since = next(iter(present(repo, [base] * bool(base)) or shared), "") or repo.git("mktree")
+            since = next(iter(present(repo, [base] if base else []) or shared), "") or repo.git("mktree")
             changes = repo.diff("diff-tree", "-r", since, snapshot.commit)
             omitted = omissions_of(repo, snapshot, changes)
             packed = Packed(snapshot.commit, repo.head, base, 0, room - _FIELDS, describe(omitted))

@@ -128,7 +128,7 @@ def _has_outcome(table: str, outcome: str) -> str:
     """Return the condition for an outcome. A message within this host is judged by its sender's row."""
     if not outcome:
         return "true"
-    return f"({_OUTCOMES[table][outcome]})" + " AND from_host <> :host" * (table == "ledger")
+    return f"({_OUTCOMES[table][outcome]})" + (" AND from_host <> :host" if table == "ledger" else "")
 
 
 def ids_with_outcome(connection: sqlite3.Connection, outcome: str, host: str) -> set[MsgId]:
@@ -206,13 +206,12 @@ class _Scan:
 
     def _search(self, table: str) -> tuple[_Heads, bool]:
         order, wanted = _ORDER[table], self._wanted
+        of_agents = f" AND (sender IN {_listed('agents')} OR gid IN {_listed('agents')})" if wanted.agents else ""
         sql = (
             f"SELECT msg_id, gid, trace_id, {_REQUESTER}, {_RESPONDER}, {order}, '{table}', {_UNRESOLVED[table]}"
             f" FROM {table}"
-            f" WHERE {order} BETWEEN :floor AND :top AND {_has_outcome(table, wanted.outcome)}"
-            + f" AND (sender IN {_listed('agents')} OR gid IN {_listed('agents')})"
-            * bool(wanted.agents)
-            + f" AND ({_REQUESTER} || {_RESPONDER} NOT IN {_listed('bulk')} AND {_REQUESTER} NOT IN {_listed('bulk')}"
+            f" WHERE {order} BETWEEN :floor AND :top AND {_has_outcome(table, wanted.outcome)}{of_agents}"
+            f" AND ({_REQUESTER} || {_RESPONDER} NOT IN {_listed('bulk')} AND {_REQUESTER} NOT IN {_listed('bulk')}"
             f" OR {_UNRESOLVED[table]})"
             f" AND trace_id NOT IN {_listed('seen')} AND kind IN ({_KINDS}) AND state <> 'scheduled'"
             f" ORDER BY {order} DESC, msg_id DESC LIMIT {_CHUNK}"

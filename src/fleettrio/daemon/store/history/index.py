@@ -93,9 +93,12 @@ def build_block(connection: sqlite3.Connection, number: int) -> Block:
     tags, words = defaultdict[bytes, bytearray](bytearray), defaultdict[bytes, bytearray](bytearray)
     for text in reversed(texts):
         byte, is_long = _FIRST_BYTE + text.position % BLOCK, len(text.body) > MAX_INDEXED_BYTES
-        identifiers = map(tag, (text.sender, text.trace_id, *text.recipients.split()))
-        for each in {*identifiers, *[MOVING] * text.may_move, *[LONG] * is_long}:
+        for each in set(map(tag, (text.sender, text.trace_id, *text.recipients.split()))):
             tags[each].append(byte)
+        if text.may_move:
+            tags[MOVING].append(byte)
+        if is_long:
+            tags[LONG].append(byte)
         for word in () if is_long else set(text.folded().split()):
             words[word].append(byte)
     return Block(number, max((text.ts for text in texts), default=0), _encode(tags), _encode(words), contents)

@@ -117,10 +117,11 @@ def _write_shell(session: Unattended, boundary: Boundary, helpers: Mapping[str, 
     lines = ["#!/bin/sh"]
     for key, command in helpers.items():
         start = "cd && exec" if command == session.without_project().setting(key, _SETTINGS) else f"exec {inside}"
-        lines += [f'if [ "$2" = {key} ]; then {start} /bin/sh -c {shlex.quote(command)}; exit; fi'] * bool(command)
+        if command:
+            lines.append(f'if [ "$2" = {key} ]; then {start} /bin/sh -c {shlex.quote(command)}; exit; fi')
     shell = shlex.quote(own) if (own := _variable(session, _SHELL_PREFIX)) else '"$shell" -c'
     # In a terminal, a hook must be able to save its event while the daemon is down.
-    spool = [str(session.paths.run_dir / "hooks")] * (not session.permit.journal)
+    spool = [] if session.permit.journal else [str(session.paths.run_dir / "hooks")]
     choice = (
         "case $SHELL in */bash | */zsh) shell=$SHELL ;; *) shell=/bin/sh ;; esac\n"
         # Hooks and MCP servers are written for sh. Only they get the first variable, and only its tool the second.

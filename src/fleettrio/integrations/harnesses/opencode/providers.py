@@ -72,4 +72,5 @@ def _setting(key: str, env: Mapping[str, str], cwd: Path) -> object:
 def _logins(env: Mapping[str, str]) -> list[str]:
     data = Path(env.get("XDG_DATA_HOME") or home_of(env) / ".local/share")
     logins = read_settings(data / "opencode/auth.json")
-    return [*(logins if isinstance(logins, dict) else ()), *[_FREE_PROVIDER] * ("OPENCODE_API_KEY" in env)]
+    providers = list(logins) if isinstance(logins, dict) else []
+    return [*providers, _FREE_PROVIDER] if "OPENCODE_API_KEY" in env else providers

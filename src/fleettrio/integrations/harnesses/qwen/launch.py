@@ -65,5 +65,6 @@ def launch(_program: str, arguments: tuple[str, ...], env: Mapping[str, str]) ->
 def permit(plan: Launch, session: Unattended) -> Launch:
     if session.permit.everything:
         return plan.adding("--yolo")
-    is_strict = session.setting("tools.approvalMode", _SETTINGS) in ("plan", "default")
-    return plan.adding(*["--approval-mode=auto-edit"] * is_strict, *session.add_dir)
+    if session.setting("tools.approvalMode", _SETTINGS) in ("plan", "default"):
+        return plan.adding("--approval-mode=auto-edit", *session.add_dir)
+    return plan.adding(*session.add_dir)
