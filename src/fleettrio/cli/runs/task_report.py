@@ -8,6 +8,7 @@ from fleettrio.cli.common.display import clean_unframed, one_line
 from fleettrio.cli.common.output import echo, format_time
 from fleettrio.cli.runs.view import conversation_of, print_quoted
 from fleettrio.runs.laptop.diffs import origin_of
+from fleettrio.runs.wording.decisions import blocked_tasks
 from fleettrio.runs.wording.remarks import conflict_of, diff_size, doubts_of, matters_of
 from fleettrio.runs.wording.status import task_list
 from fleettrio.runs.wording.usage import describe_usage
@@ -127,7 +128,7 @@ def _print_relations(task: RunTask, view: RunView) -> None:
         echo(f"its agent left the check failing; {until}", indent="  ")
     print_quoted("builds on", _describe(view, task.after))
     print_quoted("blocked by", _describe(view, task.blocked_by))
-    if blocked := [each.n for each in view.tasks if task.n in each.blocked_by]:
+    if blocked := blocked_tasks(task, view):
         echo(f"it blocks {task_list(blocked)}", indent="  ")
 
 

@@ -94,6 +94,11 @@ def resolve(repo: ScratchRepository, ref: str) -> str:
     return repo.query("rev-parse", "-q", "--verify", ref, empty_on=(1,))
 
 
+def current_ref(repo: ScratchRepository) -> str:
+    """Return the ref of the branch that is checked out, or "" if HEAD is detached."""
+    return repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,))
+
+
 def unmerged(repo: ScratchRepository, tip: str, *without: str, by_patch: bool = False) -> dict[str, list[str]]:
     """Map the commits of `tip` that HEAD and `without` lack to their parents, newest first.
 

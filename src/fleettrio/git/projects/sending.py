@@ -15,6 +15,7 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.git.likely_secrets import own_tokens, secret_error
 from fleettrio.git.omissions import describe
 from fleettrio.git.packing import Limit
+from fleettrio.git.projects.branches import current_ref
 from fleettrio.git.projects.names import default_branch, is_sendable, tags_of
 from fleettrio.git.projects.packs import first_commit, opened, sample_history, write_pack
 from fleettrio.git.projects.pieces import in_pieces, persist
@@ -94,7 +95,7 @@ def _ignored(repo: ScratchRepository) -> list[str]:
 def _send_names(call: Call, repo: ScratchRepository, host: str, transfer: str, note: Callable[[str], object]) -> None:
     """Name the current branch, the default branch and the tags on `host`. Agents can work without them."""
     where = host or "this host"
-    refs = {repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,)): repo.head}
+    refs = {current_ref(repo): repo.head}
     for ref, tip in default_branch(repo).items():
         refs[ref] = repo.git("merge-base", repo.head, tip, empty_on=(1,))
         if refs[ref] != tip:

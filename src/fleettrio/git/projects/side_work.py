@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from fleettrio.git.projects.branches import current_ref, list_refs, resolve
 from fleettrio.git.projects.packs import present
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.schema.spawns import BRANCH_PREFIX
@@ -32,12 +33,11 @@ def side_work(repo: ScratchRepository, known: Iterable[str]) -> SideWork:
     """Return the side work that the `known` commits do not lead to. Blocks."""
     own = f"refs/heads/{BRANCH_PREFIX}{repo.tree.name}"
     reflog = repo.query("log", "--ignore-missing", "--walk-reflogs", "--format=%H %gs", "HEAD", own, "--")
-    original = repo.query("rev-parse", "-q", "--verify", "ORIG_HEAD^{commit}", empty_on=(1,))
-    listed = repo.query("for-each-ref", "--format=%(refname) %(objectname)", "refs/heads", "refs/remotes")
-    refs = dict(line.split(" ") for line in listed.split("\n") if line)
+    original = resolve(repo, "ORIG_HEAD^{commit}")
+    refs = list_refs(repo, "refs/heads", "refs/remotes")
     visited = {repo.head, original, refs.get(own, ""), *(line.partition(" ")[0] for line in reflog.split("\n"))} - {""}
 
-    current = repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,))
+    current = current_ref(repo)
     switches = (name for pair in _SWITCH.findall(reflog) for name in pair)
     used = {name.removeprefix("refs/heads/") for name in (own, current, "(no branch)", *switches)}
     entries = repo.query("log", "--ignore-missing", "--walk-reflogs", "--format=%H %P%x09%s", "refs/stash", "--")

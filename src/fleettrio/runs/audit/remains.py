@@ -14,8 +14,7 @@ _IMPORT = re.compile(r"\s*(?:import|from \S+ import|use|using|#include|package)\
 def prefetch(blobs: Blobs, spans: list[tuple[str, str]], result: str) -> None:
     """Load at once what `remains` needs for each pair of an origin and a commit."""
     blobs.git.prefetch_changes([*spans, *((commit, result) for _, commit in spans)])
-    changes = (one for span in spans for one in blobs.git.changes("diff-tree", *span))
-    blobs.load(blob for one in changes for blob in (one.old, one.new))
+    blobs.load_versions(one for span in spans for one in blobs.git.changes("diff-tree", *span))
 
 
 def remains(blobs: Blobs, origin: str, commit: str, result: str, ignored: Collection[str] = ()) -> bool:
@@ -62,7 +61,7 @@ def _has_moved(blobs: Blobs, own: list[Change], later: Collection[Change], added
     contents = {one.new for one in own if one.status != "D" and blobs.text(one.new) != ""}
     if contents & {one.new for one in later if one.status == "A"}:
         return True
-    blobs.load(blob for one in later for blob in (one.old, one.new))
+    blobs.load_versions(later)
     restored = {line for one in own for line in _lines(blobs, one.old)}
     gained = {line for one in later for line in _lines(blobs, one.new) - _lines(blobs, one.old)} - restored
     return 2 * len(added & set(map(_words, gained))) > len(added)

@@ -23,7 +23,7 @@ def discarded(blobs: Blobs, unresolved: str, conflicts: Collection[str], result:
     start = git("merge-base", "--octopus", *parents)
     base, merge, final, *sides = (Tree(blobs, commit) for commit in (start, unresolved, result, *parents))
     changes = git.changes("diff-tree", unresolved, result)
-    blobs.load(blob for one in changes for blob in (one.old, one.new))
+    blobs.load_versions(changes)
     written = {
         line for one in changes for line in _lines(blobs.text(one.new) or "") - _lines(blobs.text(one.old) or "")
     }

@@ -41,6 +41,9 @@ class Blobs:
                 at += len(header) + int(size[0]) + 2
         self.git.copy("cat-file", "--batch", data=lines(small), into=self._spool)
 
+    def load_versions(self, changes: Iterable[Change]) -> None:
+        self.load(blob for one in changes for blob in (one.old, one.new))
+
     def text(self, name: str) -> str | None:
         """Return "" for the null id, and None for a submodule or for a huge or binary file."""
         if not name.strip("0"):

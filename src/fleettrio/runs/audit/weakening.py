@@ -151,7 +151,7 @@ class _Task:
         self._tools = self._old.tools | self._new.tools
         self._scripts = self._old.scripts | self._new.scripts
 
-        blobs.load(blob for one in changes for blob in (one.old, one.new))
+        blobs.load_versions(changes)
         for change in changes:
             self._judge(change)
 

@@ -12,7 +12,7 @@ _MAX_LARGE = 100
 
 
 class Comparison(msgspec.Struct):
-    """What a commit changes."""
+    """The size and the files of a commit's changes."""
 
     changes: Changes = msgspec.field(default_factory=Changes)
     files: list[str] = []

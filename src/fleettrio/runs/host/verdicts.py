@@ -2,7 +2,7 @@
 
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.model.decisions import is_followed_up, open_matters, shown_verdict
+from fleettrio.runs.model.decisions import is_followed_up, is_present, open_matters, shown_verdict
 from fleettrio.runs.model.records import Run, Task
 from fleettrio.runs.model.verification import gaps_of, verdict_of
 from fleettrio.runs.model.verification_prompts import describe_gaps, repaired_prompt
@@ -73,8 +73,7 @@ def verification_of(store: RunStore, run: Run, task: Task) -> Verification | Non
     verification = store.task(task.verifier)
     lines = "\n".join(claim.line for claim in verification.claims if claim.n == task.n)
     if not task.verified:
-        is_present = task.combined == "yes" or task.state == "no-change"
-        is_missing = is_present and not (verification.is_verifying or lines)
+        is_missing = is_present(task) and not (verification.is_verifying or lines)
         return Verification(missing=verification.unverified or "no-verdict") if is_missing else None
     found = Verification(verification.verified_by, lines)
     if task.n in verification.repairs and verification.combined == "yes":

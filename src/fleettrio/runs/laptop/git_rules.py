@@ -5,7 +5,7 @@ import os
 import re
 from pathlib import Path
 
-from fleettrio.git.projects.branches import list_refs
+from fleettrio.git.projects.branches import current_ref, list_refs
 from fleettrio.git.projects.names import default_branch
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.git.rules import ATTRIBUTES_SEPARATOR, is_accepted
@@ -18,7 +18,7 @@ _MAX_SETTING = 256
 def branches_to_send(repo: ScratchRepository) -> dict[str, str]:
     """Return the default branch, and the remote-tracking branches of that and of the current one."""
     default = default_branch(repo)
-    local = [*filter(None, (*default, repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,))))]
+    local = [*filter(None, (*default, current_ref(repo)))]
     upstreams = repo.query("for-each-ref", "--format=%(upstream)", *local).split() if local else []
     wanted = {*upstreams, *(f"{_REMOTES}origin/{ref.removeprefix('refs/heads/')}" for ref in ("HEAD", *default))}
     # Such a clone may lack the files or the ancestors of any other commit.
@@ -64,7 +64,7 @@ def _user_file(repo: ScratchRepository, key: str, default: str) -> Path:
 
 
 def _read(path: Path) -> bytes:
-    """Return a file's rules. Like git, do without a file that cannot be read."""
+    """Return a file's rules. Like git, skip a UTF-8 byte order mark and a file that cannot be read."""
     try:
         return path.read_bytes().removeprefix(codecs.BOM_UTF8).replace(ATTRIBUTES_SEPARATOR, b"")
     except OSError:

@@ -11,6 +11,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
+from fleettrio.git.projects.branches import current_ref
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.audit.names import LOCK
 from fleettrio.runs.audit.trees import blobs_of
@@ -31,7 +32,7 @@ def git_of(repo: ScratchRepository) -> Git:
 
 def is_on_own_branch(repo: ScratchRepository, name: str = "") -> bool:
     """Return whether HEAD is a branch, and not one of the run `name` or, by default, of any run."""
-    head = repo.query("symbolic-ref", "-q", "HEAD", empty_on=(1,))
+    head = current_ref(repo)
     run = re.escape(name) or r"[\w-]+"
     return bool(repo.head and head) and not re.match(
         rf"refs/heads/run[/-]{run}[/-](?:all\b|proposed\b|(?:gap-)?\d)", head

@@ -28,6 +28,11 @@ def is_fruitless(task: Task) -> bool:
     return task.state == "no-change" and bool(task.left)
 
 
+def is_present(task: Task) -> bool:
+    """Return whether the combined work has all that a task has done, which may be nothing."""
+    return task.combined == "yes" or task.state == "no-change"
+
+
 def is_followed_up(task: Task) -> bool:
     return bool(task.follow_ups) or "verdict" in task.taken_over
 
@@ -54,7 +59,7 @@ def decision_of(task: Task) -> str | None:
 
 def undecided(tasks: Iterable[Task]) -> dict[int, str]:
     """Return the open decisions about the combined work."""
-    found = ((task.n, decision_of(task)) for task in tasks if task.combined == "yes" or task.state == "no-change")
+    found = ((task.n, decision_of(task)) for task in tasks if is_present(task))
     return {n: decision for n, decision in found if decision and decision != "accepted"}
 
 

@@ -8,7 +8,7 @@ from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.edits import cancel
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import states
-from fleettrio.runs.model.decisions import is_fruitless
+from fleettrio.runs.model.decisions import is_fruitless, is_present
 from fleettrio.runs.model.graph import Graph
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Run, Task
 from fleettrio.runs.model.verification_prompts import gaps_prompt, verifier_prompt
@@ -45,13 +45,13 @@ def _queue_verifiers(store: RunStore, run: Run, graph: Graph) -> None:
     nodes = (node for node in graph if not (node.verifier or node.verifies or node.sent or node.continues))
     found = (store.task(node.n) for node in nodes if not node.dropped_by)
     tasks = [task for task in found if _is_due(task)] if run.extra.verify else []
-    present = [task for task in tasks if task.combined == "yes" or task.state == "no-change"]
+    present = [task for task in tasks if is_present(task)]
     ready = {agent.profile for agent in run.agents if agent.state == "ready"}.intersection(run.verifiers)
     obstacles = {"check-failed": run.combined.check == "failed", "cancelled": run.is_stopped, "no-agent": not ready}
     obstacle = next((name for name, applies in obstacles.items() if applies), "")
     count = math.ceil(len(present) / _GROUP)
     groups = [(present[len(present) * at // count : len(present) * (at + 1) // count], obstacle) for at in range(count)]
-    groups.append(([task for task in tasks if task.combined != "yes" and task.state != "no-change"], "left-out"))
+    groups.append(([task for task in tasks if not is_present(task)], "left-out"))
     contains = _combined(graph)
     for group, reason in (each for each in groups if each[0]):
         n = max(MAX_TASKS, *store.numbers()) + 1

@@ -63,7 +63,7 @@ def _quote_of(task: RunTask) -> str:
 def _reasons_of(task: RunTask, view: RunView, why_left_out: str) -> str:
     """Say why a task needs a look, or return ""."""
     if why_left_out:
-        blocked = [each.n for each in view.tasks if task.n in each.blocked_by]
+        blocked = blocked_tasks(task, view)
         effect = f"; that blocks {task_list(blocked, 40)}" if blocked else ""
         return f"left out: {why_left_out}{effect}"
     if matters := matters_of(task):
@@ -77,6 +77,10 @@ def _reasons_of(task: RunTask, view: RunView, why_left_out: str) -> str:
     return ""
 
 
+def blocked_tasks(task: RunTask, view: RunView) -> list[int]:
+    return [each.n for each in view.tasks if task.n in each.blocked_by]
+
+
 def _verification_to_read(task: RunTask) -> str:
     return f"{task.verified}: {describe_verification(task)}" if task.verified in ("repaired", "doubt") else ""
 
@@ -85,7 +89,7 @@ def _why_left_out(task: RunTask, view: RunView) -> str:
     if task.reason == "contains-dropped":
         return "contains a dropped task"
     if task.combined == "dropped":
-        return "dropped" if any(task.n in each.blocked_by for each in view.tasks) else ""
+        return "dropped" if blocked_tasks(task, view) else ""
     if task.combined == "conflict":
         return conflict_of(task) or "conflicts with another task"
     if task.combined == "breaks-check" and task.is_update:
@@ -97,7 +101,7 @@ def _why_left_out(task: RunTask, view: RunView) -> str:
     if task.state != "check-failed" or task.combined:
         return "cancelled" if task.state == "cancelled" else ""
     if "left-failing" in task.notes:
-        may_be_fixed = view.summary.state != "finished" and not any(task.n in each.blocked_by for each in view.tasks)
+        may_be_fixed = view.summary.state != "finished" and not blocked_tasks(task, view)
         return "" if may_be_fixed else "left the check failing, and no later step has fixed that"
     red = _first_left_failing(task, view)
     return "the check fails" if red is task else f"the check fails, as it has since task {red.n}"
