@@ -8,8 +8,6 @@
 - Every local problem is a `ConfigError` whose hint is the remedy. The daemon retries after it.
 """
 
-import codecs
-import contextlib
 import dataclasses
 import ssl
 from collections.abc import Awaitable, Callable
@@ -55,8 +53,6 @@ class Address:
     secure: bool
     alias: str = ""
     """Shown in place of the host and port, if they could be parts of a password."""
-    had_mark: bool = False
-    """Whether a UTF-8 byte order mark preceded the password in its file."""
 
     def __str__(self) -> str:
         return self.alias or (f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}")
@@ -71,7 +67,7 @@ def addresses(settings: BrokerSettings) -> tuple[Address, ...]:
     problems = uri_problems(settings) if settings.uris else ["broker.uris: at least one URI is required"]
     if problems:
         raise ConfigError(problems, hint="correct `uris` in the configuration file, then run `fleettrio config check`")
-    stored, had_mark = _read_password(settings.password_file)
+    stored = _read_password(settings.password_file)
     found: list[Address] = []
     for index, uri in enumerate(map(parse_uri, settings.uris)):
         user = settings.user or uri.user or "guest"
@@ -82,7 +78,7 @@ def addresses(settings: BrokerSettings) -> tuple[Address, ...]:
                 hint=f"write the password of user {user} to {settings.password_file}",
             )
         alias = f"uris[{index}]" if uri.is_ambiguous else ""
-        found.append(Address(uri.host, uri.port, uri.vhost, user, password, uri.secure, alias, had_mark))
+        found.append(Address(uri.host, uri.port, uri.vhost, user, password, uri.secure, alias))
     return tuple(found)
 
 
@@ -111,13 +107,12 @@ def _uri_problem(text: str, settings: BrokerSettings) -> str:
     return ""
 
 
-def _read_password(file: str) -> tuple[str, bool]:
-    """Return the file's text without its final line breaks, and whether it began with a UTF-8 byte order mark."""
+def _read_password(file: str) -> str:
+    """Return the file's text without its final line breaks."""
     if not file:
-        return "", False
+        return ""
     try:
-        data = read_secret(Path(file))
-        return decode_text(data).rstrip("\r\n"), data.startswith(codecs.BOM_UTF8)
+        return decode_text(read_secret(Path(file))).rstrip("\r\n")
     except ConfigError as error:
         raise ConfigError([f"broker.password_file: {error}"], hint=error.hint) from error
     except UnreadableText:
@@ -127,7 +122,7 @@ def _read_password(file: str) -> tuple[str, bool]:
 def password_warning(settings: BrokerSettings) -> str:
     """Name an invisible character that is sent as part of the password, or return an empty string. Never raises."""
     try:
-        password, _ = _read_password(settings.password_file)
+        password = _read_password(settings.password_file)
     except ConfigError:
         return ""
     found = invisible_character(password)
@@ -179,16 +174,6 @@ def has_errno(error: BaseException, number: int) -> bool:
     return isinstance(error, OSError) and (error.errno == number or f"[Errno {number}]" in str(error))
 
 
-async def _log_in[T](address: Address, connect: Callable[[Address], Awaitable[T]]) -> T:
-    try:
-        return await connect(address)
-    except LoginRefused:
-        if address.had_mark:  # the broker has the mark too, if its password was set from the same file
-            with contextlib.suppress(LoginRefused):
-                return await connect(dataclasses.replace(address, password=f"\ufeff{address.password}"))
-        raise
-
-
 class Failover:
     """Tries brokers in turn, starting at the one that last worked for the same list of URIs."""
 
@@ -212,7 +197,7 @@ class Failover:
         refusals: list[SessionLost] = []
         for index in (*range(first, len(choices)), *range(first)):
             try:
-                connected = await _log_in(choices[index], connect)
+                connected = await connect(choices[index])
             except SessionLost as refusal:
                 refusals.append(refusal)
                 continue

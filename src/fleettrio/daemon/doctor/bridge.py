@@ -4,6 +4,7 @@ import contextlib
 import os
 
 from fleettrio._util.files import list_names, read_regular
+from fleettrio._util.usertext import decode_lenient
 from fleettrio.bridge.amq.root import Root
 from fleettrio.config.settings import Config
 from fleettrio.core.gateway import Gateway
@@ -49,7 +50,7 @@ def _root_check(gateway: Gateway, root: Root) -> Check:
     if status.error:
         return Check("bridge", False, status.error, f"check the permissions and free space of {root.path}")
     try:
-        owner = read_regular(root.host_id_file, 1024).decode("utf-8-sig", "replace").strip()
+        owner = decode_lenient(read_regular(root.host_id_file, 1024)).strip()
     except OSError:
         return Check("bridge", False, f"{root.path} has no bridge identity", "fleettrio-bridge init")
     if owner != me:

@@ -14,6 +14,7 @@ A failed result may give its cause as `"problem": TEXT`, and as `"outage": {"rea
 fail any task (`core.model.outage`).
 """
 
+import codecs
 import json
 import re
 import secrets
@@ -31,10 +32,8 @@ from fleettrio.transports.text.sanitise import error_line
 SKIPPED = b"\0[skipped]\0"
 """Stands for the middle of an output line that is too long to read."""
 _RESULT = re.compile(rb'"type"\s*:\s*"result"')
-_TERMINAL_CODE = re.compile(
-    rb"\x1b(?:[\]P_^X][^\x07\x1b]*(?:\x07|\x1b\\)|\[[0-?]*[ -/]*[@-~]|[ -/]*[0-~])|\x07|\A\xef\xbb\xbf"
-)
-"""A control string such as a window title, a control sequence, another escape sequence, a bell or a byte order mark."""
+_TERMINAL_CODE = re.compile(rb"\x1b(?:[\]P_^X][^\x07\x1b]*(?:\x07|\x1b\\)|\[[0-?]*[ -/]*[@-~]|[ -/]*[0-~])|\x07")
+"""A control string such as a window title, a control sequence, another escape sequence or a bell."""
 _MAX_SUMMARY = 200
 MAX_PROBLEM = 600
 
@@ -153,8 +152,8 @@ def parse_object(line: bytes) -> dict[str, Any]:
 
 def strip_terminal_codes(line: bytes) -> bytes:
     """Remove what a program's plugins write for a terminal. Valid JSON contains none of it."""
-    has_codes = b"\x1b" in line or b"\x07" in line or line.startswith(b"\xef")
-    return _TERMINAL_CODE.sub(b"", line) if has_codes else line
+    line = line.removeprefix(codecs.BOM_UTF8)
+    return _TERMINAL_CODE.sub(b"", line) if b"\x1b" in line or b"\x07" in line else line
 
 
 def oversized_result(line: bytes) -> Turn | None:

@@ -149,17 +149,6 @@ def test_guest_may_have_an_empty_password_file(file):
     assert addresses(settings_for(file, "guest"))[0].password == "guest"
 
 
-@pytest.mark.parametrize("on_broker", ["s3cret", "\ufeffs3cret"])
-async def test_byte_order_mark_may_be_part_of_the_password(file, on_broker):
-    async def connect(address):
-        if address.password != on_broker:
-            raise LoginRefused("refused")
-        return True
-
-    file.write_bytes(codecs.BOM_UTF8 + b"s3cret\n")
-    assert await Failover().connect_any(settings_for(file), connect)
-
-
 async def test_brokers_that_refuse_the_login_in_different_ways_are_one_refused_login():
     async def connect(address):
         raise (LoginRefused if address.host == "a" else VirtualHostRefused)("refused")
