@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import time
 
@@ -9,8 +10,10 @@ import pytest
 
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.testing.hosts import COMMAND
+from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach
 from tests.support.e2e.mcp_clients import raw_mcp_client
+from tests.support.e2e.teams import grant
 from tests.support.in_process import InProcessFleet
 
 WORKER = """
@@ -89,3 +92,34 @@ def test_failed_spawn_ends_a_poll_and_does_not_name_the_gateway(laptop, name, tm
             assert result["structuredContent"]["not_delivered"]
     assert "gateway" not in result["content"][0]["text"]
     assert time.monotonic() - began < MAX_POLL_S
+
+
+def test_advice_for_a_refused_built_in_profile_permits_it(repo, tmp_path, monkeypatch):
+    program = tmp_path / "claude"
+    program.write_text("#!/bin/sh\n")
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setattr("fleettrio.daemon.agents.spawning.PROFILES_S", 0.2)
+    with InProcessFleet("desk", "rack") as fleet:
+        desk = fleet["desk"]
+        grant(fleet, "desk", "manage:rack")
+        token = desk.ok("attach", "--name", "lead", "--json", cwd=repo.folder).json()["token"]
+        with raw_mcp_client(desk, token, cwd=repo.folder) as client:
+            client.initialize()
+            for host in fleet:
+                spawn = ("spawn", f"claude@{host.name}", "--cwd", str(repo.folder))
+                printed = desk.cli(*spawn, token=token)
+                texts = [" ".join((printed.out.decode() + printed.err).split())]
+                for from_here in (False, True):
+                    result = client.call("fleet_spawn", profile="claude", host=host.name, from_here=from_here)
+                    texts.append(result["content"][0]["text"])
+                pattern = rf"\[\[profile]] with (.*) to {host.paths.config_file.name} on {host.name}"
+                [keys] = {re.search(pattern, text)[1] for text in texts}
+                [grants] = {tuple(re.findall(r"`fleettrio host grant (.*?)`", text)) for text in texts}
+
+                profile = re.sub(r", | and ", "\n", keys).replace("FOLDER", str(repo.folder))
+                with host.paths.config_file.open("a") as settings:
+                    settings.write(f'[[profile]]\n{profile}\nruntime = "process"\n')  # this test has no terminal
+                for words in grants:
+                    grant(fleet, *words.split())
+                wait_until("the host has read its profiles", lambda spawn=spawn: not desk.cli(*spawn, token=token).code)

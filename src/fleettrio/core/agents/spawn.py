@@ -39,6 +39,8 @@ from fleettrio.wire.selectors import name_advice
 from fleettrio.wire.signing import VerifiedEnvelope
 
 CRASHED = "crashed-mid-spawn"
+OPERATOR_ONLY = "only the operator can use the built-in profile "
+"""Precedes the profile's name in the detail of a refusal, which shares its reason code with a missing grant."""
 _REASON_PREFIX = "spawn: "
 
 
@@ -82,7 +84,7 @@ class Admission:
         if not is_manager and (has_project or is_builtin):
             raise Refused("not-authorised", self._trust.lack_of(f"manage:{self._me.host}", host)[1])
         if is_builtin:
-            raise Refused("not-authorised", f"only the operator can use the built-in profile {name}")
+            raise Refused("not-authorised", OPERATOR_ONLY + name, builtin_advice(name, self._me.host, host))
         if host != self._me.host and f"spawn:{name}" not in self._trust.grants(host):
             raise Refused("not-authorised", f"{host} was not granted spawn:{name}"[:200])
 
@@ -136,6 +138,15 @@ class Admission:
     def _is_away(self, gid: Gid) -> bool:
         entity = self._roster.entities.get(gid)
         return entity is not None and entity.status == "away"
+
+
+def builtin_advice(name: str, host: HostId, requester: HostId) -> str:
+    """Say how the operator lets the agents of `requester` start the client `name` on `host`."""
+    keys = f'name = "{name}", command = ["{name}"], harness = "{name}" and roots = ["FOLDER"]'
+    advice = f"to permit it, the operator adds a [[profile]] with {keys} to fleettrio.toml on {host}"
+    if requester != host:
+        advice += f", and runs `fleettrio host grant {requester} spawn:{name}@{host}` on the owner's host"
+    return advice
 
 
 def unknown_profile_error(host: HostId, wanted: str, available: Collection[str]) -> str:

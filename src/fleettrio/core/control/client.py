@@ -101,7 +101,7 @@ class ImmediateSender:
         except (Refused, MalformedEnvelope) as refused:
             self._outbox.forget(key)
             reason = refused.reason if isinstance(refused, Refused) else "malformed"
-            return [Fail(call, FAILED, reason, str(refused))]
+            return [Fail(call, FAILED, reason, str(refused), refused.hint)]
         latest = self._outbox.latest(row)
         self._calls.add_send(SendCall(call, {key: latest}))
         keyed = register_key({key: latest})

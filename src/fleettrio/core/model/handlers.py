@@ -16,10 +16,11 @@ from fleettrio.ids import Gid, HostId, Now
 class Refused(Exception):
     """Raised by a handler to refuse a verified delivery. The core always catches it and turns it into a refusal."""
 
-    def __init__(self, reason: str, detail: str) -> None:
+    def __init__(self, reason: str, detail: str, hint: str = "") -> None:
         super().__init__(detail or reason)
         self.reason = reason
         self.detail = detail
+        self.hint = hint  # for a caller that is answered directly; a receipt does not carry it
 
 
 Handler = Callable[[Any, Now], list[Action]]

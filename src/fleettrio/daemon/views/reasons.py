@@ -8,6 +8,7 @@ code; a code without one is shown verbatim, followed by its detail.
 import re
 from collections.abc import Mapping
 
+from fleettrio.core.agents.spawn import OPERATOR_ONLY, builtin_advice
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.rows import SentRow, Source
@@ -225,6 +226,8 @@ def refusal_of(row: SentRow) -> str:
 def _not_granted(row: SentRow, gateway: Gateway) -> str:
     """Name the missing grant and the command that adds it."""
     me, grant = gateway.settings.me.host, grant_for(row.kind)
+    if row.detail.startswith(OPERATOR_ONLY) and is_name(profile := row.detail.removeprefix(OPERATOR_ONLY)):
+        return f"{row.detail}; {builtin_advice(profile, row.to_host, me)}"
     if row.kind == Kind.SPAWN and (named := re.search(r"spawn:[a-z0-9-]+", row.detail)):
         grant = named[0]
     elif row.kind == Kind.SPAWN and (named := re.match(r"spawn ([a-z0-9-]+)", row.about)):

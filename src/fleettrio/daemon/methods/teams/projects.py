@@ -87,13 +87,9 @@ class ProjectMethods:
             if params.profile or not self._is_operator(origin):
                 self._gateway.spawns.admission.check_project(params.profile, origin.host, origin.by)
         except Refused as refused:
-            raise CallError(
-                FAILED,
-                refused.reason,
-                refused.detail,
-                "`fleettrio list` shows the profiles",
-                "fleet_list shows the profiles",
-            ) from None
+            hint = refused.hint or "`fleettrio list` shows the profiles"
+            tool_hint = refused.hint or "fleet_list shows the profiles"
+            raise CallError(FAILED, refused.reason, refused.detail, hint, tool_hint) from None
         launcher = self._launches.launcher
         with disk_errors(self._me):
             if params.cwd:
