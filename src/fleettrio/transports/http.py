@@ -58,12 +58,12 @@ class _Unavailable(FleetTrioError):
 
 async def _call(server: str, method: str, path: str, headers: dict[str, str], content: bytes) -> tuple[int, bytes]:
     """Send one request, and return the response's status and body. A cancelled request may still have been sent."""
-    url, headers, body = f"http://{server}", {"host": server, **headers}, bytearray()
+    url, fields, body = f"http://{server}", [("host", server), *headers.items()], bytearray()
     try:
         with trio.move_on_after(CALL_LIMIT_S) as scope:
             async with (
                 httpcore2.AsyncConnectionPool() as pool,
-                pool.stream(method, url + path, headers=headers, content=content or None) as response,
+                pool.stream(method, url + path, headers=fields, content=content or None) as response,
             ):
                 async for chunk in response.aiter_stream():
                     body += chunk
