@@ -3,7 +3,6 @@
 A file that has changed since it was read is never overwritten.
 """
 
-import codecs
 import contextlib
 import os
 import secrets
@@ -14,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from fleettrio._util.files import flush_to_disk, make_folder
-from fleettrio._util.usertext import UnreadableText, decode_text
+from fleettrio._util.usertext import UnreadableText, decode_text, encoding_of
 from fleettrio.errors import ConfigError
 
 SIZE_LIMIT = 64 * 1024 * 1024
@@ -128,7 +127,7 @@ def as_text(file: Dotfile) -> str:
     data = file.data or b""
     try:
         # `decode_text` accepts UTF-16, but the file is written back as UTF-8.
-        if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or b"\0" in data[:4]:
+        if encoding_of(data) == "utf-16" or b"\0" in data[:4]:
             raise UnreadableText("it is UTF-16 or binary; save the file as UTF-8")
         return decode_text(data)
     except UnreadableText as problem:
@@ -138,6 +137,5 @@ def as_text(file: Dotfile) -> str:
 
 
 def as_bytes(text: str, like: bytes | None) -> bytes:
-    """Encode `text`, with a byte order mark if `like` has one."""
-    bom = codecs.BOM_UTF8 if like is not None and like.startswith(codecs.BOM_UTF8) else b""
-    return bom + text.encode("utf-8")
+    """Encode `text` as UTF-8, with a byte order mark if `like` is UTF-8 with one."""
+    return text.encode("utf-8-sig" if encoding_of(like or b"") == "utf-8-sig" else "utf-8")

@@ -23,11 +23,15 @@ class UnreadableText(FleetTrioError, ValueError):
     """A file's encoding or syntax is wrong. The message names the line and the remedy, but not the file."""
 
 
+def encoding_of(data: bytes) -> str:
+    """Return the codec that reads and writes the byte order mark with which `data` starts, or "utf-8" without one."""
+    return next((name for mark, name in _MARKS if data.startswith(mark)), "utf-8")
+
+
 def decode_text(data: bytes) -> str:
     """Decode UTF-8, or UTF-16 or UTF-32 with a byte order mark, which is dropped. Raise `UnreadableText` otherwise."""
-    encoding = next((name for mark, name in _MARKS if data.startswith(mark)), "utf-8")
     try:
-        return data.decode(encoding)
+        return data.decode(encoding_of(data))
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
         raise UnreadableText(f"line {line} is not UTF-8; save the file as UTF-8") from None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import sys
 
 from fleettrio._util.answers import MAX_BODY_BYTES
@@ -51,8 +50,7 @@ def read_optional_body(argument: str | None, file: str | None) -> bytes:
 
 def warn_unless_utf8(body: bytes, subject: str, *, can_attach: bool = False) -> None:
     """Warn if agents, which read bodies as UTF-8, will not see `body` as its author did."""
-    # ASCII text in UTF-16 without a byte order mark is also valid UTF-8, with a NUL in every other byte.
-    if body.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or 4 * body.count(0) > len(body) > 1:
+    if 4 * body.count(0) > len(body) > 1:  # ASCII text in UTF-16 is valid UTF-8, with a NUL in every other byte
         problem = "looks like UTF-16 or binary data, not UTF-8"
     else:
         try:

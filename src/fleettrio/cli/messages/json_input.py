@@ -44,7 +44,8 @@ def _read_values(stream: BinaryIO) -> Iterator[list[tuple[int, bytes]]]:
             if not value:
                 start, end, depth = number, number, 0
                 if (line.startswith(b"{") and line.endswith(b"}")) or not _OPENING.fullmatch(line):
-                    values += [(number, line)] * bool(line)
+                    if line:
+                        values.append((number, line))
                     continue
             if len(value) <= MAX_BYTES:
                 value += b"\n" * min(number - end, MAX_BYTES) + line

@@ -6,6 +6,7 @@ import stat
 from collections.abc import Callable, Iterator
 from typing import BinaryIO
 
+from fleettrio._util.usertext import encoding_of
 from fleettrio.cli.common.body import BODY_LIMIT
 from fleettrio.cli.common.output import note
 from fleettrio.client.connection import REQUEST_LIMIT
@@ -16,7 +17,6 @@ Reader = Callable[[BinaryIO], Iterator[list[tuple[int, bytes]]]]
 
 _CHUNK = 256 * 1024
 _ENDLESS = 64 * 1024 * 1024
-_UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 def read_batches(stream: BinaryIO) -> Iterator[list[tuple[int, bytes]]]:
@@ -54,7 +54,7 @@ def _decoded_chunks(stream: BinaryIO) -> Iterator[bytes]:
     data = read(_CHUNK)
     if data in (b"\xff", b"\xfe"):
         data += read(_CHUNK)
-    decoder = codecs.getincrementaldecoder("utf-16")("surrogatepass") if data.startswith(_UTF16_MARKS) else None
+    decoder = codecs.getincrementaldecoder("utf-16")("surrogatepass") if encoding_of(data) == "utf-16" else None
     while data:
         yield decoder.decode(data).encode("utf-8", "surrogatepass") if decoder else data
         data = read(_CHUNK)
