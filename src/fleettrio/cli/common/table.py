@@ -1,7 +1,7 @@
 """Lay out the rows of a table in columns of given widths.
 
-Importing Rich takes several times as long as a whole `list`, so it only measures and cuts text whose characters may not
-all be one column wide. A test compares the layout with that of Rich's tables.
+Importing Rich's tables takes more instructions than a whole `list`, and they are about 50 times slower for each row.
+Rich therefore only measures and cuts text whose characters may not all be one column wide. A test compares the layouts.
 """
 
 from __future__ import annotations
