@@ -1,6 +1,5 @@
 """`stop` and `prune`: stop agents and runs on any host, and clean up after them."""
 
-import contextlib
 import re
 import shlex
 import time
@@ -65,7 +64,7 @@ def stop(
     if keep and discard_ignored:
         raise click.UsageError("--keep cannot be combined with --discard-ignored")
     if any(target.startswith("run:") for target in targets):
-        if keep or discard_ignored or not all(re.match(r"run:[^@]", target) for target in targets):
+        if keep or discard_ignored or not _are_runs(targets):
             raise click.UsageError(
                 "run:NAME needs a name, and cannot be combined with agents, --keep or --discard-ignored"
             )
@@ -74,33 +73,55 @@ def stop(
         return stop_runs(targets, timeout, wait=wait, as_json=as_json)
     request = Stop(targets[0], reason, discard_ignored=discard_ignored or msgspec.UNSET)
     with connect() as client:
-        queued: list[StrandedTasks] = []
-        with contextlib.suppress(CallFailed):  # `stop` reports the error
-            queued = client.call("stranded", Stranded(list(targets))).queued
+        queued = _queued_for(client, targets)
         if len(targets) == 1 and not (keep or discard_ignored or targets[0].startswith("group:")):
             sent: ControlResult = client.call("stop", request)
             code = report_outcome(client, sent, timeout, wait=wait, as_json=as_json)
             _name_queued(queued, set() if is_failure(code) else {sent.gid})
             return code
-        query = Team(list(targets), stopped=discard_ignored, local=True, cwd=reportable_directory(required=False))
-        team: Members = client.call("team", query)
-        deadline, results = time.monotonic() + (timeout if wait else 0), list[TeamResult]()
-        members = team.members
-        if team.project:  # a name means this project's agent, if there is one
-            own = {member.address for member in members if not member.is_foreign}
-            members = [each for each in members if not (discard_ignored and each.is_foreign and each.address in own)]
-        for member in members:
-            results.append(_stop(client, member, team.project, None if keep else request, deadline))
-            if not as_json:
-                print_result(results[-1])
-        ended = (each.gid for each, result in zip(members, results, strict=True) if result.outcome not in _NOT_STOPPED)
-        queued = _name_queued(queued, set(ended))
+        team = _find_team(client, targets, discard_ignored=discard_ignored)
+        results, ended = _stop_team(client, team, None if keep else request, timeout if wait else 0, as_json=as_json)
+        queued = _name_queued(queued, ended)
     results += (TeamResult(agent=f"@{host}", outcome="failed", detail=why) for host, why in team.unanswered.items())
     if as_json:
         print_json(TeamReport(results, queued=queued))
     else:
-        _print_advice(results, targets, len(members))
+        _print_advice(results, targets, len(team.members))
     return exit_code(results, wait=wait)
+
+
+def _are_runs(targets: tuple[str, ...]) -> bool:
+    return all(re.match(r"run:[^@]", target) for target in targets)
+
+
+def _queued_for(client: Client, targets: tuple[str, ...]) -> list[StrandedTasks]:
+    try:
+        return list(client.call("stranded", Stranded(list(targets))).queued)
+    except CallFailed:  # `stop` reports the error
+        return []
+
+
+def _find_team(client: Client, targets: tuple[str, ...], *, discard_ignored: bool) -> Members:
+    query = Team(list(targets), stopped=discard_ignored, local=True, cwd=reportable_directory(required=False))
+    team: Members = client.call("team", query)
+    if team.project and discard_ignored:  # a name means this project's agent, if there is one
+        own = {member.address for member in team.members if not member.is_foreign}
+        team.members = [each for each in team.members if not (each.is_foreign and each.address in own)]
+    return team
+
+
+def _stop_team(
+    client: Client, team: Members, request: Stop | None, limit_s: float, *, as_json: bool
+) -> tuple[list[TeamResult], set[str]]:
+    """Stop each member in turn. Return the results, and the ids of the members that were stopped or put away."""
+    deadline, results, ended = time.monotonic() + limit_s, [], set()
+    for member in team.members:
+        results.append(result := _stop(client, member, team.project, request, deadline))
+        if result.outcome not in _NOT_STOPPED:
+            ended.add(member.gid)
+        if not as_json:
+            print_result(result)
+    return results, ended
 
 
 def _stop(client: Client, member: Member, project: str, request: Stop | None, deadline: float) -> TeamResult:
@@ -161,7 +182,7 @@ def prune(runs: tuple[str, ...], yes: bool, as_json: bool) -> int:
     """
     from fleettrio.cli.runs.prune import prune_here, prune_named  # not at start-up: `stop` does not need them
 
-    if not all(re.match(r"run:[^@]", each) for each in runs):
+    if not _are_runs(runs):
         raise click.UsageError("name each run as run:NAME or run:NAME@HOST")
     if runs:
         pruned = Pruned(prune_named(runs, remove=yes))

@@ -18,6 +18,7 @@ from fleettrio.cli.admin.broker_rebuild import rebuild
 from fleettrio.cli.admin.managed_broker import run
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
+from fleettrio.cli.common.names import check_name
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json, print_table
 from fleettrio.config.broker import BrokerSection, BrokerSettings, QueueType
@@ -58,7 +59,6 @@ from fleettrio.errors import (
 )
 from fleettrio.identity.keys import read_host_key
 from fleettrio.ids import FleetId, Gid, HostId
-from fleettrio.wire.gids import NAME_RULE, is_name
 
 _LIMIT_ARGUMENTS = ("x-max-length", "x-max-length-bytes", "x-message-ttl")
 _ADMIN_HINT = "log in as an administrator with --user NAME"
@@ -271,10 +271,8 @@ def permissions(
     The commands grant only the permissions that HOST needs. Create the user first with `rabbitmqctl add_user NAME`,
     which prompts for a password.
     """
-    if not is_name(host_id):
-        raise click.UsageError(f"invalid host id {host_id!r} ({NAME_RULE})")
-    if coordinator is not None and not is_name(coordinator):
-        raise click.UsageError(f"invalid contact id {coordinator!r} for --coordinator ({NAME_RULE})")
+    check_name(host_id, "host id")
+    check_name(coordinator, "contact id", "--coordinator")
     if relay + link + bool(coordinator) > 1:
         raise click.UsageError("use only one of --coordinator, --relay and --link")
     if link and reporter:
@@ -479,8 +477,7 @@ def _run(function: Callable[[], Awaitable[None]]) -> None:
 
 
 def _host(config: Config, requested: str | None) -> HostId:
-    if requested is not None and not is_name(requested):
-        raise click.UsageError(f"invalid host id {requested!r} ({NAME_RULE})")
+    check_name(requested, "host id")
     key = read_host_key(config.paths)
     return HostId(requested or (key.host if key else config.host_id))
 

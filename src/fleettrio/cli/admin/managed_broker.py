@@ -18,6 +18,7 @@ from fleettrio._util.files import locked
 from fleettrio._util.logfile import log_tail
 from fleettrio._util.processes import wait_for_exit
 from fleettrio._util.systemd import scope_prefix
+from fleettrio.cli.common.names import check_name
 from fleettrio.cli.common.output import ProgressLine, echo, note
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
@@ -133,11 +134,9 @@ def _check_host_id(config: Config, host_id: str) -> None:
     """Refuse an invalid id, and a change of an id that the settings or other hosts depend on."""
     from fleettrio.identity.host import load_fleet
     from fleettrio.identity.keys import read_host_key
-    from fleettrio.wire.gids import NAME_RULE, is_name
 
     paths, key = config.paths, read_host_key(config.paths)
-    if not is_name(host_id):
-        raise click.UsageError(f"invalid host id {host_id!r} ({NAME_RULE})")
+    check_name(host_id, "host id")
     if config.host.id and config.host.id != host_id:
         raise ConfigError([f"--host {host_id!r} conflicts with host.id = {config.host.id!r} in the configuration"])
     if key and key.host != host_id and (load_fleet(paths) or config.bridge.hosts or load_fleet(paths.of_coordinator)):

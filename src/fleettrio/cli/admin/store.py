@@ -70,28 +70,12 @@ def backup(file: str, force: bool, store_only: bool) -> int:
 
 
 def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) -> None:
-    try:
-        paths, key = _this_host()
-    except ConfigError as error:
-        if _is_unidentified():
-            hint = (
-                "use the operator's terminal; for cron or a timer, set FLEETTRIO_TOKEN to the contents of "
-                f"{resolve_paths(os.environ).token_file}"
-            )
-            raise ConfigError(error.problems, hint=hint) from None
-        raise
-    if not paths.store.exists():
-        raise FleetTrioError(f"there is no store at {paths.store}", hint="the first `fleettrio up` creates it")
+    paths, key = _host_to_back_up()
     collected = None if store_only else Collector(paths)
     files = collected.contents.encode() if collected else b""
     pieces = save_runs(paths.runs_dir, collected.warnings) if collected else ()
     if isinstance(file, pathlib.Path):
-        target = file.resolve()
-        if _is_reserved(paths, target) or (collected and target in collected.sources):
-            raise FleetTrioError(f"{file} is reserved for this host's own files", hint="choose another folder or name")
-        if target.exists() and not (force and target.is_file()):
-            hint = "choose another name, or overwrite a regular file with --force"
-            raise FleetTrioError(f"{file} exists", hint=hint)
+        target = _checked_target(paths, file, collected, force=force)
         backups.back_up(paths.store, target, key.host, files, pieces)
         found = target.stat()
         place, size = str(target), found.st_size
@@ -104,16 +88,45 @@ def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) ->
     echo(f"backed up {what} of {key.host} to {place} ({size / 2**20:.1f} MiB)")
     is_file = stat.S_ISREG(found.st_mode)
     if collected:
-        power = f"act as {key.host}" + (" and change the fleet" if paths.owner_key_file.exists() else "")
-        mode = " (mode 0600)" if is_file else ""
-        echo(f"  keep it private{mode}: it is not encrypted, and a reader can {power}", indent="  ")
-        echo("  attached files are not included")
-        if run_folders(paths.runs_dir):
-            echo("  runs are included, without the work in progress in their checkouts")
-        for warning in collected.warnings:
-            warn(warning)
+        _describe_contents(paths, key.host, collected, is_file=is_file)
     if is_file and found.st_mode & 0o077:
         warn(f"other users can access {place}, because it could not be given mode 0600")
+
+
+def _host_to_back_up() -> tuple[Paths, HostKeyFile]:
+    try:
+        paths, key = _this_host()
+    except ConfigError as error:
+        if _is_unidentified():
+            hint = (
+                "use the operator's terminal; for cron or a timer, set FLEETTRIO_TOKEN to the contents of "
+                f"{resolve_paths(os.environ).token_file}"
+            )
+            raise ConfigError(error.problems, hint=hint) from None
+        raise
+    if not paths.store.exists():
+        raise FleetTrioError(f"there is no store at {paths.store}", hint="the first `fleettrio up` creates it")
+    return paths, key
+
+
+def _checked_target(paths: Paths, file: pathlib.Path, collected: Collector | None, *, force: bool) -> pathlib.Path:
+    target = file.resolve()
+    if _is_reserved(paths, target) or (collected and target in collected.sources):
+        raise FleetTrioError(f"{file} is reserved for this host's own files", hint="choose another folder or name")
+    if target.exists() and not (force and target.is_file()):
+        raise FleetTrioError(f"{file} exists", hint="choose another name, or overwrite a regular file with --force")
+    return target
+
+
+def _describe_contents(paths: Paths, host: str, collected: Collector, *, is_file: bool) -> None:
+    power = f"act as {host}" + (" and change the fleet" if paths.owner_key_file.exists() else "")
+    mode = " (mode 0600)" if is_file else ""
+    echo(f"  keep it private{mode}: it is not encrypted, and a reader can {power}", indent="  ")
+    echo("  attached files are not included")
+    if run_folders(paths.runs_dir):
+        echo("  runs are included, without the work in progress in their checkouts")
+    for warning in collected.warnings:
+        warn(warning)
 
 
 def _is_unidentified() -> bool:

@@ -9,6 +9,7 @@ import click
 from fleettrio.cli.agents.attach import fresh_option, fresh_setting
 from fleettrio.cli.agents.start import ensure_daemon
 from fleettrio.cli.common.connect import attach_with_env
+from fleettrio.cli.common.names import check_name
 from fleettrio.cli.common.options import DURATION, json_option, not_blank
 from fleettrio.cli.common.output import note, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
@@ -18,7 +19,7 @@ from fleettrio.integrations.acp.command import ACP, AcpCommand
 from fleettrio.limits import DEFAULT_APPROVAL_S, MAX_APPROVAL_S
 from fleettrio.schema import AgentView, Attach, Detach, Empty, Fleet
 from fleettrio.schema.steering import Peek
-from fleettrio.wire.gids import NAME_RULE, OPERATOR_RULE, is_name, is_operator_address
+from fleettrio.wire.gids import OPERATOR_RULE, is_operator_address
 
 _POLL_S = 0.1
 _TOOLS_S = 5.0
@@ -71,8 +72,7 @@ def acp(
     COMMAND runs in the background, in this directory and with this environment. The daemon restarts it after a crash
     or a reboot, with its conversation. Watch it with `fleettrio peek NAME -f`, and end it with `fleettrio detach NAME`.
     """
-    if not is_name(name):
-        raise click.UsageError(f"invalid agent name {name!r} ({NAME_RULE})")
+    check_name(name, "agent name")
     if not is_operator_address(approver):
         raise click.UsageError(f"--approver {OPERATOR_RULE}")
     if not 0 < approval_s <= MAX_APPROVAL_S:

@@ -20,6 +20,7 @@ from fleettrio.cli.agents.attach import fresh_option, fresh_setting
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connect, try_connect
 from fleettrio.cli.common.current_pane import current_pane
 from fleettrio.cli.common.ignored import given_options
+from fleettrio.cli.common.names import check_name
 from fleettrio.cli.common.options import not_blank
 from fleettrio.cli.common.output import note, print_json, warn, warn_ignored
 from fleettrio.cli.common.paths import reportable_directory
@@ -31,7 +32,6 @@ from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.integrations.harnesses.launch import Launch, is_utility
 from fleettrio.schema import Attach, Attached, Detach
-from fleettrio.wire.gids import NAME_RULE, is_name
 
 START_TIMEOUT_S = 60.0
 _READ_S = 3.0
@@ -88,12 +88,7 @@ def launch_command(harness: str) -> click.Command:
         for warning in warnings:
             warn(warning)
         launch = integration.launch(program, arguments, os.environ)
-        if detach and here:
-            raise click.UsageError("--detach cannot be combined with --here")
-        if as_json and not detach:
-            raise click.UsageError("--json requires --detach")
-        if name and not is_name(name):
-            raise click.UsageError(f"invalid agent name {name!r} ({NAME_RULE})")
+        _check_options(name, detach=detach, here=here, as_json=as_json)
         request = Attach(
             name=name,
             role=role,
@@ -107,17 +102,32 @@ def launch_command(harness: str) -> click.Command:
         )
         request.pane = "" if detach else current_pane(os.environ)
         if request.pane:
-            with ensure_daemon() as client:
-                attached = _attach(client, request, program, ("PATH", *integration.transport_variables))
-            _save_record(attached.gid, harness, arguments)
-            note(f"{attached.name}@{attached.host} {_ATTACHED}")
-            time.sleep(_READ_S if warnings else 0)
-            return _exec(program, launch, {TOKEN_VARIABLE: attached.token, "FLEETTRIO_NAME": attached.name})
+            return _start_in_this_pane(harness, request, program, arguments, launch, has_warned=bool(warnings))
         if here:
             raise FleetTrioError("--here requires a tmux pane", hint=f"run `fleettrio {harness}` without --here")
         return _start_in_new_session(harness, request, arguments, detach=detach, as_json=as_json)
 
     return start
+
+
+def _check_options(name: str, *, detach: bool, here: bool, as_json: bool) -> None:
+    if detach and here:
+        raise click.UsageError("--detach cannot be combined with --here")
+    if as_json and not detach:
+        raise click.UsageError("--json requires --detach")
+    check_name(name or None, "agent name")
+
+
+def _start_in_this_pane(
+    harness: str, request: Attach, program: str, arguments: Sequence[str], launch: Launch, *, has_warned: bool
+) -> int:
+    """Attach the agent, and replace this process with the harness."""
+    with ensure_daemon() as client:
+        attached = _attach(client, request, program, ("PATH", *integration_of(harness).transport_variables))
+    _save_record(attached.gid, harness, arguments)
+    note(f"{attached.name}@{attached.host} {_ATTACHED}")
+    time.sleep(_READ_S if has_warned else 0)
+    return _exec(program, launch, {TOKEN_VARIABLE: attached.token, "FLEETTRIO_NAME": attached.name})
 
 
 def ensure_daemon() -> Client:

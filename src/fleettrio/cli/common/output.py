@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     import msgspec
 
 WIDTH = 80
+NEXT_INDENT = " " * len("next: ")
 _CELL_LIMIT = 400
 _GAP = 2
 _MIN_LAST_WIDTH = 16

@@ -16,9 +16,10 @@ from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import connect, reload_daemon
 from fleettrio.cli.common.grants import describe_own, own_hosts, own_option, parse_grants
 from fleettrio.cli.common.group import Group
+from fleettrio.cli.common.names import check_name
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import advise, echo, warn
+from fleettrio.cli.common.output import NEXT_INDENT, advise, echo, warn
 from fleettrio.cli.fleet.host_logins import (
     reconcile_logins,
     remove_login,
@@ -38,10 +39,7 @@ from fleettrio.ids import HostId
 from fleettrio.schema import Done, ForgetHost
 from fleettrio.wire.fingerprint import fingerprint, words
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet
-from fleettrio.wire.gids import NAME_RULE, is_name
 from fleettrio.wire.hostline import read_host_line
-
-_NEXT_INDENT = " " * len("next: ")
 
 
 class HostRow(msgspec.Struct):
@@ -107,7 +105,7 @@ def list_hosts(as_json: bool) -> None:
         click.echo(f"host {me.host} is not in a fleet and can reach only local agents")
         advise(
             "next: create one with `fleettrio init --new-fleet NAME`, or join with `fleettrio host import FILE`",
-            indent=_NEXT_INDENT,
+            indent=NEXT_INDENT,
         )
         return
     click.echo(f"fleet {table.fleet}, revision {table.rev}" + (" (owned by this host)" if table.is_owner else ""))
@@ -156,8 +154,7 @@ def add(line: tuple[str, ...], grants: str | None, own: bool, coord_id: str | No
     """
     config = load_config(os.environ)
     require_operator(config.paths)
-    if coord_id and not is_name(coord_id):
-        raise click.UsageError(f"invalid contact id {coord_id!r} for --coord-id ({NAME_RULE})")
+    check_name(coord_id or None, "contact id", "--coord-id")
     added = read_host_line(" ".join(line))
     click.echo(f"host {added.host}, key generation {added.gen}:")
     _show_key(added.key)
@@ -265,7 +262,7 @@ def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
     if coordinator and is_first:
         echo(
             "next: if the daemon is running, restart it with `fleettrio restart`",
-            indent=_NEXT_INDENT,
+            indent=NEXT_INDENT,
         )
     problem = "" if coordinator else _require_key(config).problem
     if problem:

@@ -6,7 +6,7 @@ import click
 
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import reload_daemon
-from fleettrio.cli.common.output import echo
+from fleettrio.cli.common.output import NEXT_INDENT, echo
 from fleettrio.config.settings import Config
 from fleettrio.config.uris import parse_uri
 from fleettrio.core.model.topology import permissions_of
@@ -39,7 +39,7 @@ def update_login(config: Config, fleet: Fleet, host: HostId) -> None:
             raise BrokerUnavailable(message, hint=f"{_CHANGED}, which sets them")
     elif not config.is_standalone:
         command = f"fleettrio broker permissions {host}" + (" --reporter" if is_reporter else "")
-        echo(f"next: update its broker login with the commands that `{command}` prints", indent=" " * len("next: "))
+        echo(f"next: update its broker login with the commands that `{command}` prints", indent=NEXT_INDENT)
 
 
 def revoke_login(config: Config, host: HostId) -> None:

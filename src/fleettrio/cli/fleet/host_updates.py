@@ -3,14 +3,12 @@
 from collections.abc import Collection
 
 from fleettrio.cli.common.connect import reload_daemon, try_connect
-from fleettrio.cli.common.output import echo
+from fleettrio.cli.common.output import NEXT_INDENT, echo
 from fleettrio.client.connection import CallFailed, ConnectionLost
 from fleettrio.config.settings import Config
 from fleettrio.identity.keys import read_host_key
 from fleettrio.schema import Empty, HostView, Status
 from fleettrio.wire.fleet import Fleet
-
-_NEXT_INDENT = " " * len("next: ")
 
 
 class Updates:
@@ -58,10 +56,10 @@ class Updates:
             echo(
                 "next: `fleettrio host export > fleet.cbor` here, then `fleettrio host import fleet.cbor` on "
                 + ", ".join(manual),
-                indent=_NEXT_INDENT,
+                indent=NEXT_INDENT,
             )
         if unknown and self.status:
-            echo(f"note: not seen yet, and may need `fleettrio host import`: {', '.join(unknown)}", indent=_NEXT_INDENT)
+            echo(f"note: not seen yet, and may need `fleettrio host import`: {', '.join(unknown)}", indent=NEXT_INDENT)
 
 
 def distribute(config: Config, fleet: Fleet, first_import: Collection[str] = ()) -> None:
@@ -69,9 +67,9 @@ def distribute(config: Config, fleet: Fleet, first_import: Collection[str] = ())
     reload_daemon()
     updates = Updates(config, fleet)
     if not config.is_standalone and updates.status is None:
-        echo("next: `fleettrio up`; other hosts get this revision only once the daemon runs", indent=_NEXT_INDENT)
+        echo("next: `fleettrio up`; other hosts get this revision only once the daemon runs", indent=NEXT_INDENT)
     elif updates.status and updates.status.broker not in ("connected", "standalone"):
-        echo("note: other hosts get this revision only once the daemon is connected to the broker", indent=_NEXT_INDENT)
+        echo("note: other hosts get this revision only once the daemon is connected to the broker", indent=NEXT_INDENT)
     updates.print_advice(first_import)
 
 

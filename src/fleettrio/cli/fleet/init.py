@@ -7,8 +7,9 @@ import click
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.admin.config import add_broker
 from fleettrio.cli.common.connect import reload_daemon
+from fleettrio.cli.common.names import check_name
 from fleettrio.cli.common.operator import require_operator
-from fleettrio.cli.common.output import echo
+from fleettrio.cli.common.output import NEXT_INDENT, echo
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import ConfigError
@@ -17,10 +18,8 @@ from fleettrio.identity.keys import make_operator_token, read_host_key, read_own
 from fleettrio.identity.owner import create_fleet
 from fleettrio.ids import FleetId, HostId
 from fleettrio.wire.fingerprint import words
-from fleettrio.wire.gids import NAME_RULE, is_fleet_id, is_name
+from fleettrio.wire.gids import is_fleet_id
 from fleettrio.wire.hostline import host_line, read_host_line
-
-_NEXT_INDENT = " " * len("next: ")
 
 
 @click.command(epilog="\b\nExamples:\n  fleettrio init --host laptop\n  fleettrio init --host hub --new-fleet prod")
@@ -58,14 +57,13 @@ def init(host_id: str | None, new_fleet: str | None, broker: str | None) -> None
     click.echo("\nPublic key line for this host (safe to share):\n")
     click.echo(line)
     click.echo()
-    echo(_next_step(paths), indent=_NEXT_INDENT)
+    echo(_next_step(paths), indent=NEXT_INDENT)
     reload_daemon()
 
 
 def _choose_host_id(config: Config, requested: str | None) -> HostId:
     """Choose the host id from `requested`, the existing key, the configuration or the host name, in that order."""
-    if requested is not None and not is_name(requested):
-        raise click.UsageError(f"invalid host id {requested!r} ({NAME_RULE})")
+    check_name(requested, "host id")
     if requested is not None and config.host.id and requested != config.host.id:
         raise ConfigError([f"--host {requested!r} conflicts with host.id = {config.host.id!r} in the configuration"])
     key = read_host_key(config.paths)

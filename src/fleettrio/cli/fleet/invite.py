@@ -4,6 +4,7 @@ import os
 import re
 import secrets
 import ssl
+from collections.abc import Iterable
 from pathlib import Path
 
 import click
@@ -13,6 +14,7 @@ from fleettrio._util.usertext import decode_lenient
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.grants import TRUST_ADVICE, describe_member, describe_own, own_hosts, own_option, parse_grants
+from fleettrio.cli.common.names import check_name
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import note, print_json
@@ -34,7 +36,6 @@ from fleettrio.identity.owner import owned_fleet, replacing_generation
 from fleettrio.ids import HostId, WallMs
 from fleettrio.schema import Empty, Status
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet
-from fleettrio.wire.gids import NAME_RULE, is_name
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
 
 _CERTIFICATE = re.compile("-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
@@ -84,24 +85,18 @@ def invite(
 
     With --replace, the machine that joins gets a new key, and all earlier keys of HOST are revoked at that moment.
     """
-    from fleettrio.daemon.broker.login import uri_problems  # loads Trio
-
     config = load_config(os.environ)
     require_operator(config.paths)
-    if not is_name(host_id):
-        raise click.UsageError(f"invalid host id {host_id!r} ({NAME_RULE})")
+    check_name(host_id, "host id")
     granted = None if grants is None else parse_grants(grants)
     fleet, section = _fleet_to_join(config, HostId(host_id)), config.broker_section
     now = WallClock().wall()
     new_gen = replacing_generation(fleet, HostId(host_id), now) if replace else 0
-    if uri and (problems := uri_problems(BrokerSettings(uris=(uri,), allow_plaintext=section.allow_plaintext))):
-        raise ConfigError([problem.replace("broker.uris[0]", "--broker") for problem in problems])
+    if uri:
+        _check_uri(uri, allow_plaintext=section.allow_plaintext)
     managed = find_broker(config.paths)
-    addresses = [parse_uri(each) for each in ([uri] if uri else [managed.public_uri] if managed else section.uris)]
-    if any(address.is_ambiguous for address in addresses):
-        raise ConfigError([f"the broker's URI is ambiguous: {AMBIGUITY}"], hint=ENCODING_FIX)
-    user = user or (addresses[0].user if uri else "")
-    password = read_password_file(password_file) if password_file else addresses[0].password if uri else ""
+    addresses = _addresses([uri] if uri else [managed.public_uri] if managed else section.uris)
+    user, password = _login(user, password_file, addresses[0] if uri else None)
     if managed and (user or password):
         raise click.UsageError("the managed broker creates the host's login; omit the user and password")
     if uri and (settings := files_of(config.paths).read_settings()):
@@ -136,18 +131,7 @@ def invite(
         print_json(InviteResult(host_id, line, invitation.expires_at))
     else:
         click.echo(line)
-    note(
-        describe_member(
-            f"as a member, {host_id}", fleet.grants(host_id) or DEFAULT_GRANTS if granted is None else granted
-        )
-    )
-    if own:
-        note(f"when {host_id} joins, it and {me} get the grants own, pause and stop")
-        for text in describe_own({*own_hosts(fleet), me, host_id}):
-            note(f"  {text}")
-        if host_id in fleet.hosts and not replace:
-            note(f"note: `fleettrio host grant {host_id} --own` does the same at once, without joining again")
-    note(TRUST_ADVICE)
+    _describe_grants(invitation, fleet, granted, me, own=own)
     _advise(invitation, fleet)
 
 
@@ -161,6 +145,26 @@ def _fleet_to_join(config: Config, host: HostId) -> Fleet:
     if fleet.is_revoked(host):
         raise ConfigError([f"host {host!r} was revoked, and its id cannot be used again"], hint="choose another id")
     return fleet
+
+
+def _check_uri(uri: str, *, allow_plaintext: bool) -> None:
+    from fleettrio.daemon.broker.login import uri_problems  # loads Trio
+
+    if problems := uri_problems(BrokerSettings(uris=(uri,), allow_plaintext=allow_plaintext)):
+        raise ConfigError([problem.replace("broker.uris[0]", "--broker") for problem in problems])
+
+
+def _addresses(uris: Iterable[str]) -> list[BrokerUri]:
+    addresses = [parse_uri(uri) for uri in uris]
+    if any(address.is_ambiguous for address in addresses):
+        raise ConfigError([f"the broker's URI is ambiguous: {AMBIGUITY}"], hint=ENCODING_FIX)
+    return addresses
+
+
+def _login(user: str | None, password_file: str | None, given: BrokerUri | None) -> tuple[str, str]:
+    """Return the new host's user and password. The options override those in the address `given` with --broker."""
+    uri_user, uri_password = (given.user, given.password) if given else ("", "")
+    return user or uri_user, read_password_file(password_file) if password_file else uri_password
 
 
 def _check_managed_address(settings: Settings, address: BrokerUri) -> None:
@@ -203,6 +207,22 @@ def _temporary_permissions(host: str) -> Permissions:
     """Return the permissions to send a request and receive its response."""
     own = rf"^roster\.{re.escape(host)}\.join-"
     return Permissions(configure=own, write=rf"{own}|^fleet\.control$", read=rf"{own}|^fleet\.control$")
+
+
+def _describe_grants(
+    invitation: Invitation, fleet: Fleet, granted: frozenset[str] | None, me: str, *, own: bool
+) -> None:
+    host = invitation.host
+    if granted is None:
+        granted = fleet.grants(host) or DEFAULT_GRANTS
+    note(describe_member(f"as a member, {host}", granted))
+    if own:
+        note(f"when {host} joins, it and {me} get the grants own, pause and stop")
+        for text in describe_own({*own_hosts(fleet), me, host}):
+            note(f"  {text}")
+        if host in fleet.hosts and not invitation.new_gen:
+            note(f"note: `fleettrio host grant {host} --own` does the same at once, without joining again")
+    note(TRUST_ADVICE)
 
 
 def _advise(invitation: Invitation, fleet: Fleet) -> None:

@@ -45,10 +45,7 @@ def send_each(
 
     `arguments` are those of the command, without `--rerun-failed`.
     """
-    if fields.get("rerun_failed") and not key:
-        raise click.UsageError("--rerun-failed needs the --key of the batch, which its first run has printed")
-    if len(key) > MAX_PREFIX:
-        raise click.UsageError(f"with --each, --key can have at most {MAX_PREFIX} characters")
+    _check_key(key, is_rerun=bool(fields.get("rerun_failed")))
     template = Send(body=b"", **fields, directory=reportable_directory(required=False))
     with connect() as client:  # fail before any input is read
         check_daemon(client.welcome.version)
@@ -69,8 +66,7 @@ def send_each(
             batches = tasks.batches(key, _earlier_bodies(client, key) if tasks.layout.is_list else {})
             head = next(batches)
             if template.rerun_failed:
-                checks = key_checks(task for _, task in head if isinstance(task, KeyedTask))
-                require_known([client.call("check_keys", check) for check in checks])
+                _require_earlier_run(client, head)
             earlier = _open_tasks(client, key)
         source = Input(
             stream,
@@ -88,6 +84,18 @@ def send_each(
     if has_file and runner.is_complete:
         forget_batch(key)
     return code
+
+
+def _check_key(key: str, *, is_rerun: bool) -> None:
+    if is_rerun and not key:
+        raise click.UsageError("--rerun-failed needs the --key of the batch, which its first run has printed")
+    if len(key) > MAX_PREFIX:
+        raise click.UsageError(f"with --each, --key can have at most {MAX_PREFIX} characters")
+
+
+def _require_earlier_run(client: Client, tasks: Tasks) -> None:
+    checks = key_checks(task for _, task in tasks if isinstance(task, KeyedTask))
+    require_known([client.call("check_keys", check) for check in checks])
 
 
 def _check_whole(tasks: TaskInput) -> bool:

@@ -23,9 +23,29 @@ MAX_TAKE = 200
 def take_messages(
     client: Link, *, sender: str = "", limit: int | None = None, wait: float = 0.0, as_json: bool = False
 ) -> int:
-    """Fetch and print messages, acknowledging them only after the output is flushed.
+    """Fetch and print messages, acknowledging them only after the output is flushed."""
+    pulled, failures = _pull(client, sender, limit or 20, wait, as_json=as_json)
+    if as_json:
+        print_json({"messages": with_text(pulled.messages), "cursor": pulled.cursor, "failed": failures})
+    else:
+        for message in pulled.messages:
+            _print_message(message)
+    flush()
+    for text in pulled.notes:
+        note(one_line(text, 400))
+    if pulled.messages:
+        client.call("confirm", {"cursor": pulled.cursor})
+        return 0
+    if not as_json:
+        nothing = "no message arrived in time" if wait else "no messages"
+        note("no other messages" if pulled.failed or pulled.notes else nothing)
+    return WAITING if wait else 0
 
-    The notice of a failed send ends a wait for any message, but not one for a particular sender.
+
+def _pull(client: Link, sender: str, limit: int, wait: float, *, as_json: bool) -> tuple[Pulled, list[str]]:
+    """Poll until the wait ends. Return the last response, and the notices of failed sends from all of them.
+
+    Such a notice ends a wait for any message, but not one for a particular sender.
     """
     deadline = time.monotonic() + wait
     failures: list[str] = []
@@ -35,7 +55,7 @@ def take_messages(
             call_s = min(MAX_POLL_S, remaining)
             if remaining:
                 line.show("waiting for a message (Ctrl-C to stop)")
-            request = {"sender": sender, "limit": limit or 20, "wait_s": call_s}
+            request = {"sender": sender, "limit": limit, "wait_s": call_s}
             try:
                 pulled: Pulled = client.call("pull", request, call_s + 25.0)
             except DaemonEnded:
@@ -50,26 +70,7 @@ def take_messages(
                 line.clear()
                 _print_failures(pulled.failed, as_json=as_json)
             if is_done:
-                break
-    if as_json:
-        print_json({"messages": with_text(pulled.messages), "cursor": pulled.cursor, "failed": failures})
-    for message in pulled.messages if not as_json else ():
-        _print_message(message)
-    flush()
-    for text in pulled.notes:
-        note(one_line(text, 400))
-    if pulled.messages:
-        client.call("confirm", {"cursor": pulled.cursor})
-        return 0
-    if not as_json:
-        note(
-            "no other messages"
-            if pulled.failed or pulled.notes
-            else "no message arrived in time"
-            if wait
-            else "no messages"
-        )
-    return WAITING if wait else 0
+                return pulled, failures
 
 
 def _print_failures(failures: list[str], *, as_json: bool) -> None:

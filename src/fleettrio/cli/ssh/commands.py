@@ -8,6 +8,7 @@ import click
 import msgspec
 
 from fleettrio.cli.common.connect import connect as connect_to_daemon
+from fleettrio.cli.common.names import check_name
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json, print_table
@@ -18,7 +19,6 @@ from fleettrio.schema import Empty, Status
 from fleettrio.schema.links import LinkView
 from fleettrio.ssh.links import read_links
 from fleettrio.ssh.shell import ConnectError, is_destination
-from fleettrio.wire.gids import NAME_RULE, is_name
 
 
 class LinkList(msgspec.Struct, omit_defaults=True):
@@ -66,9 +66,8 @@ def connect(
         raise click.UsageError(
             f"invalid ssh destination {destination!r}: use [USER@]HOST, and options in ~/.ssh/config"
         )
-    for option, value in (("--name", name), ("--host", host_id)):
-        if value is not None and not is_name(value):
-            raise click.UsageError(f"invalid host id {value!r} for {option} ({NAME_RULE})")
+    check_name(name, "host id", "--name")
+    check_name(host_id, "host id", "--host")
     require_operator(paths)
     from fleettrio.cli.ssh.steps import connect_to
     from fleettrio.ssh.plan import Request

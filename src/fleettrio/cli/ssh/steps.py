@@ -26,7 +26,7 @@ from fleettrio.schema import Empty, Ping, Status
 from fleettrio.ssh.description import Description
 from fleettrio.ssh.install import install
 from fleettrio.ssh.links import Link, read_links
-from fleettrio.ssh.plan import Plan, Request, control_of, grant_changes, make_plan
+from fleettrio.ssh.plan import GrantChange, Plan, Request, control_of, grant_changes, make_plan
 from fleettrio.ssh.probe import probe
 from fleettrio.ssh.shell import MARKER_LIMIT_S, ConnectError, Login
 from fleettrio.transports.text.sanitise import one_line
@@ -62,42 +62,52 @@ class _Steps:
         note(f"{self._request.destination}: {one_line(self._there.machine.summary, 200)}")
         me, peer = self._here.describe(), self._there.describe()
         machine = self._there.machine
-        if machine.is_login_unread:
-            where = self._request.destination
-            warn(f"a start-up file of your shell on {where} hangs or exits, so its variables there may be missing")
-        if machine.git_problem:
-            warn(f"on {self._request.destination}, {machine.git_problem}")
+        self._warn_about_machine()
         if peer.build or not machine.has_state:  # a host whose program is damaged cannot say who it is until the repair
             self._plan(me, peer)
         installs = not machine.is_users_own and peer.build != me.build and not predates(me.version, peer.version)
         if installs:
-            with reporting() as reporter:
-                self._there = There(self._login, install(self._login, machine, reporter))
-            if not (peer := self._there.describe()).build:
-                message = f"fleettrio does not run on {self._request.destination}"
-                raise ConnectError("step-failed", message, "run the command again")
+            peer = self._install()
         plan = self._plan(me, peer)
         if predates(me.version, peer.version):
             note(f"{plan.peer} has fleettrio {one_line(peer.version, 40)}, which is newer than this host's and is kept")
+        me = self._start_daemons(plan, me, peer)
+        self._link_and_join(plan, me, peer, reopen=installs or peer.daemon == "outdated")
+        me, peer = self._here.describe(), self._there.describe()
+        owner, described = (self._here, me) if plan.is_owner else (self._there, peer)
+        changes = grant_changes(self._request.own, plan, me, peer)
+        for change in changes:
+            _change_grants(owner, change)
+        _wait(f"waiting for {plan.peer}", lambda status: _ping(status, plan.peer))
+        self._report(plan, owner.describe() if changes else described, peer)
+
+    def _warn_about_machine(self) -> None:
+        machine, where = self._there.machine, self._request.destination
+        if machine.is_login_unread:
+            warn(f"a start-up file of your shell on {where} hangs or exits, so its variables there may be missing")
+        if machine.git_problem:
+            warn(f"on {where}, {machine.git_problem}")
+
+    def _install(self) -> Description:
+        """Install this build on the other machine, and return that host's new description."""
+        with reporting() as reporter:
+            self._there = There(self._login, install(self._login, self._there.machine, reporter))
+        if not (peer := self._there.describe()).build:
+            message = f"fleettrio does not run on {self._request.destination}"
+            raise ConnectError("step-failed", message, "run the command again")
+        return peer
+
+    def _start_daemons(self, plan: Plan, me: Description, peer: Description) -> Description:
+        """Start the daemons that the link needs. Return this host's description, which founding a fleet changes."""
         if plan.founds:
             self._here.run("up", "--with-broker", "--host", plan.host, "--port", _free_port(), shows_progress=True)
             me = self._here.describe()
         else:
-            self._here.run("restart" if me.daemon == "outdated" else "up", shows_progress=True)
+            self._here.run(_start_command(me), shows_progress=True)
         # A moved member learns its socket's new path when it starts, and the link needs that path.
         if not plan.is_owner or (not plan.joins and peer.daemon == "stopped"):
-            self._there.run("restart" if peer.daemon == "outdated" else "up")
-        self._link_and_join(plan, me, peer, reopen=installs or peer.daemon == "outdated")
-        me, peer = self._here.describe(), self._there.describe()
-        owner = self._here if plan.is_owner else self._there
-        changes = grant_changes(self._request.own, plan, me, peer)
-        for change in changes:
-            options = ["--remove"] if change.removes else []
-            owner.run("host", "grant", *options, "--", change.host, *sorted(change.grants))
-            if change.removes:
-                note(one_line(f"{change.host} no longer has the grants {', '.join(sorted(change.grants))}", 600))
-        _wait(f"waiting for {plan.peer}", lambda status: _ping(status, plan.peer))
-        self._report(plan, owner.describe() if changes else me if plan.is_owner else peer, peer)
+            self._there.run(_start_command(peer))
+        return me
 
     def _plan(self, me: Description, peer: Description) -> Plan:
         return make_plan(self._request, me, peer, read_links(self._paths))
@@ -129,7 +139,7 @@ class _Steps:
             member.run("remote", "use-link")
             member.run("restart")
         elif not plan.joins and plan.is_owner and peer.daemon != "current":
-            member.run("restart" if peer.daemon == "outdated" else "up")
+            member.run(_start_command(peer))
 
     def _join(self, plan: Plan, me: Description, peer: Description) -> None:
         owner, member = (self._here, self._there) if plan.is_owner else (self._there, self._here)
@@ -172,6 +182,18 @@ class _Steps:
         profile = one_line(profiles[0], 32) if profiles else DEFAULT_HARNESSES[0]
         echo(f"next: {first} hand over a plan with `fleettrio run FILE --on {name} --check CMD`,")
         echo(f"or start one agent with `fleettrio spawn {profile}@{name} --from-here`")
+
+
+def _start_command(host: Description) -> str:
+    return "restart" if host.daemon == "outdated" else "up"
+
+
+def _change_grants(owner: Here | There, change: GrantChange) -> None:
+    grants = sorted(change.grants)
+    options = ["--remove"] if change.removes else []
+    owner.run("host", "grant", *options, "--", change.host, *grants)
+    if change.removes:
+        note(one_line(f"{change.host} no longer has the grants {', '.join(grants)}", 600))
 
 
 def _free_port() -> str:
