@@ -20,14 +20,13 @@ Invariants:
 
 import msgspec
 
-from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import HOST_OUTDATED, Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordSent, with_body
 from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry, SendCall, not_attached
 from fleettrio.core.model.delegates import WORKER_ROLES
-from fleettrio.core.model.envelopes import GatewayIdentity, body_preview, message
+from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.requests import BroadcastRequested, BroadcastRetryRequested
 from fleettrio.core.model.rows import Entity, Key, SentRow, SentState, Source
@@ -36,7 +35,7 @@ from fleettrio.core.outbound.send import Sender, not_resent
 from fleettrio.core.state.outbox import PARTLY, Outbox, failed_attempt_changes, may_have_copy
 from fleettrio.core.state.outcomes import is_refusal
 from fleettrio.errors import EXPIRED, FAILED, USAGE
-from fleettrio.ids import HostId, Leaf, Now
+from fleettrio.ids import HostId, Now
 from fleettrio.wire.envelope import (
     Envelope,
     Kind,
@@ -100,7 +99,7 @@ class Broadcasts:
             wants_reply=event.wants_reply,
         )
         header = encode_envelope(envelope)
-        parent = self._parent_row(envelope, header, event.body)
+        parent = sent_row(envelope, header, event.body, self._me.gid, HostId(""))
         members = [target for target in self._roster.members(to) if target.gid != sender.gid]
         local = [self._member_row(parent, target) for target in members if target.host == self._me.host]
         remote = [parent, *(self._member_row(parent, target) for target in members if target.host != self._me.host)]
@@ -165,25 +164,6 @@ class Broadcasts:
                 event.call, USAGE, "lifetime", text, "use a shorter --expires", tool_hint="use a shorter expires_s"
             )
         return self._outbound.recipients.check_body(event.call, event.body)
-
-    def _parent_row(self, envelope: Envelope, header: bytes, body: bytes) -> SentRow:
-        return SentRow(
-            msg_id=envelope.msg_id,
-            gid=self._me.gid,
-            to_host=HostId(""),
-            sender=envelope.sender,
-            kind=envelope.kind,
-            leaf=Leaf(leaf_of(header, body)),
-            header=header,
-            trace_id=envelope.trace_id,
-            ts=envelope.ts,
-            expires_at=envelope.expires_at,
-            state=SentState.ACCEPTED,
-            at=envelope.ts,
-            to=envelope.to,
-            wants_reply=envelope.expects_reply,
-            about=body_preview(body),
-        )
 
     def _member_row(self, parent: SentRow, target: Target) -> SentRow:
         return msgspec.structs.replace(parent, gid=target.gid, to_host=target.host)
