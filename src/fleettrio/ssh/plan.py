@@ -54,26 +54,9 @@ def make_plan(request: Request, me: Description, peer: Description, links: Mappi
         hint = "connect to another machine; one that shares this home folder needs its own FLEETTRIO_HOME"
         raise ConnectError("shared-home", f"{where} has this host's own key and store", hint)
     _check_fleets(where, me, peer)
-    for machine, one, other, option in ((where, peer, me, "--name"), ("this host", me, peer, "--host")):
-        if one.fleet and one.host in other.revoked:
-            hint = f"run `fleettrio uninstall --purge` on {machine}, which keeps worktrees; then pass {option} NEW-ID"
-            raise ConnectError("revoked", _REVOKED.format(one.host), hint)
-    known = next((host for host, link in links.items() if link.ssh == where), "")
-    host = _choose_id("this host", "--host", request.host, me, me.host)
-    name = _choose_id(where, "--name", request.name, peer, known or _default_id(where, peer.node))
-    if host == name:
-        raise ConnectError(
-            "id-taken", f"both machines would have the id {host}", "choose another with --name or --host"
-        )
-    if host in peer.links:
-        hint = f"one link serves both ways; to open it from here instead, run `fleettrio disconnect {host}` on {name}"
-        raise ConnectError("linked", f"{name} already keeps a link to this host", hint)
-    link = links.get(name)
-    is_elsewhere = link and link.ssh != where and link.node != peer.node and has_stable_name(peer.system)
-    if link and is_elsewhere and peer.fleet and not request.replace:
-        message = f"{where} has the key and store of host {name}, which runs on {link.ssh}: they share a home folder"
-        hint = f"export another FLEETTRIO_HOME in the login shell of {where}; if {name} has moved there, use --replace"
-        raise ConnectError("shared-home", message, hint)
+    _check_not_revoked(where, me, peer)
+    host, name = _choose_ids(request, me, peer, links)
+    _check_links(request, peer, host, name, links.get(name))
     is_owner = not peer.broker
     owner, member, member_id, option = (me, peer, name, "--name") if is_owner else (peer, me, host, "--host")
     if member_id in owner.revoked:
@@ -92,6 +75,39 @@ def make_plan(request: Request, me: Description, peer: Description, links: Mappi
         joins=member.is_joining or not (is_listed and member.has_login),
         replaces=is_taken and request.replace,
     )
+
+
+def _check_not_revoked(where: str, me: Description, peer: Description) -> None:
+    for machine, one, other, option in ((where, peer, me, "--name"), ("this host", me, peer, "--host")):
+        if one.fleet and one.host in other.revoked:
+            hint = f"run `fleettrio uninstall --purge` on {machine}, which keeps worktrees; then pass {option} NEW-ID"
+            raise ConnectError("revoked", _REVOKED.format(one.host), hint)
+
+
+def _choose_ids(request: Request, me: Description, peer: Description, links: Mapping[str, Link]) -> tuple[str, str]:
+    """Return the ids of this host and of the other."""
+    where = request.destination
+    known = next((host for host, link in links.items() if link.ssh == where), "")
+    host = _choose_id("this host", "--host", request.host, me, me.host)
+    name = _choose_id(where, "--name", request.name, peer, known or _default_id(where, peer.node))
+    if host == name:
+        raise ConnectError(
+            "id-taken", f"both machines would have the id {host}", "choose another with --name or --host"
+        )
+    return host, name
+
+
+def _check_links(request: Request, peer: Description, host: str, name: str, link: Link | None) -> None:
+    """Raise `ConnectError` if the peer keeps a link to this host, or if `link` leads to it on another machine."""
+    where = request.destination
+    if host in peer.links:
+        hint = f"one link serves both ways; to open it from here instead, run `fleettrio disconnect {host}` on {name}"
+        raise ConnectError("linked", f"{name} already keeps a link to this host", hint)
+    is_elsewhere = link and link.ssh != where and link.node != peer.node and has_stable_name(peer.system)
+    if link and is_elsewhere and peer.fleet and not request.replace:
+        message = f"{where} has the key and store of host {name}, which runs on {link.ssh}: they share a home folder"
+        hint = f"export another FLEETTRIO_HOME in the login shell of {where}; if {name} has moved there, use --replace"
+        raise ConnectError("shared-home", message, hint)
 
 
 def _is_one_home(me: Description, peer: Description) -> bool:

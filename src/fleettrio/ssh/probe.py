@@ -89,25 +89,15 @@ def probe(login: Login) -> Machine:
         state=state,
     )
     found = Facts(login.run(f"examining {where}", script))
-    disk = _DISK.search(found["disk"])
-    if disk and (problem := filesystem_problem(state, disk[1], exists=bool(found["state"]))):
-        hint = f"export FLEETTRIO_HOME in your login shell on {where}, with a directory on a local disk"
-        raise ConnectError("unsupported-platform", f"on {where}, {problem}", hint)
+    _check_disk(where, found, state)
     python, tmuxes = _python(found, platform), _tmuxes(found)
     usable = [folder for folder, version in tmuxes.items() if _is_new_tmux(version)]
     tmux = next((folder for folder in usable if not folder.startswith(f"{data}/current/")), "")
     is_tmux_first = all(next((each for each in path if each in tmuxes), "") in usable for path in paths)
     own = next(iter(found.all("own")), "")
-    version, made_for, made_on, *_ = [*found.all("origin"), "", "", ""]
     is_intact = bool(found["intact"]) and (is_tmux_first or f"{data}/current/{COMMANDS}" in usable)
-    is_elsewhere = made_on != system["node"] and has_stable_name(platform.system)
-    if not own and made_for and (made_for != platform.kind or (is_elsewhere and not is_intact)):
-        message = f"the fleettrio in ~/{DATA} on {where} was made for {made_on} ({made_for}) and does not run there"
-        hint = (
-            f"if the two share a home folder, install fleettrio on {where} yourself, with its own FLEETTRIO_HOME; "
-            f"if not, delete ~/{DATA}/current there"
-        )
-        raise ConnectError("shared-home", message, hint)
+    if not own:
+        _check_origin(where, found, system["node"], platform, is_intact=is_intact)
     folder = own or (f"{data}/current/bin" if is_intact else "")
     return Machine(
         node=system["node"],
@@ -123,8 +113,29 @@ def probe(login: Login) -> Machine:
         tmux=tmux and f"{tmux}/tmux",
         is_tmux_first=is_tmux_first,
         git_problem=version_problem(found["git"]),
-        copy_version=version,
+        copy_version=next(iter(found.all("origin")), ""),
     )
+
+
+def _check_disk(where: str, found: Facts, state: str) -> None:
+    """Raise `ConnectError` if the folder `state` cannot hold a store."""
+    disk = _DISK.search(found["disk"])
+    if disk and (problem := filesystem_problem(state, disk[1], exists=bool(found["state"]))):
+        hint = f"export FLEETTRIO_HOME in your login shell on {where}, with a directory on a local disk"
+        raise ConnectError("unsupported-platform", f"on {where}, {problem}", hint)
+
+
+def _check_origin(where: str, found: Facts, node: str, platform: Platform, *, is_intact: bool) -> None:
+    """Raise `ConnectError` if the copy that `connect` has installed there belongs to another machine."""
+    _, made_for, made_on, *_ = [*found.all("origin"), "", "", ""]
+    is_elsewhere = made_on != node and has_stable_name(platform.system)
+    if made_for and (made_for != platform.kind or (is_elsewhere and not is_intact)):
+        message = f"the fleettrio in ~/{DATA} on {where} was made for {made_on} ({made_for}) and does not run there"
+        hint = (
+            f"if the two share a home folder, install fleettrio on {where} yourself, with its own FLEETTRIO_HOME; "
+            f"if not, delete ~/{DATA}/current there"
+        )
+        raise ConnectError("shared-home", message, hint)
 
 
 def _platform(facts: Facts) -> Platform:

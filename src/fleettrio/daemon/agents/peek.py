@@ -9,7 +9,7 @@ import msgspec
 import trio
 
 from fleettrio.config.paths import Paths
-from fleettrio.core.model.rows import AgentStatus, InboxRow
+from fleettrio.core.model.rows import AgentStatus, Entity, InboxRow
 from fleettrio.core.state.receipt_queue import progress_of
 from fleettrio.daemon.agents.activity_watch import sample_activity
 from fleettrio.daemon.agents.client_transport import AT_QUESTION
@@ -46,18 +46,13 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
     question, places = await first_run_question(gid, executor), await _read_places([gid], executor, paths)
     if (entity := gateway.roster.entities.get(gid)) is None:
         raise SteeringError("recipient-gone", "there is no such agent")
-    turn, queue = gateway.turns.current(gid, executor.clock.now()), gateway.ledger.queue(gid)
-    task, waiting = _tasks(gid, executor)
-    dialog = request or executor.permissions.current(gid) or question
-    if dialog is not None and not dialog.request and entity.status == AgentStatus.WORKING:
-        dialog = None  # it was answered in the terminal
+    turn = gateway.turns.current(gid, executor.clock.now())
     is_asking = question is not None or executor.agent_states.screen_problems.get(gid) == AT_QUESTION
-    if dialog is None and (entity.status == AgentStatus.BLOCKED or is_asking) and acp is None:
-        dialog = DialogView(request="", text="")
+    known_dialog = request or executor.permissions.current(gid) or question
     may = [grant for grant in ("interrupt", "approve") if gateway.trust.may_steer(host, grant)]
+    unavailable = _unavailable(entity)
     # A command runs before its delivery is reported.
-    outage = entity.unavailable if entity.listed_status == AgentStatus.BLOCKED else None
-    is_starting = entity.status == AgentStatus.IDLE and outage is None
+    is_starting = entity.status == AgentStatus.IDLE and unavailable is None
     status, since = ("working", turn.since) if turn and is_starting else (entity.listed_status, entity.since)
     peeked = Peeked(
         agent=f"{entity.name}@{me}",
@@ -65,22 +60,43 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
         since=since,
         paused=pause.by if (pause := gateway.pauses.for_agent(gid)) else "",
         turn=turn.id if turn else "",
-        queued=queue.count,
-        dialog=dialog and DialogView(request=dialog.request, text=clean(dialog.text)),
+        queued=gateway.ledger.queue(gid).count,
+        dialog=_dialog(known_dialog, entity, is_asking=is_asking, has_terminal=acp is None),
         output=output,
         attach=attach_command(paths, entity),
         may=[*may, "stop"] if gateway.may_stop(host, gid) else may,
-        unavailable=Unavailable(outage.reason, outage.text, outage.until or None) if outage else None,
+        unavailable=unavailable,
         project=places[0].project if places else "",
         branch=places[0].branch if places else "",
         active_at=gateway.activity.active_at(gid),
     )
+    await _add_messages(peeked, gid, executor)
+    return _without_nulls(msgspec.to_builtins(peeked))
+
+
+def _dialog(known: DialogView | None, entity: Entity, *, is_asking: bool, has_terminal: bool) -> DialogView | None:
+    """Return the dialog at which an agent waits. Its text is empty if only the terminal shows it."""
+    is_answered = known is not None and not known.request and entity.status == AgentStatus.WORKING  # in the terminal
+    if known is not None and not is_answered:
+        return DialogView(request=known.request, text=clean(known.text))
+    is_blocked = entity.status == AgentStatus.BLOCKED or is_asking
+    return DialogView(request="", text="") if is_blocked and has_terminal else None
+
+
+def _unavailable(entity: Entity) -> Unavailable | None:
+    outage = entity.unavailable if entity.listed_status == AgentStatus.BLOCKED else None
+    return Unavailable(outage.reason, outage.text, outage.until or None) if outage else None
+
+
+async def _add_messages(peeked: Peeked, gid: Gid, executor: Executor) -> None:
+    """Fill in the agent's task, and its queued and waiting messages."""
+    task, waiting = _tasks(gid, executor)
+    queue = executor.gateway.ledger.queue(gid)
     queued = [(row, row.arrived_at) for row in itertools.islice(queue.in_order(), MAX_QUEUE)]
     peeked.queue = await _views(queued, QUEUED_CHARS, executor)
     peeked.waiting = await _views([(row, row.at) for row in waiting[:MAX_QUEUE]], QUEUED_CHARS, executor)
     if task is not None:
         [peeked.task] = await _views([(task, task.at)], TASK_CHARS, executor)
-    return _without_nulls(msgspec.to_builtins(peeked))
 
 
 async def places_of(gids: Sequence[Gid], executor: Executor, paths: Paths) -> list[Place]:

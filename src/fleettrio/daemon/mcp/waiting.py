@@ -1,7 +1,7 @@
 """Wait for the replies to sent messages, or for their delivery, and format the outcome."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import trio
@@ -110,24 +110,13 @@ class _Progress:
             messages = self.tracker.replies[: self.room // (2 * MIN_MESSAGE_BUDGET)]  # leaves room for `sent`
             if not messages:
                 return report(self._call, views)
-        omitted = {reply.msg_id for reply in self.tracker.replies} - {message.msg_id for message in messages}
-        noteworthy = [
-            view
-            for view in views
-            if view.exit_code or (view.state == "held" and view.reason) or view.answered_by in omitted
-        ]
-        waiting = [view for view in pending if (view.wait_reason or view.progress) and view not in noteworthy]
-        noteworthy += waiting[:_MAX_WAITING]
-        sent: dict[str, Any] = {"sent": sent_entries(self._call, noteworthy if self._gathers else views)}
+        listed, unlisted = self._noteworthy(messages) if self._gathers else (views, 0)
+        sent: dict[str, Any] = {"sent": sent_entries(self._call, listed)}
         steps = []
-        if self._gathers and (unlisted := len(waiting[_MAX_WAITING:])):
+        if unlisted:
             steps.append(f"{unlisted} more are delayed or have progress; poll an id by itself for its status.")
         if free := [view for view in pending if not needs_operator(view)]:
-            done = "Scheduled" if all(view.state == "scheduled" for view in free) else "Sent"
-            steps.append("More replies are pending." if messages else f"{done}. Do not resend.")
-            if pools := sorted({view.pool for view in free if has_empty_pool(self._call, view)}):
-                steps.append(NO_MEMBERS.format(pools=", ".join(pools)))
-            steps.append(self._next_step(free))
+            steps += self._pending_steps(free, has_messages=bool(messages))
         if held := sorted({view.short for view in pending if needs_operator(view)}):
             sent["held"] = held
             steps.append(HELD.format(ids=", ".join(held)))
@@ -141,6 +130,27 @@ class _Progress:
         if self._gathers and self.tracker.until == "answer":
             result = _with_total(result, views)
         return result
+
+    def _noteworthy(self, messages: Sequence[InboxMessage]) -> tuple[list[MessageView], int]:
+        """Return the sent messages that need a status beside `messages`, and how many more did not fit."""
+        omitted = {reply.msg_id for reply in self.tracker.replies} - {message.msg_id for message in messages}
+        noteworthy = [
+            view
+            for view in self.tracker.outcomes
+            if view.exit_code or (view.state == "held" and view.reason) or view.answered_by in omitted
+        ]
+        waiting = [
+            view for view in self.tracker.pending if (view.wait_reason or view.progress) and view not in noteworthy
+        ]
+        return noteworthy + waiting[:_MAX_WAITING], len(waiting[_MAX_WAITING:])
+
+    def _pending_steps(self, pending: Sequence[MessageView], *, has_messages: bool) -> Iterator[str]:
+        """Say what to do about pending messages that do not need the operator."""
+        done = "Scheduled" if all(view.state == "scheduled" for view in pending) else "Sent"
+        yield "More replies are pending." if has_messages else f"{done}. Do not resend."
+        if pools := sorted({view.pool for view in pending if has_empty_pool(self._call, view)}):
+            yield NO_MEMBERS.format(pools=", ".join(pools))
+        yield self._next_step(pending)
 
     def _next_step(self, pending: Sequence[MessageView]) -> str:
         ids = sorted({view.short for view in pending})

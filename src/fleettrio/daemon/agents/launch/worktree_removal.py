@@ -11,7 +11,7 @@ Invariants:
 
 import contextlib
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import trio
@@ -45,13 +45,9 @@ async def remove_worktree(path: Path, host: str = "", *, discard_ignored: bool =
     `host` is the one that asks. The note contains file names, so sanitise it before display. Calls must not overlap, or
     two branches could each be deleted because the other has its commits.
     """
-    exists = await trio.Path(path).is_dir()
-    if not exists and await trio.Path(f"{path}{REMOVED}").is_dir():
-        return await _delete(path, records.recorded_git_dir(path)) or "worktree removed (its removal was interrupted)"
+    if not await trio.Path(path).is_dir():
+        return await _finish_removal(path)
     was_recorded = records.recorded_git_dir(path) is not None
-    if not exists:
-        records.forget(path)
-        return f"the worktree no longer exists; its branch {BRANCH_PREFIX}{path.name} was kept" if was_recorded else ""
     await trio.to_thread.run_sync(repair_worktree, path)
     git_dir = records.trusted_git_dir(path)
     if git_dir is None:
@@ -72,13 +68,8 @@ async def remove_worktree(path: Path, host: str = "", *, discard_ignored: bool =
             abandoned = [] if fetched else await _abandoned_commits(worktree, shared, head)
             if head in abandoned or (abandoned and not was_recorded):
                 work["commits that are on no branch"] = [commit[:12] for commit in abandoned]
-            if UNFETCHED in work or (CHANGED in work and not fetched):
-                with contextlib.suppress(OSError):
-                    records.record_unfetched(path)
             if work:
-                kinds = (f"{kind} ({_some(names)})" if names else kind for kind, names in work.items())
-                remedy = ", which `stop --discard-ignored` deletes" if set(work) == {IGNORED} else ""
-                return _kept(f"it has {', '.join(kinds)}{remedy}", path)
+                return _keep_for(work, path, is_fetched=bool(fetched))
             for commit in abandoned:
                 await shared.git("update-ref", f"{SAVED_PREFIX}{path.name}/{commit[:12]}", commit)
     except (GitError, OSError, ValueError, RecursionError, trio.TooSlowError) as error:
@@ -92,6 +83,25 @@ async def remove_worktree(path: Path, host: str = "", *, discard_ignored: bool =
     dropped = await _drop_branch(shared, BRANCH_PREFIX + path.name)
     notes = [] if fetched else _whereabouts(path.name, current, dropped, has_saved=bool(abandoned))
     return "; ".join(filter(None, [f"worktree removed ({why})", *notes]))
+
+
+async def _finish_removal(path: Path) -> str:
+    """Clear up after a worktree whose folder is gone, and return the note about it."""
+    git_dir = records.recorded_git_dir(path)
+    if await trio.Path(f"{path}{REMOVED}").is_dir():
+        return await _delete(path, git_dir) or "worktree removed (its removal was interrupted)"
+    records.forget(path)
+    return f"the worktree no longer exists; its branch {BRANCH_PREFIX}{path.name} was kept" if git_dir else ""
+
+
+def _keep_for(work: Mapping[str, list[str]], path: Path, *, is_fetched: bool) -> str:
+    """Record whether a worktree has work to fetch, and return the note that names the work for which it is kept."""
+    if UNFETCHED in work or (CHANGED in work and not is_fetched):
+        with contextlib.suppress(OSError):
+            records.record_unfetched(path)
+    kinds = (f"{kind} ({_some(names)})" if names else kind for kind, names in work.items())
+    remedy = ", which `stop --discard-ignored` deletes" if set(work) == {IGNORED} else ""
+    return _kept(f"it has {', '.join(kinds)}{remedy}", path)
 
 
 def _whereabouts(name: str, current: str, dropped: str, *, has_saved: bool) -> Iterator[str]:

@@ -56,19 +56,7 @@ class PauseMethods:
     async def _set_paused(
         self, params: schema.Pause, caller: Caller, connection: Connection, *, on: bool
     ) -> schema.Paused:
-        if not caller.gid:
-            raise CallError(FAILED, "no-identity", caller.problem or "cannot identify the caller", caller.hint)
-        if params.all == bool(params.target):
-            example = f"fleettrio {'pause' if on else 'resume'} AGENT"
-            raise CallError(USAGE, "usage", "name an agent, a host or a trace, or give --all", example)
-        target, label, hosts, is_broad = await self._target(params, Gid(caller.gid))
-        if not caller.is_operator and (not on or is_broad):
-            text = "only the operator can " + ("pause a host or the whole fleet" if on else "resume delivery")
-            raise CallError(FAILED, "not-a-person", text, "ask this host's operator")
-        budget = params.budget or 0
-        if budget and (on or not is_trace_id(target)):
-            text = "a budget can only be set by resuming a conversation, named by its trace or message id"
-            raise CallError(USAGE, "usage", text, "fleettrio resume ID --budget 200")
+        target, label, hosts = await self._permitted_target(params, caller, on=on)
         trace_id = self._executor.new_trace_id()
         remote = "" if target == ALL or is_trace_id(target) else label.removeprefix("host ")
         was_resting = not on and self._gateway.pools.members.resting(Gid(target), self._executor.clock.now())
@@ -83,32 +71,51 @@ class PauseMethods:
                 connection,
                 on=on,
                 remote=remote if host != hosts[-1] else "",
-                budget=budget,
+                budget=params.budget or 0,
             )
             for host in hosts
         ]
         if was_resting and (here := results[0]).state == "done":
             more = "" if here.sentence == NOTHING_TO_RESUME else f"; {here.sentence}"
             here.sentence = f"it gets pool tasks again{more}"
-        holders = set() if on else self._holders(target)
-        for result in results:
-            if result.state == "refused" and result.host in holders:
-                result.state = "failed"
-                result.sentence = f"it still holds a message, so run this command there; {result.sentence}"
+        if not on:
+            self._fail_where_held(results, target)
         resumed = any(each.state == "done" and not each.sentence.startswith(NOTHING_TO_RESUME) for each in results)
         return schema.Paused(label, results, resumed=resumed and not on)
+
+    async def _permitted_target(
+        self, params: schema.Pause, caller: Caller, *, on: bool
+    ) -> tuple[str, str, list[HostId]]:
+        """Resolve the target as `_target` does. Raise `CallError` if the request is invalid, or not the caller's."""
+        if not caller.gid:
+            raise CallError(FAILED, "no-identity", caller.problem or "cannot identify the caller", caller.hint)
+        if params.all == bool(params.target):
+            example = f"fleettrio {'pause' if on else 'resume'} AGENT"
+            raise CallError(USAGE, "usage", "name an agent, a host or a trace, or give --all", example)
+        target, label, hosts, is_broad = await self._target(params, Gid(caller.gid))
+        if not caller.is_operator and (not on or is_broad):
+            text = "only the operator can " + ("pause a host or the whole fleet" if on else "resume delivery")
+            raise CallError(FAILED, "not-a-person", text, "ask this host's operator")
+        if params.budget and (on or not is_trace_id(target)):
+            text = "a budget can only be set by resuming a conversation, named by its trace or message id"
+            raise CallError(USAGE, "usage", text, "fleettrio resume ID --budget 200")
+        return target, label, hosts
 
     def _is_held(self, gid: Gid, host: HostId) -> bool:
         """Return whether an agent is known to be paused or unavailable."""
         agent, pauses = self._gateway.roster.find(gid), self._gateway.pauses
         return bool((agent and agent.unavailable) or pauses.for_agent(gid) or pauses.on_peer(host, gid))
 
-    def _holders(self, target: str) -> set[str]:
-        """Return the hosts that are known to hold a message from this one, in the trace `target` or in any."""
+    def _fail_where_held(self, results: list[schema.PausedAt], target: str) -> None:
+        """Count a refusal as a failure if its host holds a message from this one, in the trace `target` or in any."""
         now = self._executor.clock.now()
         rows = (row for row in self._gateway.outbox.open_rows() if target in (ALL, row.trace_id))
         holds = ((row.to_host, hold_of(row, self._gateway, now)) for row in rows)
-        return {host for host, held in holds if held and not held.queued and held.reason in NEEDS_OPERATOR}
+        holders = {host for host, held in holds if held and not held.queued and held.reason in NEEDS_OPERATOR}
+        for result in results:
+            if result.state == "refused" and result.host in holders:
+                result.state = "failed"
+                result.sentence = f"it still holds a message, so run this command there; {result.sentence}"
 
     async def _target(self, params: schema.Pause, gid: Gid) -> tuple[str, str, list[HostId], bool]:
         """Resolve the target of a request.

@@ -47,11 +47,7 @@ class EraseMethods:
         received, sent = await self._lookup.both(await self._last(gid) if params.id == "@last" else params.id, gid)
         sent = [await self._lookup.refresh(row) for row in in_order(sent)]
         first: InboxRow | SentRow = sent[0] if sent else received[0]
-        short = short_id(first.msg_id)
-        if gid != self._me.human and not (sent and gid == first.sender):
-            raise CallError(FAILED, "not-yours", f"only its sender or the operator can erase {short}", ASK_OPERATOR)
-        if first.kind not in MESSAGE_KINDS:
-            raise CallError(FAILED, "no-body", f"{short} is not a message, and has no text to erase", *FIND_ID)
+        self._check(first, gid, is_sent=bool(sent))
         sent = (sent and self._gateway.scheduler.together_with(sent[0])) or sent
         notices = await self._notices(sent)
         wake_ups = [row for row in notices if row.re and row.state.is_open]  # a model would wait for ever without one
@@ -61,19 +57,33 @@ class EraseMethods:
                 await self._executor.request(CancelRequested(NEW_CALL, row), session=connection.session)
         rows = (*(sent or received), *(row for row in notices if row not in wake_ups))
         await self._executor.request(EraseRequested(NEW_CALL, rows))
+        await self._await_hosts(first, rows)
+        return self._result(first, copies - {row.msg_id for row in rows})
+
+    def _check(self, first: InboxRow | SentRow, gid: Gid, *, is_sent: bool) -> None:
+        """Raise `CallError` unless `gid` may erase the message, and it has a text."""
+        short = short_id(first.msg_id)
+        if gid != self._me.human and not (is_sent and gid == first.sender):
+            raise CallError(FAILED, "not-yours", f"only its sender or the operator can erase {short}", ASK_OPERATOR)
+        if first.kind not in MESSAGE_KINDS:
+            raise CallError(FAILED, "no-body", f"{short} is not a message, and has no text to erase", *FIND_ID)
+
+    async def _await_hosts(self, first: InboxRow | SentRow, rows: Sequence[InboxRow | SentRow]) -> None:
         with trio.move_on_after(LOCAL_WAIT_S):
             await self._executor.wait_until(lambda: all(self._me.host not in self._awaited(row) for row in rows))
         with trio.move_on_after(REMOTE_WAIT_S):
             await self._executor.wait_until(lambda: not self._awaited(first))
+
+    def _result(self, first: InboxRow | SentRow, copies: set[str]) -> Erased:
         hosts = erasure_views(first, self._gateway, self._executor.clock.now().wall)
         states, erasure = {host.state for host in hosts} - {ERASED}, self._gateway.erasures.of(first)
         return Erased(
             first.msg_id,
-            short,
+            short_id(first.msg_id),
             hosts,
             exit_code=FAILED if states - {PENDING} else WAITING if states else 0,
             sender_host=erasure.origin if erasure and not erasure.by_sender else "",
-            copies=[short_id(each) for each in sorted(copies - {row.msg_id for row in rows})],
+            copies=[short_id(each) for each in sorted(copies)],
         )
 
     async def _last(self, gid: Gid) -> str:
