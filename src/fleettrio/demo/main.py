@@ -7,7 +7,6 @@ import os
 import shutil
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
@@ -36,7 +35,6 @@ def run_demo(arguments: list[str]) -> int:
     """
     options = _parser().parse_args(arguments)
     narrator = Narrator()
-    started = time.monotonic()
     folder = new_folder()
     name = _FORMER_NAMES.get(options.scenario, options.scenario)
     scenario, titles = _SCENARIOS[name]
@@ -48,7 +46,7 @@ def run_demo(arguments: list[str]) -> int:
         with stopped_by_signals(), scenario(folder, narrator, not options.without_beta) as stories:
             for number, (title, story) in enumerate(zip(titles, stories, strict=True), 1):
                 narrator.title(f"{number}/{len(titles)}  {title}")
-                passed += _run_story(number, story, narrator)
+                passed += _run_story(story, narrator)
     except KeyboardInterrupt:
         narrator.plain("interrupted; all demo processes have stopped")
         return STOPPED
@@ -62,7 +60,6 @@ def run_demo(arguments: list[str]) -> int:
             shutil.rmtree(folder, ignore_errors=True)
     if name == "tour" and passed == len(titles):
         print_next_steps(narrator)
-    narrator.plain(f"took {time.monotonic() - started:.0f} s")
     narrator.plain(f"demo: {passed} of {len(titles)} stories passed")
     return 0 if passed == len(titles) else 1
 
@@ -118,14 +115,12 @@ _PROGRAMS = {
 }
 
 
-def _run_story(number: int, story: Callable[[], None], narrator: Narrator) -> bool:
-    started = time.monotonic()
+def _run_story(story: Callable[[], None], narrator: Narrator) -> bool:
     try:
         story()
     except FleetTrioError as error:
         narrator.failed(str(error) + (f"\nhint: {error.hint}" if error.hint else ""))
         return False
-    narrator.passed(f"story {number} passed ({time.monotonic() - started:.1f} s)")
     return True
 
 

@@ -82,14 +82,11 @@ def beta_killed(lead: Lead) -> None:
     bodies = _numbered(4)
     stage.worker.hold()
     sent = [lead.send(*item) for item in bodies[:3]]
-    stage.narrator.say(f"{LEAD} sent three tasks: {ids(stage, sent)}")
-    first = stage.narrator.until(
-        f"{WORKER} to start work",
-        lambda: next((t for t in sent if stage.worker.find("read", t.short)), None),
-        TURN_TIMEOUT_S,
+    stage.narrator.until(
+        f"{WORKER} to start work", lambda: any(stage.worker.find("read", t.short) for t in sent), TURN_TIMEOUT_S
     )
     stage.beta.kill()
-    stage.narrator.say(f"killed beta's daemon (SIGKILL) while {WORKER} was working on {stage.narrator.id(first.short)}")
+    stage.narrator.say(f"{LEAD} sent {ids(stage, sent)}; killed beta's daemon (SIGKILL) during the first")
     late = lead.send(*bodies[3])
     stage.worker.release()
     stage.beta.start()

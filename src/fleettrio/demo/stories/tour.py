@@ -42,8 +42,7 @@ def planned(lead: Lead) -> None:
     outcomes = [(task.state, task.answer) for task in run.tasks]
     expect_equal("outcomes", outcomes, [(state, shop.ANSWER) for state in (*["passed"] * 3, "check-failed")])
     expect_equal("verdicts", [task.verified for task in run.tasks], ["done", "repaired", "done", None])
-    narrator.passed(f'an agent did half of task 2 and said "{shop.ANSWER}", but qa found the gap')
-    narrator.passed("an agent said the same of task 4, but the check caught its bug")
+    narrator.passed(f'agents said "{shop.ANSWER}", but qa found a gap in task 2 and the check a bug in 4')
     _merge(project, run.summary.base, narrator)
 
 
