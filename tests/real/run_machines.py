@@ -56,6 +56,7 @@ def install_clients(machine, names, *, is_strict=False, wrap=""):
 
     Codex has heard of an update, and starts under the command `wrap`.
     """
+    del machine.env["FLEETTRIO_CLIENTS_TOOLS_WAIT_S"]  # unlike the fake agents, they load MCP tools
     path = f"{SOURCE}:{Path(__file__).parents[2]}"
     machine.sh(
         f"PYTHONPATH={path} setsid {sys.executable} -m tests.real.run_model > model.url 2> model.log < /dev/null &"
