@@ -10,7 +10,8 @@ This module works around the following behaviour of tmux:
 - If the working directory cannot be entered, the program silently starts in another. `env -C` fails instead.
 - Without `remain-on-exit`, the last screen of a program is lost when it exits.
 - When a program exits, tmux 3.3a discards the output that it has not read yet, unless the pane has a pipe. Even then,
-  it misses output that the kernel has yet to pass on.
+  it misses output that the kernel has yet to pass on, if it reaps the program together with another child. That
+  happens to about one in a hundred programs that end within milliseconds of their start.
 """
 
 import os

@@ -59,6 +59,8 @@ os.rename("new", "pids")
 while True:
     input()
 """
+LOGGED_OUT = "echo 'Error: 401 invalid key'; tmux has-session; exit 1"
+"""The call returns once tmux has read the error. tmux can lose the output of a program that ends as its pane opens."""
 COMMANDS = {
     "shell": (
         "process",
@@ -70,7 +72,7 @@ COMMANDS = {
     "acp": ("acp", [*PROGRAM, "."], 'reply = "manual"'),
     "pane": ("tmux", ["sh", "-c", "echo $$ > pid; echo ready; exec cat"], 'ready = "pattern"\npattern = "ready"'),
     "client": ("tmux", [sys.executable, "-c", CLIENT], 'ready = "pattern"\npattern = "ready"'),
-    "logged-out": ("tmux", ["sh", "-c", "echo 'Error: 401 invalid key'; exit 1"], 'ready = "pattern"\npattern = "up"'),
+    "logged-out": ("tmux", ["sh", "-c", LOGGED_OUT], 'ready = "pattern"\npattern = "up"'),
     "single": ("process", ["cat"], "max = 1"),
     "other": ("process", ["cat"], ""),
 }
