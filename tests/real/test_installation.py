@@ -13,7 +13,7 @@ from tests.support.ssh.network import add_machine, allow_login, network
 
 PYTHON, UV = sys._base_executable, Path(sys.executable).with_name("uv")
 INSTALLATIONS = {
-    "wheel": f"{UV} build -q --wheel clone && {PYTHON} -m venv ~/.fleettrio && ~/.fleettrio/bin/pip install clone/dist/*",
+    "wheel": f"{UV} build -q --wheel clone && {PYTHON} -m venv .fleettrio && .fleettrio/bin/pip install clone/dist/*",
     "git-url": f'UV_TOOL_BIN_DIR=~/.fleettrio/bin {UV} tool install "git+file://$HOME/clone"',
 }
 

@@ -54,6 +54,7 @@ async def test_agent_starts_in_its_own_workspace_with_its_token_in_the_environme
     assert not server.workspaces
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(("gate", "pattern"), [("pattern", "for shortcuts"), ("quiet", "")])
 async def test_readiness_is_detected_from_the_screen(
     host: LaunchHost, launcher: Launcher, gate: str, pattern: str

@@ -117,6 +117,7 @@ async def test_blank_screen_does_not_count_as_quiet(host: LaunchHost) -> None:
     await host.launcher.end(spec.spawn_id)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("gate", ["hook", "pattern"])
 async def test_agent_that_exits_is_not_ready_and_its_last_output_is_kept(host: LaunchHost, gate: str) -> None:
     # tmux can lose output that a program writes just before it exits.

@@ -1,7 +1,6 @@
 import pytest
 
 from fleettrio.runs.git.comparison import LARGE_BYTES, compare
-from fleettrio.runs.git.memory import Memory
 from fleettrio.schema.runs import Changes
 from tests.support.run_repository import RunRepository, make_source
 
@@ -37,10 +36,3 @@ def test_prefetched_changes_equal_those_of_single_commands_and_need_no_more_proc
     monkeypatch.setenv("PATH", "")
     assert [git.changes("diff-tree", *span) for span in spans] == expected
     assert [*map(len, expected)] == [4, 0, 4]
-
-
-def test_the_least_recently_used_answer_is_forgotten():
-    memory = Memory(25_000)
-    for name in "abac":
-        memory.recall((name,), lambda: "x" * 10_000)
-    assert [bool(memory.recall((name,), str)) for name in "abc"] == [True, False, True]

@@ -4,7 +4,7 @@ fleettrio runs in process, without its socket or a broker. The sender keeps 64 m
 as the recipient pulls and acknowledges them. The peer inserts a body and a status row under a random key and reads the
 body back, with 64 messages per commit. Both commit with fsync.
 
-fleettrio also records each message's lease, acknowledgement and outcome, which takes several commits to the peer's one.
+Only fleettrio records each message's lease, acknowledgement and outcome, which takes several commits to the peer's one.
 """
 
 import contextlib
