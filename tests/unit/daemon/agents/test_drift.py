@@ -58,7 +58,7 @@ class Stage:
 @pytest.fixture(autouse=True)
 def _long_git_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """Allow git more time, in case the machine is busy."""
-    for module in ("git.repository", "runtime.tasks.drift", "api.messages.causal"):
+    for module in ("git.repository", "agents.drift", "methods.messages.causal"):
         monkeypatch.setattr(f"fleettrio.daemon.{module}.LIMIT_S", LIMIT_S)
 
 
