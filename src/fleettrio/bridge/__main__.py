@@ -11,6 +11,9 @@ def main() -> None:
     if not getattr(sys.stdout, "buffer", None):
         print("error: standard output is closed", file=sys.stderr)
         sys.exit(FAILED)
+    if sys.argv[1:2] == ["run"]:  # structlog imports Rich for a format that is not used, which would take 5 MiB
+        sys.set_lazy_imports_filter(lambda importer, *_: str(importer).partition(".")[0] == "rich")
+        sys.set_lazy_imports("all")
     try:
         from fleettrio.cli.bridge.main import run
 
