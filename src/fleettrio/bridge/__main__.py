@@ -11,8 +11,8 @@ def main() -> None:
     if not getattr(sys.stdout, "buffer", None):
         print("error: standard output is closed", file=sys.stderr)
         sys.exit(FAILED)
-    if sys.argv[1:2] == ["run"]:  # structlog imports Rich for a format that is not used, which would take 5 MiB
-        sys.set_lazy_imports_filter(lambda importer, *_: str(importer).partition(".")[0] == "rich")
+    if sys.argv[1:2] == ["run"]:  # structlog imports Rich, and httpcore2 imports Trio, but the courier uses neither
+        sys.set_lazy_imports_filter(lambda importer, *_: str(importer).partition(".")[0] in ("rich", "trio"))
         sys.set_lazy_imports("all")
     try:
         from fleettrio.cli.bridge.main import run
