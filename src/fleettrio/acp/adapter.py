@@ -245,6 +245,8 @@ class Adapter:
             if reason not in _ORDINARY_STOPS and not self._answer.is_before_call:  # the text may be a provider's error
                 outage = outage or self._side.outage or classify(self._answer.text[-_MAX_ERROR:].strip())
                 problem = outage.text if outage and reason != "error" else problem
+            if reason == "error" and not outage:
+                problem = self._side.cause_or(problem)
             self._report(problem or self._side.problem, outage or self._side.outage)
             self._sdk.release()
 

@@ -351,6 +351,7 @@ def test_a_character_may_be_split_between_chunks():
         ([end("max_tokens")], OUTPUT_LIMIT),
         ([{"error": {"code": -32603, "message": "at capacity"}}], "at capacity"),
         ([codex("systemError"), say("at capacity"), end()], "at capacity"),
+        ([codex("systemError"), say("no model"), {"error": {"code": -32603, "message": "Internal error"}}], "no model"),
         ([copilot("session.error", message="at capacity"), say("Error: at capacity"), end()], "at capacity"),
         ([copilot_response("length"), end()], OUTPUT_LIMIT),
     ],

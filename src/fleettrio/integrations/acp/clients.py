@@ -59,6 +59,10 @@ class SideChannel:
     _echo: str = ""
     """The text that the program is about to repeat as a chunk."""
 
+    def cause_or(self, error: str) -> str:
+        """Prefer the message that `codex-acp` has sent, because its `error` may only say that the turn failed."""
+        return self.problem if self._is_reporting and self.problem != _FAILED else error
+
     def observe(self, method: str, params: Mapping[str, Any]) -> None:
         """Apply a notification about the agent's own session."""
         match method, params:
