@@ -228,7 +228,7 @@ def _not_granted(row: SentRow, gateway: Gateway) -> str:
     me, grant = gateway.settings.me.host, grant_for(row.kind)
     if row.detail.startswith(OPERATOR_ONLY) and is_name(profile := row.detail.removeprefix(OPERATOR_ONLY)):
         return f"{row.detail}; {builtin_advice(profile, row.to_host, me)}"
-    if row.kind == Kind.SPAWN and (named := re.search(r"spawn:[a-z0-9-]+", row.detail)):
+    if row.kind == Kind.SPAWN and (named := re.search(r"(spawn|manage):[a-z0-9-]+", row.detail)):
         grant = named[0]
     elif row.kind == Kind.SPAWN and (named := re.match(r"spawn ([a-z0-9-]+)", row.about)):
         grant = f"spawn:{named[1]}"

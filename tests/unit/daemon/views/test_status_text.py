@@ -72,6 +72,7 @@ def test_refusal_names_the_host_and_the_reason(reason: str) -> None:
         ("PAUSE", "alpha was not granted pause", "pause"),
         ("STOP", "", "stop"),
         ("SPAWN", "alpha was not granted spawn:coder", "spawn:coder"),
+        ("SPAWN", "alpha does not have the `manage:beta` grant", "manage:beta"),
     ],
 )
 def test_a_missing_grant_is_named_with_the_command_that_adds_it(kind: str, detail: str, grant: str) -> None:
@@ -81,7 +82,7 @@ def test_a_missing_grant_is_named_with_the_command_that_adds_it(kind: str, detai
         row, kind=kind, state=SentState.FAILED, reason=refused, detail=detail, said_by=Source.PEER
     )
     text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
-    assert re.match(rf"beta .* alpha .* {grant}; .*`fleettrio host grant alpha {grant}`", text)
+    assert re.match(rf"beta .* alpha .*{grant}(` grant)?; .*`fleettrio host grant alpha {grant}`", text)
 
 
 @pytest.mark.parametrize("held", reasons.HELD)
