@@ -72,7 +72,6 @@ def test_refusal_names_the_host_and_the_reason(reason: str) -> None:
         ("PAUSE", "alpha was not granted pause", "pause"),
         ("STOP", "", "stop"),
         ("SPAWN", "alpha was not granted spawn:coder", "spawn:coder"),
-        ("SPAWN", "alpha does not have the `manage:beta` grant", "manage:beta"),
     ],
 )
 def test_a_missing_grant_is_named_with_the_command_that_adds_it(kind: str, detail: str, grant: str) -> None:
@@ -82,7 +81,17 @@ def test_a_missing_grant_is_named_with_the_command_that_adds_it(kind: str, detai
         row, kind=kind, state=SentState.FAILED, reason=refused, detail=detail, said_by=Source.PEER
     )
     text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
-    assert re.match(rf"beta .* alpha .*{grant}(` grant)?; .*`fleettrio host grant alpha {grant}`", text)
+    assert re.match(rf"beta .* alpha .* {grant}; .*`fleettrio host grant alpha {grant}`", text)
+
+
+def test_a_spawn_that_needs_the_manage_grant_is_advised_to_get_that_one():
+    alpha, _, row, _ = rows()
+    refused, detail = f"{REFUSED}not-authorised at beta", "alpha does not have the `manage:beta` grant"
+    row = msgspec.structs.replace(
+        row, kind="SPAWN", state=SentState.FAILED, reason=refused, detail=detail, said_by=Source.PEER
+    )
+    text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    assert f"{detail}; on the owner's host: `fleettrio host grant alpha manage:beta`" in text
 
 
 @pytest.mark.parametrize("held", reasons.HELD)
