@@ -32,9 +32,12 @@ def _run() -> None:
         del sys.argv[1]
         hook()
     if sys.argv[1:2] == ["remote"]:
-        from fleettrio.ssh.remote import main as remote
+        from fleettrio._util.lazy_imports import lazy_imports_in
 
-        sys.exit(remote(sys.argv[2:]))
+        with lazy_imports_in("fleettrio", "trio", "attr", "nacl"):
+            from fleettrio.ssh.remote import main as remote
+
+            sys.exit(remote(sys.argv[2:]))
     if sys.argv[1:2] in (["send"], ["reply"], ["inbox"], ["list"], ["status"], ["show"], ["peek"], []):
         from fleettrio.cli.quick import exit_if_handled
 

@@ -1,7 +1,9 @@
 """The entry point of `fleettrio-bridge` and `python -m fleettrio.bridge`."""
 
+import contextlib
 import sys
 
+from fleettrio._util.lazy_imports import lazy_imports_in
 from fleettrio.errors import FAILED, STOPPED
 
 
@@ -11,13 +13,12 @@ def main() -> None:
     if not getattr(sys.stdout, "buffer", None):
         print("error: standard output is closed", file=sys.stderr)
         sys.exit(FAILED)
-    if sys.argv[1:2] == ["run"]:  # structlog imports Rich, and httpcore2 imports Trio, but the courier uses neither
-        sys.set_lazy_imports_filter(lambda importer, *_: str(importer).partition(".")[0] in ("rich", "trio"))
-        sys.set_lazy_imports("all")
     try:
-        from fleettrio.cli.bridge.main import run
+        # structlog imports Rich, and httpcore2 imports Trio, but the courier uses neither.
+        with lazy_imports_in("rich", "trio") if sys.argv[1:2] == ["run"] else contextlib.nullcontext():
+            from fleettrio.cli.bridge.main import run
 
-        sys.exit(run(sys.argv[1:]))
+            sys.exit(run(sys.argv[1:]))
     except KeyboardInterrupt:
         sys.exit(STOPPED)
 

@@ -1,11 +1,13 @@
 """`up`, `down`, `restart` and `demo`: start and stop the daemon, or run a temporary fleet."""
 
+import importlib
 import os
 import time
 from collections.abc import Sequence
 
 import click
 
+from fleettrio._util.lazy_imports import lazy_imports_in
 from fleettrio._util.login_shell import is_login_probe, login_environment
 from fleettrio.cli.admin.lifecycle import (
     POLL_S,
@@ -94,6 +96,8 @@ def up(
     record_location(paths)
     if login_env:
         os.environ.update(login_environment(os.environ))
+    with lazy_imports_in("rich"):  # structlog imports it, but the daemon does not use it
+        importlib.import_module("structlog")
     # Imported lazily: only foreground mode needs Trio and the rest of the daemon.
     from fleettrio.daemon.main import main as run_daemon
 
