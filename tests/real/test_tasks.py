@@ -1,10 +1,12 @@
 """A sender on another host gets a task's final result, although the agent's first turn ends with "started"."""
 
 import contextlib
+import dataclasses
 import re
 
 import pytest
 
+from fleettrio.bench.sshd import write_program
 from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
 from fleettrio.testing.waiting import wait_until
@@ -19,6 +21,7 @@ COMMANDS = ["claude", "claude-stream", "claude-acp"]
 OPTIONS = {"claude": "--allowedTools Bash Monitor", "codex-v2": "--enable multi_agent_v2"}
 """Most of Codex's real models select version 2 of its subagent tools, but the scripted one does not."""
 NOTICE = "finish it now"
+ACP_OUTPUT = "acp.jsonl"
 on = pytest.mark.only
 
 
@@ -35,6 +38,9 @@ def started(route, host, name):
             client = stack.enter_context(AcpClient(route, host, model, name).detached_afterwards())
             (client.home / ".claude").mkdir(exist_ok=True)
             (client.home / ".claude/settings.json").write_text('{"permissions": {"allow": ["Bash"]}}')
+            recorder = client.home / client.program.command
+            write_program(recorder, "sh", "-c", f"{client.program.command} | tee {client.home / ACP_OUTPUT}")
+            client.program = dataclasses.replace(client.program, command=str(recorder))
             assert client.start() == 0
         elif route == "claude-stream":
             client = Client("claude", host, model, name, home=name)
@@ -191,8 +197,8 @@ def test_a_turn_that_lasts_as_long_as_its_subagent_gives_the_answer(client):
     reactions = [(RESULT, f"SAY {interim}")] if client.route == "claude-acp" else []
     task = give(client, subagent(client, f"HOLD {gate} {relayed(client.model, result)}"), *reactions)
     client.wait_model(gate)
-    if reactions:
-        wait_until("the agent has written", lambda: interim in client.peek()["output"])
+    if reactions:  # the program keeps the prompt open only if the subagent outlasts this record
+        wait_until("the first result", lambda: f'"result":"{interim}"' in (client.home / ACP_OUTPUT).read_text())
     client.model.gates[gate].set()
     assert answer_of(task) == (f"{interim}\n\n{result}" if reactions else result)
 
@@ -219,14 +225,18 @@ def test_a_subagents_notification_within_the_turn_needs_no_further_one(client):
     assert task.result() == (0, [(result, True)])
 
 
-@on("codex", "codex-v2")
+@on("codex", "codex-v2", "claude-acp")
 def test_a_subagent_that_ends_just_before_the_turn_is_still_awaited(client):
-    gate, result = word(), word()
-    task = give(client, subagent(client, relayed(client.model, result)), (RESULT, f"HOLD {gate} SAY started"))
+    gate, own, result = word(), word(), word()
+    script = subagent(client, f"HOLD {own} {relayed(client.model, result)}")
+    task = give(client, script, (RESULT, f"HOLD {gate} SAY started"))
     release = held(client, gate)
-    rollouts = client.home / ".codex/sessions"
-    done = re.compile(f"task_complete.*{result}")
-    wait_until("the subagent ends", lambda: any(done.search(f.read_text()) for f in rollouts.rglob("*.jsonl")))
+    client.model.gates[own].set()
+    if client.harness == "claude":
+        wait_notification(client, result)
+    else:
+        rollouts, done = client.home / ".codex/sessions", re.compile(f"task_complete.*{result}")
+        wait_until("the subagent ends", lambda: any(done.search(f.read_text()) for f in rollouts.rglob("*.jsonl")))
     release.set()
     assert answer_of(task) == result
 
