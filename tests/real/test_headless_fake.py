@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from fleettrio.acp.headless.claude import claude_arguments
-from fleettrio.core.model.delegates import Permit
+from fleettrio.core.model.permit import Permit
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.testing.agents import headless
 from tests.real.harnesses import CLIENTS

@@ -3,8 +3,8 @@
 import heapq
 import os
 from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import IO, NamedTuple
+lazy from concurrent.futures import ThreadPoolExecutor
 
 from fleettrio._util.sizes import format_size
 from fleettrio._util.transfers import FileError

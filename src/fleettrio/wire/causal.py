@@ -13,6 +13,7 @@ from typing import Annotated, Self
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.wire.plain import dump_plain, load_plain
 from fleettrio.wire.records import Record, a_number, bytes_of, form, list_of
+from fleettrio.wire.tree_paths import MAX_PATH, is_tree_path
 
 __all__ = (
     "MAX_BRANCH",
@@ -21,7 +22,6 @@ __all__ = (
     "Causal",
     "is_branch",
     "is_object_id",
-    "is_tree_path",
     "read_causal",
 )
 
@@ -30,7 +30,6 @@ MAX_CAUSAL = 3 * 1024
 MAX_PATHS = 24
 MAX_BRANCH = 128
 """Maximum length of a branch name, in bytes."""
-_MAX_PATH = 512
 _OBJECT_ID = re.compile(r"[0-9a-f]{40}(?:[0-9a-f]{24})?")
 
 
@@ -39,23 +38,13 @@ def is_object_id(text: str) -> bool:
     return _OBJECT_ID.fullmatch(text) is not None
 
 
-def is_tree_path(path: str) -> bool:
-    """Return whether `path` is a relative path that cannot leave a worktree, except through a symlink."""
-    parts = path.split("/")
-    return (
-        path.isprintable()
-        and len(path.encode("utf-8", "surrogateescape")) <= _MAX_PATH
-        and all(part not in ("", ".", "..") and part.lower() != ".git" for part in parts)
-    )
-
-
 def is_branch(name: str) -> bool:
     """Return whether `name` may be sent as a branch name. It is only compared, never displayed or passed to git."""
     return name.isprintable() and len(name.encode("utf-8", "surrogateescape")) <= MAX_BRANCH
 
 
 _an_object_id = form("a full commit id in lower case", is_object_id)
-_a_tree_path = form(f"relative paths inside a work tree, at most {_MAX_PATH} bytes each", is_tree_path)
+_a_tree_path = form(f"relative paths inside a work tree, at most {MAX_PATH} bytes each", is_tree_path)
 _a_branch = form(f"the name of a branch, at most {MAX_BRANCH} bytes", is_branch)
 
 

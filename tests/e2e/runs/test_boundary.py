@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.config.boundary import ABI_VARIABLE
-from fleettrio.core.model.delegates import Permit
+from fleettrio.core.model.permit import Permit
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.integrations.harnesses.confinement import confined
 from fleettrio.integrations.harnesses.unattended import Unattended

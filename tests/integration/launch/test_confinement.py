@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.core.model.delegates import Permit
+from fleettrio.core.model.permit import Permit
 from fleettrio.daemon.agents.launch.errors import LaunchError
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.claude import launch as claude

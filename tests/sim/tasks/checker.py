@@ -20,10 +20,10 @@ import math
 
 from fleettrio._util.answers import has_omission
 from fleettrio.core.model.endings import END_DETAILS, END_REASONS, HOST_REVOKED, STILL_RUNNING, WORKER_FAILED
-from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.notices import PROBE
 from fleettrio.core.model.outage import REASONS
 from fleettrio.core.model.outcome import may_get_reply
+from fleettrio.core.model.work_kinds import COMMAND
 from fleettrio.core.state.outcomes import REPLY_FAILED
 from fleettrio.core.tasks import open_tasks
 from fleettrio.core.tasks.availability import MAX_TRIES

@@ -8,8 +8,9 @@ import itertools
 import math
 
 from fleettrio.core.model.calls import Accepted
-from fleettrio.core.model.events import COMMAND, SUBAGENT, AgentSeen
+from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.requests import FailureReported, ReplyRequested
+from fleettrio.core.model.work_kinds import COMMAND, SUBAGENT
 from fleettrio.ids import short_id
 from fleettrio.transports.base import AgentState
 from tests.sim.agent import Agent

@@ -8,8 +8,8 @@ import math
 import random
 from unittest import mock
 
-from fleettrio.core.model.events import COMMAND, SUBAGENT
 from fleettrio.core.model.requests import SendRequested, SteerRequested
+from fleettrio.core.model.work_kinds import COMMAND, SUBAGENT
 from fleettrio.core.tasks import open_tasks, waiting
 from fleettrio.wire.bodies import SteerBody
 from tests.sim.faults import TASK_CHANCES

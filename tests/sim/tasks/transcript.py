@@ -3,7 +3,7 @@
 import json
 from datetime import UTC, datetime
 
-from fleettrio.core.model.events import COMMAND
+from fleettrio.core.model.work_kinds import COMMAND
 
 EPOCH_S = 1_800_000_000
 BEGINNING = "its beginning\n"

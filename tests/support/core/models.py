@@ -7,6 +7,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model.outage import Outage
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import CALL, InboxState
+from fleettrio.core.model.work_kinds import SUBAGENT
 from tests.support.core.builders import agent
 
 
@@ -55,7 +56,7 @@ class Model:
             self.turn = next(self._turns)
             self.host.run(ev.TurnSeen(self.gid, self.turn))
 
-    def start(self, work, kind=ev.SUBAGENT):
+    def start(self, work, kind=SUBAGENT):
         self.run(ev.WorkStarted(self.gid, work, kind, self.turn))
 
     def notified(self, work):

@@ -13,7 +13,7 @@ from fleettrio.acp.connection import Connection, Failure
 from fleettrio.acp.headless.claude import Claude, Control
 from fleettrio.acp.headless.codex import Codex
 from fleettrio.acp.headless.supervisor import Supervisor
-from fleettrio.core.model.delegates import Permit
+from fleettrio.core.model.permit import Permit
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.headless import HEADLESS_SINCE
 from fleettrio.integrations.harnesses.journal import read_entries

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from fleettrio.acp.sdk_records import SdkRecords
-from fleettrio.core.model.events import COMMAND, SUBAGENT
+from fleettrio.core.model.work_kinds import COMMAND, SUBAGENT
 from fleettrio.integrations.harnesses.stream_work import StreamWork, ends_nothing, is_unprompted
 from fleettrio.integrations.harnesses.work import WorkReport
 

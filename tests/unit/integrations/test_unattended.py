@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from fleettrio.core.model.delegates import Permit
+from fleettrio.core.model.permit import Permit
 from fleettrio.daemon.runtime.permissions import Request
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.claude.launch import unapproved_servers

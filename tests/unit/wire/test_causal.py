@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 
 from fleettrio.errors import MalformedEnvelope
-from fleettrio.wire.causal import MAX_CAUSAL, MAX_PATHS, Causal, is_tree_path
+from fleettrio.wire.causal import MAX_CAUSAL, MAX_PATHS, Causal
 from fleettrio.wire.plain import dump_plain
+from fleettrio.wire.tree_paths import is_tree_path
 from tests.support.vectors.load import named
 
 REPO, HEAD, DIGEST = "a" * 40, "b" * 64, b"\1" * 32

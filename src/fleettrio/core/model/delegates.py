@@ -19,6 +19,7 @@ from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.permit import Permit
 from fleettrio.core.model.rows import SpawnRow
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.gids import derive_gid
@@ -31,19 +32,6 @@ ROLE = "(supervised)"
 """The role of a delegate's agents, which keeps them out of broadcasts and pools."""
 WORKER_ROLES = ("worker", ROLE)
 """The roles that cannot broadcast, or start or stop agents."""
-
-
-class Permit(msgspec.Struct, frozen=True):
-    """What the client of a run's built-in profile may do."""
-
-    everything: bool = False
-    prefixes: tuple[str, ...] = ()
-    read: tuple[str, ...] = ()
-    write: tuple[str, ...] = ()
-    model: str = ""
-    journal: str = ""
-    """If set, the client runs without a terminal. `schema.spawns.Permit` describes the fields."""
-    overage: bool = False
 
 
 class Delegation(msgspec.Struct, frozen=True, kw_only=True):

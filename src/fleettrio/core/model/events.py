@@ -339,11 +339,8 @@ class WithdrawalsRead(Event, frozen=True):
     ids: tuple[MsgId, ...]
 
 
-SUBAGENT, COMMAND = "subagent", "command"
-
-
 class WorkStarted(Event, frozen=True):
-    """A `SUBAGENT` or background `COMMAND`, whose end the harness will report, is running during `turn`.
+    """Work of one of the `work_kinds`, whose end the harness will report, is running during `turn`.
 
     It belongs to the tasks of the turn for which it is first reported. Report it before that turn's `TurnEnded`.
     A later report can change its kind: a subagent may leave only a command behind.

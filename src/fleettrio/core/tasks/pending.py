@@ -6,8 +6,8 @@ from collections import Counter
 import msgspec
 
 from fleettrio._util.answers import shorten
-from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.outage import Outage
+from fleettrio.core.model.work_kinds import COMMAND
 from fleettrio.ids import Gid, MsgId
 
 MAX_STORED_REQUESTS = 256

@@ -22,11 +22,11 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.endings import HOST_REVOKED, STILL_RUNNING
-from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.notices import queued_notice
 from fleettrio.core.model.rows import InboxRow, Waits
 from fleettrio.core.model.timers import Timers
+from fleettrio.core.model.work_kinds import COMMAND
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.tasks.open_tasks import WAKE_TIMER, OpenTasks, Task
 from fleettrio.core.tasks.pending import Pending

@@ -36,8 +36,8 @@ class FileContent(msgspec.Struct, frozen=True):
 def read_file(tree: str, path: str) -> FileContent | None:
     """Read `path` from the worktree `tree`, or return None if it does not exist. Blocks on disk I/O.
 
-    `path` must satisfy `wire.causal.is_tree_path`. Raises `FingerprintError` unless it names a regular file of at most
-    `MAX_BYTES` inside the worktree.
+    `path` must satisfy `wire.tree_paths.is_tree_path`. Raises `FingerprintError` unless it names a regular file of at
+    most `MAX_BYTES` inside the worktree.
     """
     try:
         with contextlib.ExitStack() as opened:

@@ -11,7 +11,8 @@ import stat
 import msgspec
 
 from fleettrio.daemon.git.files import FingerprintError, read_regular_file
-from fleettrio.wire.causal import is_object_id, is_tree_path
+from fleettrio.wire.causal import is_object_id
+from fleettrio.wire.tree_paths import is_tree_path
 
 
 class Head(msgspec.Struct, frozen=True):

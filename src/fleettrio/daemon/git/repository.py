@@ -28,7 +28,8 @@ from fleettrio.daemon.git.roots import ROOT_COMMITS
 from fleettrio.daemon.git.tracked import answers_for
 from fleettrio.git.safety import find_worktree_root
 from fleettrio.ids import WallMs
-from fleettrio.wire.causal import MAX_BRANCH, MAX_CAUSAL, MAX_PATHS, Causal, is_branch, is_object_id, is_tree_path
+from fleettrio.wire.causal import MAX_BRANCH, MAX_CAUSAL, MAX_PATHS, Causal, is_branch, is_object_id
+from fleettrio.wire.tree_paths import is_tree_path
 
 LIMIT_S = 1.0
 TOO_SLOW = "reading the repository took too long"

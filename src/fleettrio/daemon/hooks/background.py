@@ -13,7 +13,8 @@ The core stores each task's work, so nothing here has to survive a restart. Rule
 
 from collections.abc import Collection
 
-from fleettrio.core.model.events import COMMAND, SUBAGENT, Event, WorkEnded, WorkStarted
+from fleettrio.core.model.events import Event, WorkEnded, WorkStarted
+from fleettrio.core.model.work_kinds import COMMAND, SUBAGENT
 from fleettrio.daemon.hooks.turn_tracker import Step
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent

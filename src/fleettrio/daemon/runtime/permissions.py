@@ -18,7 +18,7 @@ import time
 
 import trio
 
-from fleettrio.core.model.delegates import Permit
+from fleettrio.core.model.permit import Permit
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses.allowed import covers
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from fleettrio.core.model.delegates import Permit
+from fleettrio.core.model.permit import Permit
 from fleettrio.errors import ConfigError
 from fleettrio.limits import DEFAULT_APPROVAL_S
 from fleettrio.wire.gids import OPERATOR_RULE, is_operator_address

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from time import monotonic
 from typing import Any
 
-from fleettrio.core.model.events import COMMAND, SUBAGENT
+from fleettrio.core.model.work_kinds import COMMAND, SUBAGENT
 from fleettrio.integrations.harnesses.work import NestedWork, WorkReport
 
 SUBTYPES = ("init", "task_started", "task_notification", "background_tasks_changed", "compact_boundary")

@@ -8,7 +8,7 @@ import msgspec
 
 from fleettrio.config.boundary import Boundary, boundary_of
 from fleettrio.config.paths import Paths, resolve_paths
-from fleettrio.core.model.delegates import Permit
+from fleettrio.core.model.permit import Permit
 from fleettrio.integrations.harnesses.requirements import find_setting
 
 

@@ -4,8 +4,9 @@ from collections.abc import Mapping
 
 import msgspec
 
-from fleettrio.core.model.events import COMMAND, SUBAGENT, Event, WorkEnded, WorkStarted
+from fleettrio.core.model.work_kinds import COMMAND, SUBAGENT
 from fleettrio.ids import Gid
+lazy from fleettrio.core.model.events import Event, WorkEnded, WorkStarted
 
 MAX_NESTED = 256
 

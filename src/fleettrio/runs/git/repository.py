@@ -25,7 +25,7 @@ from fleettrio.runs.git.rules import apply_rules, refuse_drivers
 from fleettrio.runs.git.worktree_files import delete, files_below
 from fleettrio.schema.runs import GitRules, RunRequest
 from fleettrio.transports.text.sanitise import spelled_out
-from fleettrio.wire.causal import is_tree_path
+from fleettrio.wire.tree_paths import is_tree_path
 
 _REF = re.compile(r"refs/(heads|tags|remotes)/[^\0- \x7f]+")
 _OBJECT_FILE = re.compile(r"[0-9a-f]{2}/[0-9a-f]+|pack/\w+-[0-9a-f]+\.(pack|idx)")

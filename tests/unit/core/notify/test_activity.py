@@ -4,6 +4,7 @@ import pytest
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.work_kinds import COMMAND
 from fleettrio.core.notify.activity import ActivityCheckDue, ActivitySampled
 from fleettrio.daemon.views.awaited import Awaited
 from tests.support.core.builders import agent
@@ -83,7 +84,7 @@ def test_host_that_does_not_wait_for_the_agent_is_not_told(pool):
 def test_response_to_a_reminder_counts_only_if_the_model_goes_back_to_work(pool, turn_minutes, expected):
     pool.send()
     pool.only.take()
-    pool.only.start("tests", ev.COMMAND)
+    pool.only.start("tests", COMMAND)
     pool.only.end(b"started")
     for _ in range(33):
         wait(pool, 1)

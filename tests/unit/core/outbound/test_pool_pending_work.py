@@ -6,6 +6,7 @@ from fleettrio.core.fleet.presence import entry_of
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.requests import AttachRequested
+from fleettrio.core.model.work_kinds import SUBAGENT
 from fleettrio.core.outbound.pool_members import HOLD_S
 from tests.support.core.builders import agent, pair
 from tests.support.core.models import Model
@@ -70,7 +71,7 @@ def test_a_member_runs_the_subagents_of_one_task_at_a_time(host, restarts):
     for task in tasks:
         assert one.take().msg_id == task
         pool.outlast_hold()
-        reported = ev.WorkStarted(one.gid, task, ev.SUBAGENT, one.turn)  # only with the end of the turn
+        reported = ev.WorkStarted(one.gid, task, SUBAGENT, one.turn)  # only with the end of the turn
         one.run(reported, ev.TurnEnded(one.gid, b"Started.", "done", (), one.turn), ev.AgentSeen(one.gid, "idle", True))
         for each in pool.world.hosts if restarts else ():
             each.start()

@@ -7,6 +7,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model.endings import END_DETAILS
 from fleettrio.core.model.outage import Outage
 from fleettrio.core.model.requests import FailureReported
+from fleettrio.core.model.work_kinds import COMMAND
 from fleettrio.core.tasks import open_tasks
 from fleettrio.core.tasks.completion import Answer, Facts, Fail, Wait, decide
 from fleettrio.core.tasks.tracker import GRACE_S
@@ -98,7 +99,7 @@ def test_a_command_that_follows_a_finished_tasks_late_reply_does_not_hold_a_wait
     helper.take()
     helper.end(b"late")
     worker.take()
-    worker.start("server", ev.COMMAND)
+    worker.start("server", COMMAND)
     worker.end(b"For the first task.")
     worker.notified("a")
     worker.end(b"42")

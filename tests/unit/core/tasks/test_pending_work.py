@@ -6,6 +6,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model.endings import END_DETAILS, STILL_RUNNING
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.rows import Waits
+from fleettrio.core.model.work_kinds import COMMAND
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
 from fleettrio.core.tasks.states import TRANSITIONS, TaskState, Trigger
 from fleettrio.core.tasks.waiting import MAX_REMINDERS, REMIND_S, RESUME_S
@@ -136,7 +137,7 @@ def test_another_task_has_its_own_turn_even_if_the_work_ends_in_it(scene):
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_server_of_an_earlier_task_holds_no_later_one(scene, restarts):
-    scene.worker.start("server", ev.COMMAND)
+    scene.worker.start("server", COMMAND)
     scene.worker.end(b"Serving.")
     scene.worker.wait(1)
     scene.worker.take()
@@ -146,14 +147,14 @@ def test_a_server_of_an_earlier_task_holds_no_later_one(scene, restarts):
     if restarts:
         scene.restart()
     scene.task = scene.give()
-    scene.worker.start("server", ev.COMMAND)
+    scene.worker.start("server", COMMAND)
     scene.worker.end(b"42")
     assert scene.answer == b"42"
 
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_command_that_never_ends_is_reported_and_a_later_answer_arrives(scene, restarts):
-    scene.worker.start("server", ev.COMMAND)
+    scene.worker.start("server", COMMAND)
     scene.worker.end(b"Serving.")
     scene.worker.wait(1)
     for reminder in range(MAX_REMINDERS):
@@ -361,7 +362,7 @@ def test_an_interim_report_gives_the_task_a_turn_and_leaves_the_work_pending():
     worker.end(b"Started.")
     worker.turn = "interim"
     worker.run(ev.TurnSeen(worker.gid, worker.turn), ev.WorkEnded(worker.gid, "a", worker.turn, is_interim=True))
-    worker.start("a", ev.COMMAND)
+    worker.start("a", COMMAND)
     worker.end(b"Half done.")
     worker.wait(1)
     assert (scene.answer, scene.sent.progress) == (None, "Started.\n\nHalf done.")
@@ -391,7 +392,7 @@ def test_a_new_conversation_ends_a_waiting_task(scene):
 
 
 def test_a_notice_about_work_is_withdrawn_when_that_ends(scene):
-    scene.worker.start("a", ev.COMMAND)
+    scene.worker.start("a", COMMAND)
     scene.worker.end(b"Started.")
     scene.worker.wait(1)
     (stale,) = scene.worker.queued()

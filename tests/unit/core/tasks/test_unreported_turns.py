@@ -4,6 +4,7 @@ import pytest
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.endings import END_DETAILS
+from fleettrio.core.model.work_kinds import SUBAGENT
 from fleettrio.core.tasks.tracker import GRACE_S
 from fleettrio.core.tasks.waiting import RESUME_S
 from tests.support.core.builders import pair
@@ -235,13 +236,13 @@ def test_work_holds_the_task_whose_notice_was_written_during_a_crash(restarts, i
 def test_a_turn_that_the_work_of_no_open_task_has_started_holds_none(ended, held_by):
     world, alpha, beta = pair()
     worker = Model(world, beta, "worker")
-    worker.run(ev.WorkStarted(worker.gid, "ownerless", ev.SUBAGENT, "earlier"))
+    worker.run(ev.WorkStarted(worker.gid, "ownerless", SUBAGENT, "earlier"))
     task = alpha.send("worker@beta")
     worker.take()
     worker.start("a")
     worker.end(b"Started.")
     worker.run(ev.TurnSeen(worker.gid, "woken"), ev.WorkEnded(worker.gid, ended, "woken"))
-    worker.run(ev.WorkStarted(worker.gid, "b", ev.SUBAGENT, "woken"))
+    worker.run(ev.WorkStarted(worker.gid, "b", SUBAGENT, "woken"))
     assert [*beta.gateway.tasks.get(worker.gid, task).pending.work] == held_by
 
 

@@ -6,6 +6,7 @@ from fleettrio.client.results import wait_error
 from fleettrio.client.tracker import Tracker
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.endings import STILL_RUNNING
+from fleettrio.core.model.work_kinds import COMMAND
 from fleettrio.core.tasks.waiting import MAX_REMINDERS, REMIND_S
 from fleettrio.daemon.views.awaited import Awaited
 from fleettrio.errors import FAILED, UNKNOWN
@@ -100,7 +101,7 @@ def test_each_piece_of_progress_is_reported_once(size):
 def test_a_task_that_is_still_running_fails_with_its_progress():
     scene = Scene()
     scene.worker.take()
-    scene.worker.start("server", ev.COMMAND)
+    scene.worker.start("server", COMMAND)
     scene.worker.end(b"Serving.")
     for seconds in (1, *(REMIND_S * 2**number + 1 for number in range(MAX_REMINDERS))):
         scene.worker.wait(seconds)

@@ -25,7 +25,7 @@ from fleettrio._util.observe import get_logger
 from fleettrio.config.boundary import checkout_of
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
-from fleettrio.core.model.delegates import Permit
+from fleettrio.core.model.permit import Permit
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.agents.launch.errors import LaunchError
 from fleettrio.daemon.agents.launch.herdr import HerdrRuntime

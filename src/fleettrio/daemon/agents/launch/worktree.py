@@ -29,7 +29,7 @@ from fleettrio.daemon.git.unsaved import linked_git_dir
 from fleettrio.git.safety import GIT_OPTIONS, OTHER_OWNER, find_worktree_root, is_owner_refused, without_programs
 from fleettrio.schema.spawns import BRANCH_PREFIX
 from fleettrio.wire.bodies import StartPoint
-from fleettrio.wire.causal import is_tree_path
+from fleettrio.wire.tree_paths import is_tree_path
 
 LIMIT_S = 60.0
 """Timeout for a checkout, an inspection or a removal. Each is slow in a large repository."""

@@ -10,7 +10,8 @@ from fleettrio import schema
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.delegates import DelegationChanged, Permit
+from fleettrio.core.model.delegates import DelegationChanged
+from fleettrio.core.model.permit import Permit
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller

@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.core.model.events import COMMAND, SUBAGENT
+from fleettrio.core.model.work_kinds import COMMAND, SUBAGENT
 from fleettrio.integrations.harnesses.claude.errors import is_resumption
 from fleettrio.integrations.harnesses.claude.work import notified_work
 from fleettrio.integrations.harnesses.final_message import GO_ON, is_own, records_before, text_of, whole_output

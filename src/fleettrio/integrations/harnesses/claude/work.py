@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from fleettrio.core.model.events import COMMAND, SUBAGENT
+from fleettrio.core.model.work_kinds import COMMAND, SUBAGENT
 from fleettrio.integrations.harnesses.dialect import Fields
 from fleettrio.integrations.harnesses.work import WorkReport
 

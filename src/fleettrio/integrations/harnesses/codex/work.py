@@ -14,7 +14,7 @@ from collections.abc import Collection
 from datetime import datetime
 from pathlib import Path
 
-from fleettrio.core.model.events import SUBAGENT
+from fleettrio.core.model.work_kinds import SUBAGENT
 from fleettrio.integrations.harnesses.codex.sessions import last_turn
 from fleettrio.integrations.harnesses.dialect import Fields, Unreadable
 from fleettrio.integrations.harnesses.reports import SessionFile

@@ -1,0 +1,16 @@
+"""The rights of one of a run's agents."""
+
+import msgspec
+
+
+class Permit(msgspec.Struct, frozen=True):
+    """What the client of a run's built-in profile may do."""
+
+    everything: bool = False
+    prefixes: tuple[str, ...] = ()
+    read: tuple[str, ...] = ()
+    write: tuple[str, ...] = ()
+    model: str = ""
+    journal: str = ""
+    """If set, the client runs without a terminal. `schema.spawns.Permit` describes the fields."""
+    overage: bool = False

@@ -1,0 +1,3 @@
+"""The kinds of background work that a harness reports."""
+
+SUBAGENT, COMMAND = "subagent", "command"
