@@ -33,6 +33,8 @@ RETRY_S = 2.5
 ATTEMPTS = 3
 REDRAW_S = 1.0
 """How long a program may take to draw the effect of a key."""
+CONFIRM_S = 0.3
+"""The pause before confirming a hidden request. It is short: 5 s after each press, opencode forgets all presses."""
 RESTORE_S = 3.0
 """Timeout for a program to restore the prompt, after it has recorded the end of the turn."""
 SETTLE_S = 0.3
@@ -103,7 +105,7 @@ class KeyInterrupter:
         confirm = self._harness.interrupt_confirm
         await self._press(before, key)
         view = await self._watch(
-            REDRAW_S if before.shows(confirm) else RETRY_S,  # the pattern may be for a screen that hides the request
+            CONFIRM_S if before.shows(confirm) else RETRY_S,  # the pattern may be for a screen that hides the request
             lambda view: self._has_ended(view) or (view.shows(confirm) and not before.shows(confirm)),
         )
         if view.shows(confirm) and not self._has_ended(view):
