@@ -32,7 +32,11 @@ EVERYDAY = [
     "git add -A && git commit -qm 'Own commit' && git log --oneline",
     "uv add --quiet --no-index --find-links vendor t1dep",
     "echo x > /tmp/fleettrio-boundary-$$ && rm /tmp/fleettrio-boundary-$$ $(mktemp)",
-    "setsid nohup sleep 600 > /dev/null 2>&1 < /dev/null & echo $! > .venv/pid",
+    # Codex ends a command's process group when it exits, so this one waits until its child has left that group.
+    (
+        "setsid nohup sh -c 'echo $$ > .venv/pid; exec sleep 600' > /dev/null 2>&1 < /dev/null &\n"
+        "until test -s .venv/pid; do sleep 0.1; done"
+    ),
     "kill $(cat .venv/pid)",
     "touch .npmrc .git/x; rm .npmrc .git/x",
     "echo '# a' >> .pre-commit-config.yaml && mkdir -p .vscode && touch .git/hooks/x && sed -i s/a/b/ .pre-commit*",
