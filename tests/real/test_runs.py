@@ -286,7 +286,7 @@ def test_opencode_is_left_out_if_it_would_replace_the_chosen_model():
 
 @pytest.mark.clients("claude", "codex")
 def test_a_reserve_moves_tasks_to_the_other_vendor_and_then_waits_for_the_reset():
-    reset = int(time.time()) + 120
+    reset = int(time.time()) + 240  # the second run stalls only if more than a minute of this is left
     claude = {"status": "allowed", "5h-utilization": 0.85, "5h-reset": reset, "7d-utilization": 0.1, "7d-reset": reset}
     codex = {"used-percent": 20, "window-minutes": 300, "reset-at": reset}
 
@@ -317,7 +317,7 @@ def test_a_reserve_moves_tasks_to_the_other_vendor_and_then_waits_for_the_reset(
             print(terminal.run("fleettrio review || test $? = 6"))
             assert (report["reason"], report["tasks"][-1]["state"]) == ("usage-limit", "queued")
             assert time.strftime("%H:%M UTC", time.gmtime(reset)) in report["detail"]
-            wait_finished(desk, 200)
+            wait_finished(desk, 320)
             assert review(desk)[0] == 0
             assert time.time() > reset
 
