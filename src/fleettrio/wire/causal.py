@@ -22,6 +22,7 @@ __all__ = (
     "Causal",
     "is_branch",
     "is_object_id",
+    "is_tree_path",
     "read_causal",
 )
 
