@@ -13,7 +13,7 @@ from typing import Annotated, Self
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.wire.plain import dump_plain, load_plain
 from fleettrio.wire.records import Record, a_number, bytes_of, form, list_of
-from fleettrio.wire.tree_paths import MAX_PATH, is_tree_path
+from fleettrio.wire.tree_paths import MAX_PATH_BYTES, is_tree_path
 
 __all__ = (
     "MAX_BRANCH",
@@ -45,7 +45,7 @@ def is_branch(name: str) -> bool:
 
 
 _an_object_id = form("a full commit id in lower case", is_object_id)
-_a_tree_path = form(f"relative paths inside a work tree, at most {MAX_PATH} bytes each", is_tree_path)
+_a_tree_path = form(f"relative paths inside a work tree, at most {MAX_PATH_BYTES} bytes each", is_tree_path)
 _a_branch = form(f"the name of a branch, at most {MAX_BRANCH} bytes", is_branch)
 
 

@@ -1,7 +1,6 @@
 """The paths of a worktree that another host may name."""
 
-MAX_PATH = 512
-"""In bytes."""
+MAX_PATH_BYTES = 512
 
 
 def is_tree_path(path: str) -> bool:
@@ -9,6 +8,6 @@ def is_tree_path(path: str) -> bool:
     parts = path.split("/")
     return (
         path.isprintable()
-        and len(path.encode("utf-8", "surrogateescape")) <= MAX_PATH
+        and len(path.encode("utf-8", "surrogateescape")) <= MAX_PATH_BYTES
         and all(part not in ("", ".", "..") and part.lower() != ".git" for part in parts)
     )
