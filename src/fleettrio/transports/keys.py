@@ -28,17 +28,17 @@ from fleettrio.transports.nonces import carries_frame
 from fleettrio.transports.steering import SteeringError
 
 START_S = 3.0
-"""How long a turn may take to show on the screen."""
+"""Timeout for a turn to show on the screen."""
 RETRY_S = 2.5
 ATTEMPTS = 3
 REDRAW_S = 1.0
-"""How long a program may take to draw the effect of a key."""
+"""Timeout for a program to draw the effect of a key."""
 CONFIRM_S = 0.3
 """The pause before confirming a hidden request. It is short: 5 s after each press, opencode forgets all presses."""
 RESTORE_S = 3.0
 """Timeout for a program to restore the prompt, after it has recorded the end of the turn."""
 SETTLE_S = 0.3
-"""How long a screen must look idle. It can do so briefly between two steps of a turn."""
+"""Minimum time for which a screen must look idle. It can do so briefly between two steps of a turn."""
 POLL_S = 0.05
 MAX_CLEAR_PRESSES = 20
 

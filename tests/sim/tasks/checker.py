@@ -7,7 +7,7 @@ T2. A task that no failure, interrupt or operator has ended is answered, and so 
     limit or an overload is a failure only if it has no reset time and has outlasted every try.
 T3. The reason why a task has ended is true.
 T4. A model reads a task once, even if a store is restored or replaced.
-T5. A model is told the outcome of each of its requests, unless it has ended that itself.
+T5. A model receives the outcome of each of its requests, unless it has ended that itself.
 T6. A gateway sends a script no message, except about an interrupted or scheduled one.
 T7. Other hosts do not list a model as idle while its background work keeps a task open.
 

@@ -34,7 +34,7 @@ HOOK_S = 5.0
 PARALLEL_S = 1.0
 """The requests of parallel tool calls are raised within this time."""
 DIALOG_S = 3.0
-"""How long a session file may take to record a dialog."""
+"""Timeout for a session file to record a dialog."""
 MAX_REQUESTS = 64
 """The limit for each agent."""
 MAX_RESULTS = 256

@@ -1,6 +1,6 @@
 """Follow background work in Claude Code's `stream-json` output, as observed in 2.1.358.
 
-A `task_notification` record marks the end of the work, not the moment when the model is told. That happens with the
+A `task_notification` record marks the end of the work, not its delivery to the model. That happens with the
 next tool result, or else in a turn that Claude Code starts by itself, with an `init` record.
 """
 
@@ -14,7 +14,7 @@ from fleettrio.integrations.harnesses.work import NestedWork, WorkReport
 SUBTYPES = ("init", "task_started", "task_notification", "background_tasks_changed", "compact_boundary")
 """The `system` records that a stream transport reads."""
 OWN_TURN_S = 3.0
-"""How long a turn is expected for work that has ended. None may come, for example after an interrupt."""
+"""Timeout for a turn to start after work has ended. None may come, for example after an interrupt."""
 _KINDS = {"local_bash": COMMAND, "local_agent": SUBAGENT, "local_workflow": SUBAGENT}
 
 

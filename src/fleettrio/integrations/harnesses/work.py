@@ -17,7 +17,7 @@ class WorkReport(msgspec.Struct, frozen=True, kw_only=True):
     started: Mapping[str, str] = {}
     """The kind of each piece of work that the event's tool call has left running."""
     ended: tuple[str, ...] = ()
-    """Work of whose end the model is being told, or that it has stopped itself."""
+    """Work whose end is being reported to the model, or that it has stopped itself."""
     interim: tuple[str, ...] = ()
     """Work that reports to the model and goes on."""
     running: Mapping[str, str] | None = None
@@ -25,7 +25,7 @@ class WorkReport(msgspec.Struct, frozen=True, kw_only=True):
     unexplained: tuple[str, ...] = ()
     """The running commands of which the transcript says nothing."""
     starts_turn: bool = False
-    """For a harness without hooks: whether telling the model has started a turn."""
+    """For a harness without hooks: whether notifying the model has started a turn."""
 
     def events(self, gid: Gid, turn: str, *, starts_turn: bool) -> list[Event]:
         """Translate all but `running`. The work's task gets `turn` only if this report has started it."""
@@ -38,7 +38,7 @@ class WorkReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NestedWork:
-    """The work that subagents have started. It counts as the subagent, since only that is told of its end."""
+    """The work that subagents have started. It counts as the subagent, which alone is notified of its end."""
 
     def __init__(self) -> None:
         self._owners: dict[str, str] = {}
