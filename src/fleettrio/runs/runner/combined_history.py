@@ -24,8 +24,8 @@ class CombinedHistory:
         self._run = store.run()
         self._parts = parts
         self._mask = mask
-        self._logged = {self._run.base: frozenset[int]()}
-        """The tasks that have a commit in the first-parent history of each tip."""
+        self._logged = {self._run.base: 0}
+        """For each tip, a bit for each task with a commit in its first-parent history. Sets would take megabytes."""
 
     def offer(self, parts: list[Node]) -> None:
         """Replace the tasks that can be combined. Those that have been merged must be unchanged."""
@@ -36,18 +36,22 @@ class CombinedHistory:
         chain = [*start]
         tip = chain[-1][1] if chain else self._run.base
         for part in parts:
-            if part.n not in self._logged[tip]:
+            if not self._is_logged(part, tip):
                 if not (tree := self._repository.merged_tree(tip, part.commit)):
                     continue
-                for other in self._brought_in(part, self._logged[tip]):
+                for other in self._brought_in(part, tip):
                     tip = self._commit(tip, other, self._repository.merged_tree(tip, other.commit))
                 tip = self._commit(tip, part, tree)
             chain.append((part, tip))
         return chain
 
-    def _brought_in(self, part: Node, logged: frozenset[int]) -> list[Node]:
-        """Return the other tasks that a part's commit has, and that have no commit yet."""
-        others = (each for each in self._parts if each.n not in logged and part.contains.get(each.n) == each.commit)
+    def _is_logged(self, part: Node, tip: str) -> bool:
+        return bool(self._logged[tip] & 1 << part.n)
+
+    def _brought_in(self, part: Node, tip: str) -> list[Node]:
+        """Return the other tasks that a part's commit has, and that have no commit in `tip` yet."""
+        contained = (each for each in self._parts if part.contains.get(each.n) == each.commit)
+        others = (each for each in contained if not self._is_logged(each, tip))
         return [each for each in others if self._repository.objects.git.contains(part.commit, each.commit)]
 
     def _commit(self, tip: str, part: Node, tree: str) -> str:
@@ -56,7 +60,7 @@ class CombinedHistory:
         is_new = tree and not objects.git.contains(tip, part.commit)
         parents = [tip, part.commit] if is_new else [tip]
         commit = objects.commit(tree or objects.git("rev-parse", f"{tip}^{{tree}}"), parents, self._message(part.n))
-        self._logged[commit] = self._logged[tip] | {part.n}
+        self._logged[commit] = self._logged[tip] | 1 << part.n
         return commit
 
     def _message(self, n: int) -> str:
