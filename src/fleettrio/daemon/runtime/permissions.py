@@ -30,7 +30,7 @@ from fleettrio.transports.steering import SteeringError, check_complete
 DELEGATE_WAIT_S = 600.0
 """The approval wait of a delegate's agent, at whose terminal nobody sits."""
 HOOK_S = 5.0
-"""How long a hook may take to start waiting, and a harness to confirm a decision."""
+"""Timeout for a hook to start waiting, and for a harness to confirm a decision."""
 PARALLEL_S = 1.0
 """The requests of parallel tool calls are raised within this time."""
 DIALOG_S = 3.0
