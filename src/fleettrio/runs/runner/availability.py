@@ -78,10 +78,11 @@ class Availability:
         return any(self._is_idle[agent] and profile in usable for agent, profile in self._profiles.items())
 
     def stall(self) -> Obstacle | None:
-        """Return what is in the way, if no agent is working."""
+        """If no agent is working, return an obstacle that has no known end, or else the one that ends first."""
         if not all(self._is_idle[agent] or self._obstacles[agent] for agent in self._profiles):
             return None
-        return next(filter(None, (*self._obstacles.values(), *map(self._rest, self._profiles.values()))), None)
+        obstacles = filter(None, (*self._obstacles.values(), *map(self._rest, self._profiles.values())))
+        return min(obstacles, key=lambda each: each.until, default=None)
 
     def _rest(self, profile: str) -> Obstacle | None:
         rest = self._holds.get(profile) or self._rests.get(profile)
