@@ -9,6 +9,7 @@ from fleettrio.testing.waiting import wait_until
 _PATCH = """\
 import gc, os, signal, sys, weakref
 from trio._core import _run
+from fleettrio.core.fleet import bundling
 from fleettrio.core.inbound import loop_guard
 from fleettrio.core.model import timers
 from fleettrio.daemon.methods.activity import traffic
@@ -16,6 +17,8 @@ from fleettrio.daemon.methods.activity import traffic
 assert _run.DEADLINE_HEAP_MIN_PRUNE_THRESHOLD and timers._STALE_ALLOWED and loop_guard.MIN_SWEEP and traffic.MAX_SAMPLES
 _run.DEADLINE_HEAP_MIN_PRUNE_THRESHOLD = timers._STALE_ALLOWED = loop_guard.MIN_SWEEP = 8
 traffic.MAX_SAMPLES = 2
+assert bundling.MAX_IN_TRANSIT
+bundling.MAX_IN_TRANSIT = 64
 
 def count(*_):
     gc.collect()
@@ -27,8 +30,9 @@ signal.signal(signal.SIGUSR1, count)
 """
 """Count at SIGUSR1, without the bounded garbage that would hide a small leak.
 
-Stale timers and loop guard entries are swept early instead of by the thousand, and the traffic chart does not take an
-hour to fill. sqlite3 keeps weak references to up to 200 closed cursors, and the type cache keeps attribute names.
+Stale timers, loop guard entries and answered bundles are swept early instead of by the thousand, and the traffic chart
+does not take an hour to fill. sqlite3 keeps weak references to up to 200 closed cursors, and the type cache keeps
+attribute names.
 """
 
 
