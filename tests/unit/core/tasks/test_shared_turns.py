@@ -468,6 +468,23 @@ def test_a_wake_up_that_started_no_turn_takes_no_answer_from_the_next_task():
     assert replies(turn.guest, task) == [b"private"]
 
 
+def test_a_turn_that_a_reply_for_another_hosts_failed_task_began_stays_private():
+    turn = Turn("t1")
+    first = turn.receive(turn.desk, "idle")
+    request = turn.beta.send("human@guest", sender="worker")
+    turn.beta.run(ev.TurnEnded(WORKER, None, "interrupt", (turn.beta.new_id(),), "t1"))
+    turn.beta.run(ev.AgentSeen(WORKER, "idle", observed=True))
+    turn.world.settle()
+    assert turn.desk.sent(first).answer == "ended"
+    turn.name, reply = "t2", turn.guest.reply(request, "human")
+    turn.world.settle()
+    turn.beta.inject(reply, "worker")
+    turn.report(reply)
+    joined = turn.receive(turn.guest)
+    turn.end()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["joined"])
+
+
 def test_a_reply_does_not_give_its_host_the_answer_to_another_hosts_task():
     turn = Turn("t1")
     request = turn.beta.send("human@guest", sender="worker")
