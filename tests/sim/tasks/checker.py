@@ -150,9 +150,7 @@ class Checker:
             model.client.lost_report(task.at - DOUBT_S, min(at, turns[-1].ended_at + DOUBT_S)),
         )
         is_interrupted = INTERRUPT in ends or self.interrupted_at(task.row.msg_id, task.row.sender) <= at
-        request = model.requests.get(first.arrivals[0].row.re)  # a result begins a turn for the request's tasks
-        parts = (*(one for turn in turns for one in (*turn.arrivals, *turn.tasks)), *(request.tasks if request else ()))
-        hosts = {one.row.from_host for one in parts} - {task.row.from_host}
+        hosts = {one.row.from_host for turn in turns for one in (*turn.arrivals, *turn.tasks)} - {task.row.from_host}
         has_joined = first.arrivals[0].row is not task.row or first.tasks[0] is not task
         is_ownerless = first.tasks[0].arrival.ended_at <= first.began_at  # the work of a finished task began it
         commands = (work for work in model.work if work.kind == COMMAND and task in work.possible_tasks)
