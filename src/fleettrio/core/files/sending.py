@@ -7,6 +7,7 @@ Invariants:
 3. Only a few chunks are in memory, between being read and being confirmed.
 4. A chunk is sent again unasked only if the link failed. The recipient repairs any other loss.
 5. A request for a chunk that has just been sent is ignored: the two have crossed, or the request waited in a queue.
+6. A transfer ends when its message expires, even if the message stays open because it has yet to be read.
 """
 
 from collections import Counter
@@ -22,10 +23,10 @@ from fleettrio.core.model.envelopes import GatewayIdentity, control, gateway_of
 from fleettrio.core.model.events import ChunkRead
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import Key, SentRow, SentState
-from fleettrio.core.model.timers import Timers
+from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import MalformedEnvelope
-from fleettrio.ids import HostId, Now, Seconds, TraceId
+from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId
 from fleettrio.wire.files import (
     FILE_MISSING,
     PUSH_BYTES,
@@ -81,7 +82,7 @@ class FileSender:
         self._is_withdrawal = is_withdrawal
         self._reset()
         self.handlers: Handlers = {ChunkRead: self._on_read}
-        self.timer_handlers: TimerHandlers = {"chunks": self._on_rested}
+        self.timer_handlers: TimerHandlers = {"chunks": self._on_rested, "transfer": self._on_expired}
 
     def _reset(self) -> None:
         self._transfers: dict[Key, _Transfer] = {}
@@ -93,11 +94,11 @@ class FileSender:
         self._pushed: dict[HostId, dict[Key, int]] = {}
         self._resting: set[HostId] = set()
 
-    def start(self) -> None:
+    def start(self, now: Now) -> None:
         """Resume the transfers of all open messages, at start-up and after a store failure."""
         self._reset()
         for row in sorted((row for row in self._outbox.rows.values() if row.files), key=lambda row: row.msg_id):
-            self.on_recorded(row.key)
+            self.on_recorded(row.key, now)
 
     def sent_bytes(self, row: SentRow) -> int:
         """Return roughly how much of an open message's files has left this host. Only the total is exact."""
@@ -115,20 +116,25 @@ class FileSender:
 
     # --- messages
 
-    def on_recorded(self, key: Key) -> None:
+    def on_recorded(self, key: Key, now: Now) -> None:
         """Start a transfer once its message has left this host, and end it with the message."""
         row = self._outbox.rows.get(key)
-        if row is None or self._is_cancelled(row) or row.state is SentState.QUEUED:
+        if row is None or self._is_cancelled(row) or row.state is SentState.QUEUED or row.expires_at <= now.wall:
             self._end(key)
         elif row.to_host != self._me.host and row.state not in AWAITING_CONFIRM:
-            self._transfer(row)
+            self._transfer(row, now)
+
+    def _on_expired(self, name: tuple[str, ...], now: Now) -> list[Action]:
+        self.on_recorded((MsgId(name[0]), Gid(name[1])), now)
+        return []
 
     def _is_cancelled(self, row: SentRow) -> bool:
         """A pool's own recall does not count: the member may keep the task, and then needs its files."""
         return row.recalling and not self._is_withdrawal(row)
 
-    def _transfer(self, row: SentRow) -> _Transfer:
+    def _transfer(self, row: SentRow, now: Now) -> _Transfer:
         key, host = row.key, row.to_host
+        self._timers.set(("transfer", *key), at_wall(row.expires_at, now))
         if transfer := self._transfers.get(key):
             return transfer
         transfer = self._transfers[key] = _Transfer(host, contents_of(row.files), total_size(row.files))
@@ -171,6 +177,7 @@ class FileSender:
 
     def _end(self, key: Key) -> None:
         if transfer := self._transfers.pop(key, None):
+            self._timers.cancel(("transfer", *key))
             self._stop(key, transfer)
             for content in transfer.contents:  # the recipient may discard them
                 self._sent_at.pop((transfer.host, content), None)
@@ -188,7 +195,7 @@ class FileSender:
             return self._no_files(key, host, message.envelope.trace_id, FILE_MISSING, now) if want.ranges else []
         if self._is_cancelled(row):
             return []
-        transfer = self._transfer(row)
+        transfer = self._transfer(row, now)
         if not want.ranges:
             self._stop(key, transfer)
             return self._outbox.mark_files_sent(row, now)

@@ -18,7 +18,7 @@ class Transfers:
         self.receiver = receiver
 
     def start(self, now: Now) -> list[Action]:
-        self.sender.start()
+        self.sender.start(now)
         return self.receiver.start(now)
 
     def observe(self, records: Iterable[StoreAction], now: Now) -> list[Action]:
@@ -28,7 +28,7 @@ class Transfers:
             if type(record) is RecordSent:
                 if record.row.files:
                     for row in filter(None, (record.before, record.row)):  # a pool task may have moved
-                        self.sender.on_recorded(row.key)
+                        self.sender.on_recorded(row.key, now)
             elif (type(record) is RecordInbox or type(record) is StoreMessage) and record.row.files:
                 actions += self.receiver.on_recorded(record.row, now)
         return [*actions, *self.sender.flush(now)] if self.sender.active else actions

@@ -14,6 +14,7 @@ from fleettrio.core.model.envelopes import control
 from fleettrio.daemon.store.files import blobs
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.files import CHUNK_BYTES, AttachedFile, ChunkRange, Content, NoFiles, Want, encode_files
+from fleettrio.wire.kinds import longest_lifetime_ms
 from tests.support.core.builders import TRACE, fleet_of
 from tests.support.core.files import FileWorld, content_of, is_chunk, some_bytes
 
@@ -149,6 +150,23 @@ def test_pushes_stop_at_the_limit_and_continue_as_files_are_completed(world):
     world.settle()
     assert beta.drain("lead") == sent
     assert world.count(Kind.CHUNK) == 9
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_message_that_stays_unread_after_its_expiry_leaves_no_transfer(world, restarts):
+    alpha, beta, _ = world.hosts
+    world.lose_kind(Kind.WANT)
+    lifetime_ms = longest_lifetime_ms(Kind.SEND)
+    unread = send(world, SMALL, to="human@beta", expires_in_ms=lifetime_ms)
+    world.pass_time(30)
+    if restarts:
+        restart(world, alpha)
+    world.clock.advance(lifetime_ms / 1_000)
+    world.pass_time(60)
+    assert alpha.sent(unread).state == "held"
+    assert alpha.gateway.files.sender._transfers == {}
+    later = send(world, some_bytes(3 * CHUNK_BYTES, seed=2))
+    assert (beta.drain("lead"), beta.drain("human")) == ([later], [unread])
 
 
 def test_one_file_for_two_agents_of_a_host_is_sent_once(world):
