@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.actions import Inject
 from fleettrio.core.model.envelopes import control
 from fleettrio.core.model.requests import RetryRequested
 from fleettrio.core.receipts import refused_copies
@@ -31,12 +32,12 @@ UNKNOWN_HOST = "failed(refused: unknown-host at beta)"
 UNDECRYPTABLE = "failed(refused: undecryptable at beta)"
 
 
-def sealed_copy(host):
-    """Publish the pending message as the daemon does, and return the copy that the broker confirmed."""
+def sealed_copy(host, result="confirmed"):
+    """Publish the pending message as the daemon does, and return the copy that the broker received."""
     (publish,) = host.pop_publishes()
     copy = host.seal(publish.envelope, publish.body, host.gateway.encryption.readers(publish))
     host.run(ev.PublishWritten((publish.id,), (copy.leaf,)))
-    host.settle_publish(publish)
+    host.settle_publish(publish, result)
     return copy
 
 
@@ -210,6 +211,29 @@ async def test_a_refused_control_request_does_not_run_once_it_is_granted():
     beta.trust(fleet_of(("alpha", "beta"), rev=2, grants={"alpha": ["spawn:coder"]}))
     await consume(beta, request, is_redelivered=True)
     assert beta.gateway.refusal_counts == {"not-authorised": 2}
+
+
+def test_a_message_with_two_refused_copies_shows_the_refusal_and_its_retry_arrives_once():
+    world, alpha, beta = pair()
+    opener, beta.verifier.opener = beta.verifier.opener, Opener([seed_of("another key")])
+    msg_id = alpha.send("worker@beta")
+    first = sealed_copy(alpha, "outcome-unknown")
+
+    def retry():
+        alpha.run(RetryRequested(alpha.call(), alpha.sent(msg_id), b"do it"))
+        return sealed_copy(alpha)
+
+    for copy in (first, retry()):
+        beta.receive(copy)
+        world.settle()
+    assert alpha.sent_state(msg_id) == "unknown(other-copy)"
+    assert alpha.sent(msg_id).detail.startswith("refused: undecryptable at beta")
+    beta.verifier.opener = opener
+    beta.receive(retry())
+    beta.inject(msg_id, "worker")
+    world.settle()
+    assert alpha.sent_state(msg_id) == "injected"
+    assert sum(isinstance(each, Inject) for each in beta.deliveries) == 1
 
 
 async def test_no_refusal_is_forgotten_for_a_later_one(monkeypatch):

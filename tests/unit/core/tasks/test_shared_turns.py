@@ -295,6 +295,18 @@ def test_the_order_of_reports_does_not_decide_whose_turn_it_is(reported, wants_r
     assert replies(turn.desk, first) == ([ANSWER] if wants_reply and reported != "only joined" else [])
 
 
+def test_two_hooks_that_waited_for_a_stalled_daemon_give_the_turn_to_neither_host():
+    turn = Turn("t1")
+    turn.beta.run(ev.TurnSeen(WORKER, "t0"), ev.AgentSeen(WORKER, "working", observed=True))
+    first, second = turn.send(turn.desk, "turn"), turn.send(turn.guest, "turn")
+    client = HookClient(turn.beta)
+    assert [client.fetch(ends_turn=True) for _ in range(2)] == [[first], [second]]
+    turn.report(first, second)
+    turn.end()
+    assert (replies(turn.desk, first), replies(turn.guest, second)) == ([], [])
+    assert (turn.desk.sent(first).detail, turn.guest.sent(second).detail) == (END_DETAILS["joined"],) * 2
+
+
 def test_a_turn_that_two_hosts_lead_answers_neither():
     turn = Turn("t1")
     first = turn.receive(turn.desk, "idle")
