@@ -111,6 +111,22 @@ def test_grant_is_revoked_if_client_leaves_before_it_is_answered(arbiter):
     assert holder(world.hosts[arbiter]) == ""
 
 
+def test_grant_stands_after_a_crash_that_loses_its_cancel_and_its_holder_can_claim_again():
+    world, alpha, beta = pair()
+    call_id = call(alpha, "beta", "claim", "lead")
+    world.settle()
+    alpha.gateway.decide(ask.CallEnded(call_id, "s", gone=False), alpha.clock.now)  # neither stored nor published
+    alpha.start()
+    reconnect(world, alpha)
+    assert holder(beta) == alpha.gid("lead")
+    again = call(alpha, "beta", "claim", "lead")
+    world.settle()
+    assert (answer(alpha, again)["granted"], answer(alpha, again)["fence"]) == (True, 1)
+    call(alpha, "beta", "release", "lead")
+    world.settle()
+    assert holder(beta) == ""
+
+
 def test_grant_is_revoked_if_restarted_arbiter_answers_a_redelivery_with_an_error():
     world, alpha, beta = pair()
     call_id = call(alpha, "beta", "claim", "lead")
