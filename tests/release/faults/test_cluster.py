@@ -5,6 +5,7 @@ Starting a node is expensive, so each failure serves several checks.
 
 import itertools
 import json
+import time
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -12,9 +13,11 @@ import pytest
 import trio
 
 from fleettrio.config.broker import BrokerSettings
-from fleettrio.core.model.topology import DEAD_LETTERS, EXCHANGES, REPORTED_DEAD_LETTERS, shared_queues
+from fleettrio.core.model.topology import DEAD_LETTERS, EXCHANGES, REPORTED_DEAD_LETTERS, inbox_name, shared_queues
 from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.publisher import RETRY_DELAY_S
 from fleettrio.errors import FAILED, NO_BROKER, NODE_DOWN_FIX, UNKNOWN
+from fleettrio.schema import Pull
 from fleettrio.schema.dead_letters import ListLetters
 from fleettrio.testing.cluster import Cluster, ClusterFleet
 from fleettrio.testing.regions import Region, RegionFleet
@@ -22,7 +25,7 @@ from fleettrio.testing.steady_traffic import SteadyTraffic
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS, consume, message, next_delivery, send
 from tests.support.e2e.broker_admin import replace_queue
-from tests.support.e2e.calls import attach
+from tests.support.e2e.calls import attach, outcome
 
 TIMERS = {"FLEETTRIO_TIMERS_BEAT_S": "3"}
 
@@ -130,6 +133,44 @@ class ClusteredRegions(RegionFleet):
         for name in self.vhosts:
             uris = [self._uri(name, port) for port in self.ports]
             file.write_text(file.read_text().replace(json.dumps(uris[:1]), json.dumps(uris)))
+
+
+def on_each_replica(cluster, vhost, queue, function):
+    """Call a function of Ra, which runs quorum queues, with the queue's server on each node."""
+    name = f'rabbit_misc:r(<<"{vhost}">>, queue, <<"{queue}">>)'
+    servers = f"{{ok, Q}} = rabbit_amqqueue:lookup({name}), {{Name, _}} = amqqueue:get_pid(Q)"
+    each = f"[ok = ra:{function}(quorum_queues, {{Name, Node}}) || Node <- [node() | nodes()]]"
+    cluster.nodes[0].evaluate(f"{servers}, {each}.")
+
+
+def relayed_worker(regions):
+    """Attach `worker` in us. Return the relay of eu, the worker's token, and its inbox's virtual host and name."""
+    sender, recipient = regions.relay("eu"), regions.relay("us")
+    token = attach(recipient, "worker", seen_from=sender)
+    wait_until("the inbox exists", lambda: recipient.agent("worker@us-relay").inbox == "open")
+    return sender, token, (regions.vhosts["us"], inbox_name("us-relay", recipient.agent("worker@us-relay").gid))
+
+
+def test_a_relayed_message_outlasts_a_slow_election_of_its_inbox(cluster):
+    with ClusteredRegions(cluster) as regions:
+        sender, token, inbox = relayed_worker(regions)
+        on_each_replica(cluster, *inbox, "stop_server")
+        sent = sender.ok("send", "worker@us-relay", "hello", "--json").json()["messages"][0]["msg_id"]
+        time.sleep(4 * RETRY_DELAY_S)
+        on_each_replica(cluster, *inbox, "restart_server")
+        with regions.relay("us").client(token) as client:
+            received = client.call("pull", Pull(limit=5, wait_s=30)).messages
+        assert [each.msg_id for each in received] == [sent], sender.cli("show", sent).out
+
+
+def test_a_relay_reports_an_inbox_that_stays_leaderless_as_unavailable(cluster):
+    with ClusteredRegions(cluster) as regions:
+        sender, _, inbox = relayed_worker(regions)
+        on_each_replica(cluster, *inbox, "stop_server")
+        sent = sender.ok("send", "worker@us-relay", "hello", "--json").json()["messages"][0]["msg_id"]
+        wait_until("it fails", lambda: outcome(sender, sent)[0] == "failed")
+        on_each_replica(cluster, *inbox, "restart_server")
+        assert outcome(sender, sent) == ("failed", "queue-unavailable")
 
 
 def wait_flowing(*streams):

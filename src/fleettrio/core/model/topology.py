@@ -207,6 +207,13 @@ def control_queue(host: HostId) -> tuple[Queue, tuple[Binding, ...]]:
     return Queue(name, _OWN_ARGUMENTS), (Binding(name, CONTROL, host),)
 
 
+def queue_at(host: HostId, exchange: str, routing_key: str) -> str:
+    """Return the queue of a message for one recipient on `host`, or an empty string for any other exchange."""
+    if exchange == MSG:
+        return inbox_name(host, Gid(routing_key))
+    return control_queue(host)[0].name if exchange == CONTROL else ""
+
+
 def roster_queue(host: HostId, nonce: str) -> tuple[Queue, tuple[Binding, ...]]:
     """Return a host's roster queue and its binding.
 

@@ -47,7 +47,7 @@ from aiormq.connection import Connection
 
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.daemon.broker.connection import AmqpChannel, Refused, ResultCallback
-from fleettrio.daemon.broker.declare import TopologyChannel
+from fleettrio.daemon.broker.declare import QueueCounts, TopologyChannel
 from fleettrio.daemon.broker.fast_path import FastChannel, FastPath
 from fleettrio.daemon.broker.library_compat import (
     BLOCKED,
@@ -71,6 +71,7 @@ from fleettrio.daemon.broker.port import (
     SessionEvent,
     Traffic,
 )
+from fleettrio.daemon.broker.publisher import NO_LEADER
 from fleettrio.daemon.broker.session import AmqpSession
 from fleettrio.daemon.broker.standard_path import StandardChannel, discard_result
 from fleettrio.daemon.broker.stepped_loop import open_loop
@@ -448,7 +449,8 @@ async def _probe_queue(settings: BrokerSettings, queue: str) -> str:
         async with open_topology_channel(msgspec.structs.replace(settings, call_limit_s=_PROBE_LIMIT_S)) as setup:
             await setup.open()  # a timeout here means a slow link, and says nothing about the queue
             try:
-                await setup.counts(queue)
+                if await setup.counts(queue) == QueueCounts(0, 0) and settings.queue_type == "quorum":
+                    return NO_LEADER
             except (QueueUnavailable, CallTimedOut) as error:
                 return str(error.__cause__ or error)
     return ""

@@ -4,7 +4,7 @@ A nack or a return does not say why the broker refused a message. In a cluster i
 
 - **Retry.** A quorum queue nacks only messages that it has not enqueued, either because it is full or because the
   channel cannot find its leader. RabbitMQ 3.10 never looks for the leader again on that channel. A nacked message is
-  therefore published once more, on a new channel, after time for an election.
+  therefore published once more, on a new channel, after time for an election, and later if its queue seems leaderless.
 - **Order.** The channel is replaced only while nothing is in flight, and new messages wait behind the retried ones. A
   message is not retried if its queue may have accepted a later one.
 - **Stalls.** A channel can miss the election of a new leader, and then never confirms anything for that queue. A
@@ -35,8 +35,11 @@ from fleettrio.errors import TOPOLOGY_FIX, CallTimedOut, PermissionRefused, Prot
 
 QueueProbe = Callable[[str], Awaitable[str]]
 """Returns the reason why the named queue is unavailable, or an empty string."""
+NO_LEADER = "the queue has no leader"
+"""A probe's result for a quorum queue that counts neither messages nor consumers, and so is not full."""
 
 RETRY_DELAY_S = 1.0
+ELECTION_LIMIT_S = 10.0
 DRAIN_LIMIT_S = 10.0
 """The retry is abandoned if other messages stay in flight for this long."""
 STALL_LIMIT_S = 10
@@ -233,8 +236,16 @@ class SessionPublisher:
                 self._report([await self._diagnose(queue, result)])
                 del self._to_diagnose[publish_id]
             if self._to_retry:
-                await trio.sleep(RETRY_DELAY_S)
+                await self._await_elections()
                 await self._retry()
+
+    async def _await_elections(self) -> None:
+        await trio.sleep(RETRY_DELAY_S)
+        with trio.move_on_after(ELECTION_LIMIT_S):
+            for queue in {message.queue for _, message, _ in self._to_retry.values() if message.queue and self._probe}:
+                while await self._problem_of(queue) == NO_LEADER:
+                    del self._probed[queue]
+                    await trio.sleep(RETRY_DELAY_S / 2)
 
     async def _watch_for_stall(self) -> None:
         """Wait for a refusal. Meanwhile, end the session if the oldest message is stuck inside the broker."""
@@ -320,16 +331,19 @@ class SessionPublisher:
         await close_channel(old, "the publishing channel")
         return True
 
-    async def _diagnose(self, queue: str, result: PublishResult) -> PublishResult:
+    async def _problem_of(self, queue: str) -> str:
         assert self._probe is not None
         oldest = trio.current_time() - PROBE_REUSE_S
         self._probed = {name: entry for name, entry in self._probed.items() if entry[0] > oldest}
         if queue not in self._probed:
             problem = await self._probe(queue)
             self._probed[queue] = trio.current_time(), problem
-        if not (problem := self._probed[queue][1]):
-            return result
+        return self._probed[queue][1]
+
+    async def _diagnose(self, queue: str, result: PublishResult) -> PublishResult:
         # A classic queue's unconfirmed messages are nacked when its node dies, even those that it has stored.
-        is_certain = result.status is PublishStatus.UNROUTABLE
+        problem, is_certain = await self._problem_of(queue), result.status is PublishStatus.UNROUTABLE
+        if not problem or (problem == NO_LEADER and is_certain):  # routing needs no leader
+            return result
         status = PublishStatus.UNAVAILABLE if is_certain else PublishStatus.UNKNOWN
         return PublishResult(result.id, status, problem if is_certain else str(PublishStatus.UNAVAILABLE))

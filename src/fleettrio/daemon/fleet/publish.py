@@ -21,7 +21,7 @@ from fleettrio.core.model.envelopes import expiration_ms, header_hints
 from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten
 from fleettrio.core.model.kinds import tier_of
 from fleettrio.core.model.rows import SentRow
-from fleettrio.core.model.topology import CONTROL, MSG, control_queue, inbox_name
+from fleettrio.core.model.topology import queue_at
 from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, RawPublish
 from fleettrio.daemon.fleet.realm import Realm
 from fleettrio.daemon.runtime.sealing import YIELD_BYTES, seal
@@ -235,9 +235,7 @@ def _expected_queue(publish: Publish) -> str:
     if not (publish.sent and publish.mandatory):
         return ""
     row = publish.sent[0]
-    if publish.exchange == MSG:
-        return inbox_name(row.to_host, row.gid)
-    return control_queue(row.to_host)[0].name if publish.exchange == CONTROL else ""
+    return queue_at(row.to_host, publish.exchange, row.gid)
 
 
 async def run_confirms(

@@ -12,7 +12,14 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.regions import RegionsSection
 from fleettrio.core.model.actions import Ack, Reject
 from fleettrio.core.model.topology import Binding, Queue
-from fleettrio.daemon.broker.port import BrokerSession, ConsumerCancelled, OpenSession, PublishStatus, RawDelivery
+from fleettrio.daemon.broker.port import (
+    BrokerSession,
+    ConsumerCancelled,
+    OpenSession,
+    PublishResult,
+    PublishStatus,
+    RawDelivery,
+)
 from fleettrio.daemon.fleet.backoff import SESSION_ERRORS, Backoff
 from fleettrio.daemon.regions.routing import model, topology
 from fleettrio.daemon.regions.routing.links import wanted_connections
@@ -26,6 +33,12 @@ MAX_UNCONFIRMED_BYTES = 32 * 1024 * 1024
 ToEvent = Callable[[Sequence[RawDelivery]], model.Event]
 
 log = get_logger("relay")
+
+
+def _as_refusal(result: PublishResult) -> PublishResult:
+    """Count a nack from an unavailable queue as a refusal. Sending its batch again would block the whole lane."""
+    is_unavailable = result.detail == PublishStatus.UNAVAILABLE
+    return PublishResult(result.id, PublishStatus.UNAVAILABLE) if is_unavailable else result
 
 
 class RelaySession:
@@ -76,7 +89,7 @@ class RelaySession:
 
     async def _run_results(self) -> None:
         async for results in self.broker.results:
-            if awaited := [result for result in results if result.id not in self._unconfirmed]:
+            if awaited := [_as_refusal(result) for result in results if result.id not in self._unconfirmed]:
                 if lost := next((result for result in awaited if result.status is PublishStatus.UNKNOWN), None):
                     raise SessionLost(lost.detail)
                 self._post(model.PublishesSettled(awaited))

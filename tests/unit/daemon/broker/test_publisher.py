@@ -4,7 +4,14 @@ import pytest
 import trio
 
 from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawPublish, Traffic
-from fleettrio.daemon.broker.publisher import DRAIN_LIMIT_S, RETRY_DELAY_S, STALL_LIMIT_S, SessionPublisher
+from fleettrio.daemon.broker.publisher import (
+    DRAIN_LIMIT_S,
+    ELECTION_LIMIT_S,
+    NO_LEADER,
+    RETRY_DELAY_S,
+    STALL_LIMIT_S,
+    SessionPublisher,
+)
 
 BROADCAST = "broadcast.all"
 
@@ -26,7 +33,7 @@ class ScriptedLink:
 
     def __init__(self):
         self.channels, self.results, self.probed, self.losses = [], [], [], []
-        self.is_uploading = False
+        self.is_uploading, self.problems = False, {"dead": "its node is down"}
         self.publisher = SessionPublisher(
             self, self.results.extend, self.losses.append, is_quorum=True, probe=self.probe, split=None
         )
@@ -42,7 +49,7 @@ class ScriptedLink:
 
     async def probe(self, queue):
         self.probed.append(queue)
-        return "its node is down" if queue == "dead" else ""
+        return self.problems.get(queue, "")
 
     def publish(self, number, key="a", queue=""):
         self.publisher.publish([RawPublish(number, "fleet.msg", key, key != BROADCAST, True, 0, "", {}, b"", queue)])
@@ -92,6 +99,29 @@ async def test_message_is_not_retried_behind_a_later_one_for_the_same_queue(
     await link.answer({1: "nacked"})
     assert link.channels[1].written == retried
     assert ((1, "nacked") in link.reported) == (not retried)
+
+
+@pytest.mark.parametrize("is_elected", [True, False])
+async def test_a_retry_waits_for_an_election_but_not_for_ever(autojump_clock, link, is_elected):
+    link.problems["inbox"] = NO_LEADER
+    link.publish(1, queue="inbox")
+    await link.answer({1: "nacked"})
+    await trio.sleep(ELECTION_LIMIT_S / 2)
+    assert [each.written for each in link.channels] == [[1]]
+    if is_elected:
+        link.problems.clear()
+    await trio.sleep(RETRY_DELAY_S if is_elected else ELECTION_LIMIT_S / 2)
+    assert link.channels[1].written == [1]
+    await link.answer({1: "confirmed" if is_elected else "nacked"})
+    expected = ("confirmed", "") if is_elected else ("outcome-unknown", "queue-unavailable")
+    assert [(result.status, result.detail) for result in link.results] == [expected]
+
+
+async def test_an_unroutable_message_is_not_blamed_on_an_election(autojump_clock, link):
+    link.problems["inbox"] = NO_LEADER
+    link.publish(1, queue="inbox")
+    await link.answer({1: "unroutable"})
+    assert link.reported == [(1, "unroutable")]
 
 
 async def test_unanswered_message_ends_the_retry_and_releases_new_messages(autojump_clock, link):

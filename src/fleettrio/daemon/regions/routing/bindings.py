@@ -70,9 +70,13 @@ class RemoteBindings:
                 self._revoked.update(dict.fromkeys(value.split(), HostId(key.removeprefix(_REVOKED_SETTING))))
         self._place(context.host, context.region)
 
+    def host_of(self, address: str) -> HostId:
+        """Return the host of a known gid, or else the address itself."""
+        return self._host_of.get(address, HostId(address))
+
     def region_of(self, address: str) -> str:
         """Return the region of a host or gid, or an empty string if it is unknown."""
-        return known.region if (known := self._hosts.get(self._host_of.get(address, HostId(address)))) else ""
+        return known.region if (known := self._hosts.get(self.host_of(address))) else ""
 
     def is_revoked(self, address: str) -> bool:
         """Return whether a host, or the host of a gid, is revoked."""

@@ -65,8 +65,8 @@ class HomePublisher:
             body=file,
         )
 
-    def prepare(self, envelope: Envelope, message: InnerMessage, hop: bytes = b"") -> RawPublish:
-        """Address a message to its recipient."""
+    def prepare(self, envelope: Envelope, message: InnerMessage, hop: bytes = b"", queue: str = "") -> RawPublish:
+        """Address a message to its recipient. See `RawPublish.queue`."""
         hints = header_hints(self._context.fleet_id, envelope)
         return RawPublish(
             id=self._context.next_serial(),
@@ -78,4 +78,5 @@ class HomePublisher:
             content_type=CONTENT_TYPE,
             headers=table_for(message.fleet, message.sig, message.proof, hop=hop, hints=hints),
             body=message.body,
+            queue=queue,
         )

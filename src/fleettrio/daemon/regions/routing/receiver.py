@@ -12,7 +12,7 @@ import msgspec
 from fleettrio.core.model.endings import HOST_REVOKED
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.tiers import Lane
-from fleettrio.core.model.topology import CONTROL, MSG
+from fleettrio.core.model.topology import CONTROL, MSG, queue_at
 from fleettrio.daemon.broker.port import PublishStatus
 from fleettrio.daemon.regions.routing.bindings import RemoteBindings
 from fleettrio.daemon.regions.routing.context import Context
@@ -22,6 +22,7 @@ from fleettrio.daemon.regions.routing.packets import verify_inner
 from fleettrio.daemon.regions.routing.reports import BROKER_FAILURES, Reports
 from fleettrio.daemon.regions.routing.routes import Path
 from fleettrio.daemon.regions.routing.sender import POLL_S, PREFETCH
+from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.relay import MAX_REGIONS, Batch, BatchAck, BatchFailure, BatchMissing, BatchPoll, Hop
 from fleettrio.wire.signing import Refusal
 
@@ -95,6 +96,12 @@ class Receiver:
             stream.next_seq += 1
             self._publish(stream, *entry)
 
+    def _queue_of(self, envelope: Envelope) -> str:
+        is_local = self._bindings.region_of(envelope.to) == self._context.region
+        return (
+            queue_at(self._bindings.host_of(envelope.to), exchange_for(envelope.kind), envelope.to) if is_local else ""
+        )
+
     def _publish(self, stream: _Stream, batch: Batch, path: Path) -> None:
         context = self._context
         trails = {message.trail for message in batch.messages}
@@ -111,7 +118,7 @@ class Receiver:
             else:
                 if not message.trail:
                     self._bindings.learn(item, batch.region)
-                accepted[index] = item.envelope, message, hops[message.trail]
+                accepted[index] = item.envelope, message, hops[message.trail], self._queue_of(item.envelope)
 
         def acknowledge(results: list[PublishStatus]) -> None:
             settled = zip(accepted, results, strict=True)
@@ -125,5 +132,5 @@ class Receiver:
             )
             self._links.send_along(ack, path[::-1])
 
-        self._reports.forwarded([envelope for envelope, _, _ in accepted.values()], path)
+        self._reports.forwarded([envelope for envelope, *_ in accepted.values()], path)
         self._home.publish(Lane(batch.lane), [self._home.prepare(*one) for one in accepted.values()], acknowledge)

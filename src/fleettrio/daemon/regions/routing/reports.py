@@ -38,6 +38,7 @@ from fleettrio.wire.signing import Parsed
 BROKER_FAILURES = {
     PublishStatus.NACKED: "inbox-full",
     PublishStatus.UNROUTABLE: "unroutable",
+    PublishStatus.UNAVAILABLE: "queue-unavailable",
     PublishStatus.REJECTED: BROKER_REJECTED,
 }
 RETRY_DELAY_MS, RETRY_LIMIT_MS = 30_000, 3_600_000
