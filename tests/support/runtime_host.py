@@ -36,6 +36,7 @@ from tests.support.broker_model.session import SETTINGS, MemoryBroker, MemorySes
 from tests.support.core.builders import FLEET, TRACE, agent, fleet_of, gid_of, operator_entity, seed_of
 
 LIMIT_S = 20.0
+BEAT_S = 0.2
 
 
 async def until(condition: Callable[[], object], what: str = "the condition") -> None:
@@ -175,7 +176,7 @@ class RuntimeHost:
             signer=self.signer,
             verifier=self.verifier,
             body_limit=2**18,
-            beat_s=0.2,
+            beat_s=BEAT_S,
             grace_s=1.0,
             stopping=self.stopping,
         )

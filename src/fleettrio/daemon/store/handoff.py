@@ -5,7 +5,8 @@ are gathered for one turn of the event loop, and the Trio thread then blocks unt
 ones stay here until then, or for `HOLD_S`.
 
 Invariants:
-1. Tickets reach the writer in the order submitted, whether or not a task waits for them.
+1. Tickets reach the writer in the order submitted, whether or not a task waits for them. Those that were gathered
+   together are one item of the queue, because the writer may start a commit between any two items.
 2. The Trio thread never touches the disk, and blocks for at most `BLOCK_S`, so a stalled disk cannot stall the daemon.
 3. It does not block at all while the latest commit took `QUICK_S` or longer.
 """
@@ -107,7 +108,7 @@ class Handoff:
     """The writer's thread reads `queue` and calls `finish`. The other methods are for the Trio thread."""
 
     def __init__(self, token: trio.lowlevel.TrioToken) -> None:
-        self.queue: queue.SimpleQueue[Ticket | None] = queue.SimpleQueue()
+        self.queue: queue.SimpleQueue[list[Ticket] | None] = queue.SimpleQueue()
         self._token = token
         self._gathered: list[Ticket] = []
         self._gathered_actions = 0
@@ -137,8 +138,9 @@ class Handoff:
     def release(self) -> None:
         """Queue the gathered tickets for the writer."""
         gathered, self._gathered, self._gathered_actions, self._is_awaited = self._gathered, [], 0, False
+        if gathered:
+            self.queue.put(gathered)
         for ticket in gathered:
-            self.queue.put(ticket)
             if not ticket.may_wait:
                 self._latest = ticket
 

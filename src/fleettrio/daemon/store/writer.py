@@ -36,7 +36,7 @@ from fleettrio.errors import StoreError
 GROUP_LIMIT = 256
 """Number of transactions at which a commit starts, even if more are queued."""
 BACKLOG_LIMIT = 16_384
-"""Maximum number of queued transactions. Only a stalled disk lets the queue grow this long."""
+"""Maximum number of uncommitted transactions. Only a stalled disk lets so many wait."""
 IDLE_S = 60.0
 """Idle time before a checkpoint. The WAL keeps its size, because a commit that must extend the file is slower."""
 TRUNCATE_AFTER_S = 1.0
@@ -108,7 +108,7 @@ class Writer:
         """Queue a transaction without blocking, or raise `StoreError` (`closed` or `backlog`)."""
         if self._closed:
             raise StoreError("the store is closed", reason="closed")
-        if self._queue.qsize() >= BACKLOG_LIMIT:
+        if self.pending_count >= BACKLOG_LIMIT:
             raise StoreError(
                 f"{BACKLOG_LIMIT} transactions are waiting to be written", reason="backlog", hint="check the disk load"
             )
@@ -160,13 +160,14 @@ class Writer:
         while len(group) < GROUP_LIMIT:
             until = commit_at if commit_at < math.inf else idle_at
             try:
-                ticket = self._queue.get(timeout=None if until == math.inf else max(0.0, until - time.monotonic()))
+                tickets = self._queue.get(timeout=None if until == math.inf else max(0.0, until - time.monotonic()))
             except queue.Empty:
                 break
-            if ticket is None:
+            if tickets is None:
                 return [*group, *self._delayed.take(math.inf)], True
-            commit_at = min(commit_at, ticket.due)
-            group += self._admit(ticket)
+            for ticket in tickets:
+                commit_at = min(commit_at, ticket.due)
+                group += self._admit(ticket)
         return [*group, *self._delayed.take(time.monotonic() if group else math.inf)], False
 
     def _admit(self, ticket: Ticket) -> list[Ticket]:
@@ -300,9 +301,7 @@ class Writer:
         """Fail the tickets left by a bug in this thread or submitted during shutdown, so that no waiter hangs."""
         with contextlib.suppress(queue.Empty):
             while True:
-                ticket = self._queue.get_nowait()
-                if ticket is not None:
-                    rest.append(ticket)
+                rest += self._queue.get_nowait() or ()
         for ticket in rest:
             ticket.fail(StoreError("the store was closed before the transaction was written", reason="closed"))
         if rest:

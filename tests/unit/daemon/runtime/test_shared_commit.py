@@ -1,6 +1,7 @@
 """The writes that share a commit, such as a pull agent's reply and the acknowledgement that it implies."""
 
 import sqlite3
+from collections import defaultdict
 
 import pytest
 import trio
@@ -16,10 +17,11 @@ from tests.support.runtime_host import running, two_hosts, until, until_stored
 LEAD = agent("lead", "alpha", takes="pull", transport="pull")
 
 
-@pytest.fixture(autouse=True)
-def _no_timed_release(monkeypatch):
-    """Keep the timer of an earlier write from committing the acknowledgement before the reply has joined it."""
+@pytest.fixture
+def no_timed_commits(monkeypatch):
+    """Keep a heartbeat or an earlier write's timer from committing the acknowledgement before the reply joins it."""
     monkeypatch.setattr("fleettrio.daemon.store.handoff.HOLD_S", 3600)
+    monkeypatch.setattr("tests.support.runtime_host.BEAT_S", 3600)
 
 
 async def offered_request(alpha, beta):
@@ -41,17 +43,18 @@ async def reply(host, original):
 
 def watch_commits(monkeypatch, on_commit):
     """Call `on_commit` with the new states of the messages in each commit."""
-    add, run, states = Statements.add, Statements.run, {}
+    add, run, states = Statements.add, Statements.run, defaultdict(list)
 
     def collect(self, transaction):
         rows = [action.row for action in transaction.actions if isinstance(action, do.RecordInbox | do.RecordSent)]
-        states.setdefault(self, []).extend((str(row.kind), str(row.state)) for row in rows)
+        states[self].extend((str(row.kind), str(row.state)) for row in rows)
         add(self, transaction)
 
     monkeypatch.setattr(Statements, "add", collect)
     monkeypatch.setattr(Statements, "run", lambda self, connection: on_commit(states[self]) or run(self, connection))
 
 
+@pytest.mark.usefixtures("no_timed_commits")
 async def test_reply_follows_the_acknowledgement_in_one_commit(tmp_path, memory, monkeypatch):
     async with two_hosts(tmp_path, memory) as (alpha, beta):
         original, commits = await offered_request(alpha, beta), []
@@ -61,6 +64,7 @@ async def test_reply_follows_the_acknowledgement_in_one_commit(tmp_path, memory,
         assert shared[-2:] == [("SEND", "drained"), ("REPLY", "accepted")]
 
 
+@pytest.mark.usefixtures("no_timed_commits")
 async def test_failed_commit_sends_no_reply_and_keeps_the_request(tmp_path, memory, monkeypatch):
     def fail(states):
         if ("SEND", "drained") in states:
@@ -110,6 +114,7 @@ async def test_task_or_result_is_stored_once_with_the_hash_that_is_published(tmp
         assert (stored.is_encrypted, stored.owes, await host.store.sent_body(stored)) == (True, "", b"do it")
 
 
+@pytest.mark.usefixtures("no_timed_commits")
 async def test_background_acknowledgement_is_confirmed_by_the_next_commit(tmp_path, memory, monkeypatch):
     monkeypatch.setattr("fleettrio.daemon.store.handoff.LINGER_S", 60)
     async with running("alpha", tmp_path, memory, [LEAD], connected=False) as host, trio.open_nursery() as nursery:

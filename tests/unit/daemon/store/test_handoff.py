@@ -1,8 +1,10 @@
 """Small commits block the Trio thread only briefly, only while the disk is quick, and never run on it."""
 
 import functools
+import queue
 import sqlite3
 import threading
+import time
 
 import pytest
 import trio
@@ -63,6 +65,19 @@ async def test_tasks_that_are_ready_together_share_a_blocking_commit(path, disk,
                 nursery.start_soon(write, number)
         assert ([len(group) for group in blocks], store.commits) == ([5], 1)
     assert threading.current_thread() not in disk.threads
+
+
+async def test_group_is_not_split_although_the_writer_preempts_the_trio_thread(path, monkeypatch):
+    class PreemptingQueue(queue.SimpleQueue):
+        def put(self, item):
+            super().put(item)
+            time.sleep(0.02)
+
+    monkeypatch.setattr(queue, "SimpleQueue", PreemptingQueue)
+    async with open_store(path) as store:
+        for ticket in [store.submit([commit(number)], NOW) for number in range(5)]:
+            await ticket.done()
+        assert store.commits == 1
 
 
 async def test_large_group_does_not_block(path, disk, blocks):

@@ -124,6 +124,18 @@ async def test_a_group_is_bounded(writer: Writer) -> None:
     assert writer.commits == 3
 
 
+@pytest.mark.parametrize("may_wait", [False, True])
+async def test_transactions_past_the_backlog_limit_are_refused(writer, monkeypatch, may_wait):
+    monkeypatch.setattr("fleettrio.daemon.store.writer.BACKLOG_LIMIT", 4)
+    async with blocked(writer):
+        tickets = [writer.submit(Transaction([commit(n)], NOW), may_wait=may_wait) for n in range(3)]
+        with pytest.raises(StoreError) as refused:
+            writer.submit(Transaction([commit(3)], NOW))
+    assert refused.value.reason == "backlog"
+    assert [await ticket.failure() for ticket in tickets] == [None] * 3
+    assert await writer.submit(Transaction([commit(3)], NOW)).failure() is None
+
+
 async def test_invalid_transaction_fails_alone(writer: Writer, tmp_path: Path) -> None:
     note = AppendJournal("seen", None, None, None, "alpha", "must be rolled back")
     async with blocked(writer):
