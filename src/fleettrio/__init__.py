@@ -4,7 +4,7 @@ The agents communicate over a message bus, which programs can use too: `connect`
 the local daemon. Every hook and command imports this module, so the client is loaded on first use.
 """
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 TYPE_CHECKING = False  # importing `typing` would slow the hook down
 if TYPE_CHECKING:

@@ -25,8 +25,9 @@ RELEASES = {
     "0.4": "a3f798d4fbfc2f60e791107a26f7cd81112ed9f0",
     "0.5": "1b99fe20853889f15dc4ddc9d3853d2a20970225",
     "0.6": "4ece0bdf6b4b42171fdc24c5e339f86673089b5c",
+    "0.7": "6d570101f94764f85b55c45664e68ed6c47d282a",
 }
-SCHEMAS = {"0.1": 6, "0.2": 7, "0.3": 8, "0.4": 9, "0.5": 9, "0.6": 9}
+SCHEMAS = {"0.1": 6, "0.2": 7, "0.3": 8, "0.4": 9, "0.5": 9, "0.6": 9, "0.7": 10}
 """The store schema of each release."""
 *_, OUTDATED, LATEST = RELEASES
 """The newest release below the floor, and the one with which the working tree exchanges messages."""
@@ -91,21 +92,26 @@ def install_once(folder, copy_source):
     return folder / "installed"
 
 
+def _port_to_this_python(folder):
+    """Patch a release that predates this Python, and give it its own AMQP libraries and a stand-in for trio-asyncio."""
+    for pattern, old, new in _PORTS:
+        for file in folder.glob(f"src/fleettrio/{pattern}"):
+            file.write_text(file.read_text().replace(old, new))
+    _pip_install(folder / "installed", *RELEASED_LIBRARIES, **mirror_variables(conda=False))
+    stand_in = f"{Path(stepped_loop.__file__).read_text()}\nTrioEventLoop = _SteppedLoop\n"
+    (folder / "installed/trio_asyncio/__init__.py").write_text(stand_in)
+
+
 def installed(release):
     """Return a release's installation, with bytecode. Its parent has the source and the manual. Do not change them.
 
     It is kept in the virtual environment, where later runs find it and the machines of a test network can read it.
-    The releases predate this Python, so `_PORTS` and a stand-in for trio-asyncio make them run on it.
     """
 
     def prepare(folder):
         unpack(release, folder)
-        for pattern, old, new in _PORTS:
-            for file in folder.glob(f"src/fleettrio/{pattern}"):
-                file.write_text(file.read_text().replace(old, new))
-        _pip_install(folder / "installed", *RELEASED_LIBRARIES, **mirror_variables(conda=False))
-        stand_in = f"{Path(stepped_loop.__file__).read_text()}\nTrioEventLoop = _SteppedLoop\n"
-        (folder / "installed/trio_asyncio/__init__.py").write_text(stand_in)
+        if predates(release, "0.7"):
+            _port_to_this_python(folder)
 
     return install_once(Path(sys.prefix, "releases", RELEASES[release]), prepare)
 

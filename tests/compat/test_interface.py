@@ -28,24 +28,8 @@ KINDS = {
     "tool",
 }
 REMOVED = {
-    "module fleettrio.bench": ("counts", "gate", "instructions"),
-    "python fleettrio.schema": ("Ordered", "SentWord"),
-    "python fleettrio.schema.fleet": ("CANNOT_DECRYPT",),
-    "python fleettrio.schema.operator": ("Beside", "Way"),
-    "python fleettrio.schema.runs": (
-        *("ChangeTask.summary", "RunRequest.merged"),
-        *("StartedRun.continues", "StartedRun.unchanged", "StartedRun.unmerged"),
-    ),
-    "http dashboard GET": ("/api/search",),
-    "http dashboard HEAD": ("/api/search",),
-    "request spawn": ("permit.automatic", "permit.commands"),
-    "result run.start": ("continues", "unchanged", "unmerged"),
-    "python fleettrio.schema.sends": ("SentWord",),
-    "python fleettrio.schema.spawns": ("Ordered", "Permit.automatic", "Permit.commands"),
-    "python fleettrio.wire.bodies": ("Fate", "MAX_FATES", "TEAMS"),
-    "python fleettrio.wire.causal": ("MOST_PATHS",),
-    "python fleettrio.wire.envelope": ("NOTICE_KINDS",),
-    "python fleettrio.wire.kinds": ("NOTICE_KINDS", "span_text"),
+    "python fleettrio.schema.runs": ("FEATURES", "PreparedRun.features"),
+    "result run.prepare": ("features",),
 }
 """The names that the changelog's next release removes."""
 
@@ -108,5 +92,5 @@ def test_removals_are_detected(before, tree):
 
 def test_an_addition_to_a_released_schema_is_detected(before, tree):
     file = tree / "src/fleettrio/daemon/store/schema.py"
-    file.write_text(file.read_text().replace("_V8, _V9", "_V8, (*_V9, 'CREATE TABLE more(key)')"))
-    assert [item.split()[:2] for item in before - interface(tree / "src")] == [["schema", "9"]]
+    file.write_text(file.read_text().replace("_V9, _V10", "_V9, (*_V10, 'CREATE TABLE more(key)')"))
+    assert [item.split()[:2] for item in before - interface(tree / "src")] == [["schema", "10"]]

@@ -12,7 +12,7 @@ from fleettrio.errors import FAILED
 from fleettrio.runs.host.store import stored_runs
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import restart_with, since, version_of
+from tests.compat.releases import each_of, restart_with, since, version_of
 from tests.support.e2e.machines import machine
 from tests.support.e2e.teams import new_project
 from tests.support.runs import CHECK, PROFILE, await_run, changed, review, run, shown
@@ -124,7 +124,7 @@ def test_finished_run_in_a_released_backup_is_whole(released, tmp_path):
         assert changed(repo, "main", "run/tasks/all") == ["a"]
 
 
-@since("0.6")
+@each_of("0.6")  # the last release that read these files otherwise
 def test_the_same_file_keeps_the_tasks_of_a_stored_run_or_is_refused(released, current, tmp_path):
     steps = "## Task 1: A DONE\n\nDO: true\n\n## Task 2: B\n\n{}\n\n- [ ] DO: true\n"
     kept = {

@@ -7,6 +7,7 @@ import types
 import pytest
 
 from fleettrio import __version__
+from fleettrio._util.versions import predates
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import since, version_of
@@ -182,7 +183,9 @@ def test_kept_worktree_is_fetched_relaunched_and_removed_and_its_project_is_reus
     assert (list(state.glob("projects/*/")), kept.exists()) == ([project], False)
 
 
-def test_erasure_is_kept_and_a_pending_one_is_completed(home):
+def test_erasure_is_kept_and_a_pending_one_is_completed(home, released):
+    is_migrated = predates(version_of(released), "0.7")
+    copies = ["store.db.v9"] if is_migrated else []  # box made it before it heard of the erasure
     assert erasure(home, home.erased) == ["erased", "erased"]
     wait_until("box confirms", lambda: erasure(home, home.half_erased) == ["erased", "erased"])
     for machine in (home.laptop, home.box):
@@ -190,11 +193,9 @@ def test_erasure_is_kept_and_a_pending_one_is_completed(home):
         files = {file.name: file.read_bytes() for file in (machine.home / STATE).glob("store.db*")}
         assert b"begun" in b"".join(files.values())
         with_text = [name for name, stored in files.items() if SECRET.encode() in stored]
-        assert with_text == ["store.db.v9"] * (machine is home.box)  # which it made before it heard of the erasure
+        assert with_text == (copies if machine is home.box else [])
     hosts = home.laptop.json("show", home.half_erased)["messages"][0]["erased"]
-    assert [path.rpartition("/")[2] for host in hosts if host["host"] == "box" for path in host["kept"]] == [
-        "store.db.v9"
-    ]
+    assert [path.rpartition("/")[2] for host in hosts if host["host"] == "box" for path in host["kept"]] == copies
 
 
 def test_link_works_with_a_released_far_end(home, released, current):

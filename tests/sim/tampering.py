@@ -85,7 +85,7 @@ class Tamperer:
         ts = self._world.wall_ms - round((self._world.now + UPGRADE_S) * 1000)
         del fields["opens"]
         fields |= {"ts": ts, "expiresAt": ts + fields["expiresAt"] - fields["ts"]}
-        body |= {"epoch": ts, "clock": ts, "kinds": [kind for kind in body["kinds"] if kind != "SEALED"]}
+        body |= {"epoch": ts, "clock": ts}
         yield self._signed(heartbeat, fields, canonical(body))
         fields |= {"kind": "PING", "expiresAt": ts + longest_lifetime_ms(Kind.PING)}
         for host in self._hosts:

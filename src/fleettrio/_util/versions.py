@@ -2,7 +2,7 @@
 
 import functools
 
-FLOOR = "0.6"
+FLOOR = "0.7"
 """The previous release, which is the oldest that a peer or the local daemon may run."""
 _MAX_LENGTH = 40
 """A peer may announce any text, and `int` refuses a very long number."""

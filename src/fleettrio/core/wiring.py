@@ -119,12 +119,9 @@ from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-_ABILITIES = ("SEALED", "REPLY_COPY", "FRESH", "ATTEMPTS", "TEAMS", "ERASE", "BUNDLES")
-"""The words that release 0.6.0 looks for among a host's kinds."""
-
 
 def _announced_kinds(settings: Settings) -> tuple[str, ...]:
-    return *SUPPORTED_KINDS, *_ABILITIES, announced_limit(settings.body_limit), *announced_words(settings)
+    return *SUPPORTED_KINDS, announced_limit(settings.body_limit), *announced_words(settings)
 
 
 class Components:

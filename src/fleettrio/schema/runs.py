@@ -17,7 +17,6 @@ from fleettrio.schema.projects import UploadProject
 from fleettrio.schema.spawns import Orphan
 
 __all__ = (
-    "FEATURES",
     "MAX_ALLOWED",
     "MAX_REQUEST_BYTES",
     "MAX_TASKS",
@@ -106,8 +105,6 @@ class PreparedRun(msgspec.Struct):
     """The size of the largest piece."""
     survives_reboot: bool
     """Whether the host's daemon starts by itself."""
-    features: list[str] = []
-    """`FEATURES`. Both ends of a run have the same release, so a caller need not consult it."""
     logout_fix: str = ""
     """The command that the host needs, if a logout there would stop its daemon."""
     limit: int = 0
@@ -156,10 +153,6 @@ class ExtraOptions(msgspec.Struct, kw_only=True):
     verify: bool = True
     verifier: Line = ""
     """The profile that verifies. By default, any of the run's built-in ones does."""
-
-
-FEATURES = (*ExtraOptions.__struct_fields__, "source", "rules", "plans")
-"""This release's `PreparedRun.features`."""
 
 
 class GitRules(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

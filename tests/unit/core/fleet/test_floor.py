@@ -13,7 +13,7 @@ from tests.support.core.asks import send_question
 from tests.support.core.builders import TRACE, World, pair
 from tests.support.core.pools import ModelPool
 
-OLD = "0.5.0"
+OLD = "0.6.0"
 
 
 def announce(world, host, version):

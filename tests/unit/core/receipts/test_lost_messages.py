@@ -175,7 +175,6 @@ def test_the_operator_is_notified_once_of_an_expired_message_that_wants_no_reply
 
 
 def test_a_lost_message_stays_unknown_until_it_expires_if_its_host_does_not_block_it(monkeypatch):
-    """A host without room answers as release 0.6.0 does."""
     monkeypatch.setattr(refused_copies, "MAX_COPIES", 0)
     world, alpha, _ = pair(reporters=("alpha",))
     msg_id, _ = send_and_withhold(alpha, expires_in_ms=10_000)

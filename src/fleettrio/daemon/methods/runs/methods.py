@@ -151,9 +151,7 @@ class RunMethods:
         piece = min(self._calls.room(self._me) - _FIELDS, PIECE_BYTES)
         survives_reboot = await self._on_disk(self._starts_at_boot)
         logout_fix = await self._on_disk(self._logout_fix)
-        return runs.PreparedRun(
-            self._me, profiles, name, piece, survives_reboot, [*runs.FEATURES], logout_fix, self._limit
-        )
+        return runs.PreparedRun(self._me, profiles, name, piece, survives_reboot, logout_fix, self._limit)
 
     def _logout_fix(self) -> str:
         return next((check.fix for check in check_logout(self._paths, self._launches.env, os.getpid())), "")
