@@ -6,7 +6,9 @@ Its argument is the descriptor of a socket. It may run a release, so it imports 
 
 import atexit
 import contextlib
+import functools
 import gc
+import importlib.metadata
 import importlib.util
 import inspect
 import io
@@ -22,15 +24,18 @@ import subprocess
 import sys
 from pathlib import Path
 
-PROGRAMS = ("fleettrio", "fleettrio.bridge")
+RUNNER = "fleettrio.runs"
+PROGRAMS = ("fleettrio", "fleettrio.bridge", RUNNER)
 EXEC_COMMANDS = ("mcp", "hook", "remote", "peek", "approve", "deny")
 """The commands whose parent matters to the daemon."""
 DAEMON = ["fleettrio", "up", "--foreground"]
 FIXED_AT_START = re.compile(
-    r"_?PYTHON.*|LANG.*|LC_.*|LD_.*|TZ|(PROMETHEUS|prometheus|PSUTIL)_.*|.*_(NO_EXTENSIONS|COLOR)|FLEETTRIO_(MSG_ID|NAME)"
+    r"_?PYTHON.*|LANG.*|LC_.*|LD_.*|TZ|(OTEL|PROMETHEUS|prometheus|PSUTIL|PYDANTIC)_.*"
+    r"|.*_(NO_EXTENSIONS|COLOR)|FLEETTRIO_(MSG_ID|NAME)"
 )
 """The variables that a fork cannot change, because an import reads them, or another process does through /proc."""
 MAX_REQUEST = 1 << 17
+WORKING_TREE = Path(__file__).resolve().parents[2] / "src"
 
 
 def start_state(env):
@@ -116,7 +121,7 @@ class ForkingPopen(subprocess.Popen):
 
 
 def load():
-    """Import the commands and the daemon. Few tests need the MCP library, which takes as long as both."""
+    """Import the commands, the daemon and the runner. Only the working tree's daemons often need the MCP library."""
     has_cli = importlib.util.find_spec("fleettrio.cli")  # releases differ in their layout
     packages = ["fleettrio.cli" if has_cli else "fleettrio.clients.cli", "fleettrio.daemon"]
     for package in packages:
@@ -127,6 +132,25 @@ def load():
                 packages += [found.name] * found.ispkg
     for library in ("aio_pika", "psutil"):
         importlib.import_module(library)
+    package = Path(sys.modules["fleettrio"].__file__).resolve().parent
+    if (package / "runs/__main__.py").exists():
+        runpy.run_module(RUNNER, run_name="imports_only")
+    if package.is_relative_to(WORKING_TREE):
+        importlib.import_module("fleettrio.daemon.mcp.server")
+        fill_caches()
+
+
+def fill_caches():
+    """Compute what every daemon of the working tree would. Other code is left alone, since tests may change it."""
+    from fleettrio._util.build_id import build_id
+    from fleettrio.daemon.broker.library_compat import check_versions
+    from fleettrio.transports.harness import _load_shipped
+
+    build_id()
+    importlib.metadata.version = functools.cache(importlib.metadata.version)
+    check_versions()
+    for name in ("claude", "codex"):
+        _load_shipped(name)
 
 
 def serve(channel):
@@ -197,6 +221,24 @@ def exit_early(codes):
         os._exit(codes[0] or 0)
 
 
+def fork_children(channel, own_env, *, is_daemon):
+    """Have the server also fork what this process starts."""
+    channel.set_inheritable(False)
+    # A login shell's environment, which `up` gives to the daemon, lacks Python's settings.
+    lost = {name: value for name, value in own_env.items() if name.startswith("PYTHON") and name != "PYTHONPATH"}
+    own_state = start_state(own_env)
+
+    def channel_for(words, env):
+        if is_daemon and words[0] != RUNNER:  # a daemon identifies its other children by their parent
+            return None
+        if start_state(lost | env) != own_state:
+            return None
+        return channel
+
+    ForkingPopen.channel_for = staticmethod(channel_for)
+    subprocess.Popen = ForkingPopen
+
+
 def main():
     codes = []
     atexit.register(exit_early, codes)  # the first to register runs last
@@ -221,17 +263,11 @@ def main():
         generator.seed()
     if env.get("FLEETTRIO_FAILPOINT"):
         arm_fail_point()
-    if words[:3] == DAEMON:  # it identifies its children by their parent
-        os.close(clients_end)
-    else:
-        channel = socket.socket(fileno=clients_end)
-        channel.set_inheritable(False)
-        # A login shell's environment, which `up` gives to the daemon, lacks Python's settings.
-        lost = {name: env[name] for name in env if name.startswith("PYTHON") and name != "PYTHONPATH"}
-        own = start_state(env)
-        ForkingPopen.channel_for = staticmethod(lambda _, env: start_state(lost | env) == own and channel)
-        subprocess.Popen = ForkingPopen
+    fork_children(socket.socket(fileno=clients_end), env, is_daemon=words[:3] == DAEMON)
     sys.argv[:] = words
+    sys.orig_argv = [sys.executable, "-m", *words]
+    if "sitecustomize" in sys.modules:  # it may look at the command line
+        importlib.reload(sys.modules["sitecustomize"])
     try:
         runpy.run_module(words[0], run_name="__main__", alter_sys=True)
     except SystemExit as stop:

@@ -14,7 +14,9 @@ from fleettrio._util.observe import FAILPOINT_EXIT
 from fleettrio.testing import hosts
 from fleettrio.testing.fleet import Fleet
 from tests.support import fork_server
+from tests.support.e2e.teams import new_project
 from tests.support.plugins import forks
+from tests.support.runs import CHECK, PROFILE, run
 
 WATCH_IMPORTS = """
 import json, os, runpy, sys, time
@@ -116,6 +118,15 @@ def test_a_forked_daemon_stops_at_its_fail_point(host):
     host.cli("send", "worker", "hello")
     assert host.wait_end() == FAILPOINT_EXIT
     host.up()
+
+
+def test_a_daemon_forks_its_runner(tmp_path):
+    repo = new_project(tmp_path)
+    with Fleet(None, "alpha", more=PROFILE) as fleet:
+        check = f"cat /proc/$PPID/cmdline > {tmp_path}/runner; {CHECK}"
+        done = run(fleet["alpha"], repo, ["DO: touch a"], "--check", check, "--wait")
+    assert done.code == 0, done
+    assert (fork_server.__file__ in (tmp_path / "runner").read_text()) == forks.IS_ENABLED
 
 
 def test_a_daemon_outlives_the_forked_command_that_started_it(host):

@@ -22,6 +22,8 @@ def install(folder, seed, first):
     import signal
     import threading
 
+    from fleettrio._util.locks import lock_holder
+    from fleettrio.config.paths import resolve_paths
     from fleettrio.runs.host.store import RunStore
 
     chance = random.Random(f"{seed}-{len(os.listdir(folder))}")
@@ -30,8 +32,9 @@ def install(folder, seed, first):
 
     def crash_once(name):
         with contextlib.suppress(FileExistsError), open(f"{folder}/{name}", "x"):
-            if first:
-                os.kill(os.getppid(), signal.SIGKILL)
+            daemon = lock_holder(resolve_paths(os.environ).store)
+            if first and daemon:
+                os.kill(daemon, signal.SIGKILL)
             os._exit(0)  # as abrupt as a signal, but the daemon starts the next runner at once
 
     def noting(put, describe):

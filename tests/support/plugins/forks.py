@@ -21,7 +21,7 @@ from tests.support.fork_server import ForkingPopen, fixed_variables
 
 IS_ENABLED = sys.platform == "linux" and os.environ.get("FLEETTRIO_TEST_FORK") != "0"
 RUNNER_CRASHES = str(Path(__file__).parents[2] / "faults/runner_crashes")
-"""Its `sitecustomize` changes only runners, which are never forked."""
+"""Its `sitecustomize` changes only runners. Unlike any other, it can run again after the fork."""
 
 _USUAL = fixed_variables(hosts.clean_environment())
 _DAEMON_SERVERS = itertools.cycle(range(3))
