@@ -15,6 +15,7 @@ import pytest
 import structlog
 
 from fleettrio.testing.broker_node import BrokerNode
+from tests.support.memory import MEMORY, uses_memory
 
 pytest_plugins = ["tests.support.plugins.forks"]
 
@@ -61,6 +62,16 @@ def pytest_runtest_setup(item: pytest.Function) -> None:
         _BROKER_MODULES.add(item.path)
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _homes_in_memory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Put the homes of fleets and the broker's data in memory. `tmp_path` stays on the disk."""
+    tmp_path_factory.getbasetemp()
+    with pytest.MonkeyPatch.context() as patch:
+        if uses_memory():
+            patch.setattr(tempfile, "tempdir", MEMORY)
+        yield
+
+
 @pytest.fixture(scope="module", autouse=True)
 def _freeze_older_objects() -> None:
     """Keep the garbage collector from rescanning the collected tests and the caches of earlier modules."""
@@ -92,9 +103,9 @@ def home() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="session")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerNode]:
+def broker() -> Iterator[BrokerNode]:
     """One broker per pytest worker, with TLS on a second port. A test that stops or freezes it must restore it."""
-    with BrokerNode(tmp_path_factory.mktemp("broker"), tls=True) as node:
+    with tempfile.TemporaryDirectory(prefix="broker-") as folder, BrokerNode(Path(folder), tls=True) as node:
         _BROKERS.append(node)
         yield node
         node.kill()  # a clean shutdown takes seconds, and the data is not needed
