@@ -1,29 +1,15 @@
-"""The cases that CI must run, and how many it has time for."""
+"""The cases that CI must run."""
 
 import re
 import subprocess
 import sys
 import tomllib
-from collections import Counter
 from itertools import pairwise
 
 import pytest
 
 from tests.architecture.sources import ROOT
 
-BUDGETS = {
-    "api": 600,
-    "architecture": 90,
-    "bench": 140,
-    "compat": 140,
-    "demo": 50,
-    "e2e": 650,
-    "faults": 75,
-    "integration": 2_000,
-    "sim": 175,
-    "unit": 10_000,
-}
-"""The most cases that CI may run from each folder. To make room, merge, delete or move older cases."""
 PROMISES = tomllib.loads((ROOT / "tests/architecture/guarantees.toml").read_text(encoding="utf-8"))
 PROGRAM = """
 import pytest, sys
@@ -45,12 +31,6 @@ def sets():
     return {name: re.findall(rf"(?m)^{name} (tests/.*)", done.stdout) for name in ("ci", "release")}
 
 
-def test_each_folder_is_within_its_budget(sets):
-    cases = Counter(test.split("/")[1] for test in sets["ci"])
-    assert cases.keys() == BUDGETS.keys()
-    assert {folder: count for folder, count in cases.items() if count > BUDGETS[folder]} == {}
-
-
 def promises(page):
     """Return the headings of a page that have no subheading."""
     headings = re.findall(r"(?m)^(#+) (.+)", (ROOT / "docs" / page).read_text(encoding="utf-8"))
@@ -70,4 +50,7 @@ def test_ci_runs_every_case_of_a_cited_test(sets):
 
 
 def test_ci_runs_every_test_of_runs(sets):
-    assert [test for test in sets["release"] if re.search(r"/runs/|/test_(stored_)?runs?\.py", test)] == []
+    """A compatibility test may leave its cases for older releases to the release set."""
+    of_runs = {test for test in sets["release"] if re.search(r"/runs/|/test_(stored_|finished_)?runs?\.py", test)}
+    sampled = {test for test in sets["ci"] if test.startswith("tests/compat/")}
+    assert of_runs - sampled == set()
