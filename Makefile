@@ -19,7 +19,7 @@ TIMED = $$(grep -rl --include='test_*.py' --exclude-dir=real 'mark\.timing' test
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help dev test-tools mirror demo test test-slow test-release test-fallback test-reversed test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
+.PHONY: help dev test-tools mirror demo test test-slow test-release test-fallback bridge-vectors test-reversed test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 17
@@ -47,6 +47,9 @@ test: test-tools ## run the quick tests: the core, messages, MCP tools and one w
 test-slow: test-tools mirror ## run CI's other tests, with real processes, RabbitMQ, tmux and ssh; RESUME=1 continues a run
 	$(PARALLEL) -n $(WORKERS) -m 'not release and not timing' $(addprefix --ignore=,$(QUICK) tests/architecture tests/release) tests
 
+# Unlike CI's tests, these keep their homes and brokers on the disk, as users do.
+test-release real: export FLEETTRIO_TEST_DISK = 1
+
 COMMIT :=
 ONLY :=
 ifneq ($(COMMIT),)
@@ -65,6 +68,10 @@ endif
 test-fallback: dev ## test the hot path and the wire format with the extension disabled
 	FLEETTRIO_NO_EXTENSIONS=1 FLEETTRIO_EXPECT=pure $(PYTEST) --journal $@ -q \
 		--deselect tests/unit/accel/test_private_pynacl.py::test_the_frozen_vectors_and_refusals_hold tests/unit/accel tests/unit/wire
+
+VECTORS :=
+bridge-vectors: dev ## check the bridge against envelopes of AMQ's own bridge, in the folder VECTORS
+	$(BIN)/python scripts/check_bridge_vectors.py '$(VECTORS)'
 
 test-reversed: test-tools ## run the modules whose tests share a fleet, in reverse order; ARGS=path selects some
 	$(BIN)/python -m pytest -p tests.support.plugins.reverse -n $(WORKERS) --maxprocesses 4 --dist loadfile -m 'not timing' $(ARGS)

@@ -120,9 +120,12 @@ if ! .venv/bin/python -c 'import pip, sys; assert sys.version_info >= (3, 15)' 2
 fi
 say "installing the locked packages (requirements.lock, checked by hash)"
 # The lock is complete. Without --no-deps, an old pip resolves a dependency with an extra to its newest, unlocked version.
-.venv/bin/python -m pip install --quiet --no-deps --require-hashes -r requirements.lock
+.venv/bin/python -m pip install --quiet --no-deps --no-compile --require-hashes -r requirements.lock
+# Write their bytecode while the extension is built. Like pip, ignore a package's files that do not compile.
+.venv/bin/python -W ignore -m compileall -qq -j 0 .venv/lib/python*/site-packages src &
 say "installing fleettrio in editable mode"
 .venv/bin/python -m pip install --quiet --no-deps --no-build-isolation --editable .
+wait
 .venv/bin/python - << 'PYTHON'
 from fleettrio import _accel
 
