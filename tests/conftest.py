@@ -33,6 +33,8 @@ hypothesis.settings.register_profile(
 )
 hypothesis.settings.load_profile("fleettrio")
 
+_ONE_SCHEDULER = "+S 1:1 +SDcpu 1:1 +SDio 2 +stbt u +swt very_high +swtdio very_high"
+"""Options for Erlang. The brokers share the cores, where waking further schedulers takes a quarter of their time."""
 _VHOSTS = itertools.count(1)
 _BROKERS: list[BrokerNode] = []
 _BROKER_MODULES: set[Path] = set()
@@ -105,10 +107,13 @@ def home() -> Iterator[Path]:
 @pytest.fixture(scope="session")
 def broker() -> Iterator[BrokerNode]:
     """One broker per pytest worker, with TLS on a second port. A test that stops or freezes it must restore it."""
-    with tempfile.TemporaryDirectory(prefix="broker-") as folder, BrokerNode(Path(folder), tls=True) as node:
-        _BROKERS.append(node)
-        yield node
-        node.kill()  # a clean shutdown takes seconds, and the data is not needed
+    with tempfile.TemporaryDirectory(prefix="broker-") as folder:
+        node = BrokerNode(Path(folder), tls=True)
+        (node.folder / "rabbitmq-env.conf").write_text(f'SERVER_ADDITIONAL_ERL_ARGS="{_ONE_SCHEDULER}"\n')
+        with node:
+            _BROKERS.append(node)
+            yield node
+            node.kill()  # a clean shutdown takes seconds, and the data is not needed
 
 
 @pytest.fixture(scope="module", autouse=True)
