@@ -7,10 +7,11 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 
-from mcp import StdioServerParameters
-from mcp.client.client import Client
-from mcp.client.stdio import stdio_client
-from mcp_types import CallToolResult
+# The SDK takes two seconds to import, and most tests need only the raw client.
+lazy from mcp import StdioServerParameters
+lazy from mcp.client.client import Client
+lazy from mcp.client.stdio import stdio_client
+lazy from mcp_types import CallToolResult
 
 from fleettrio.testing.hosts import COMMAND, Host, end_process
 
