@@ -27,17 +27,21 @@ from fleettrio._util.observe import set_up_log
 from fleettrio.cli.common.output import set_reader
 from fleettrio.config.settings import load_config
 from fleettrio.core.model.topology import EXCHANGES, shared_queues
+from fleettrio.daemon import app
 from fleettrio.daemon import main as daemon
 from fleettrio.daemon.broker import amqp
+from fleettrio.daemon.socket.auth.callers import lineage
+from fleettrio.daemon.socket.auth.processes import read_process
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.testing.fleet import Fleet, FleetHost
 from fleettrio.testing.hosts import END_S, Outcome
 from fleettrio.testing.waiting import BOUND_S
 from fleettrio.transports.process import end_command
 from tests.support.broker_model.session import SETTINGS, MemoryBroker
+from tests.support.store_template import copied_stores
 
 _HOST = contextvars.ContextVar("the host whose daemon runs this task")
-_PIPE_BYTES = 16_384
+PIPE_BYTES = 16_384
 """What a pipe holds on every system."""
 PROCESS_COMMANDS = ("up", "down", "restart", "uninstall")
 """The commands that start or signal a daemon's process, which here is the test's."""
@@ -66,7 +70,11 @@ async def _stop_on_request(stopping, *_):
 def shared_process():
     """Replace the parts of the daemon that need a process of its own or RabbitMQ. `InProcessFleet` needs this."""
     set_up_log(_Logs())
+    # Nearly every connection comes from this process, whose ancestors need to be read only once.
+    ancestors = {process.pid: process for process in lineage(os.getpid(), read_process)}
     with (
+        copied_stores(),
+        mock.patch.object(app, "read_process", lambda pid: ancestors.get(pid) or read_process(pid)),
         mock.patch.multiple(
             daemon,
             _run_signals=_stop_on_request,
@@ -140,14 +148,19 @@ class InProcessHost(FleetHost):
         # The streams and the environment are global, so one thread may use them. A caller without a token is
         # identified by its process.
         needs_process = token == "" or set(arguments[:1]) & {*PROCESS_COMMANDS, "mcp", "hook"}
-        if needs_process or len(given) > _PIPE_BYTES or threading.current_thread() is not threading.main_thread():
+        if needs_process or len(given) > PIPE_BYTES or threading.current_thread() is not threading.main_thread():
             return super().cli(*arguments, token=token, given=given, env=env, cwd=cwd, limit_s=limit_s)
         command = f"{self.name}$ fleettrio {' '.join(arguments)}"
         variables = {**self.env, "FLEETTRIO_TOKEN": token or self.operator_token, **(env or {})}
         started = time.monotonic()
-        with _environment(variables), contextlib.chdir(cwd or "."), _time_limit(command, limit_s):
-            code, out, err = _run_command(arguments, given)
+        code, out, err = run_in_process(arguments, variables, given=given, cwd=cwd, limit_s=limit_s)
         return Outcome(command, code, out, err.decode("utf-8", "replace").strip(), time.monotonic() - started)
+
+
+def run_in_process(arguments, env, *, given=b"", cwd=None, limit_s=2 * BOUND_S):
+    """Run a command in the main thread, with at most `PIPE_BYTES` of input. Return its exit code and both outputs."""
+    with _environment(env), contextlib.chdir(cwd or "."), _time_limit(" ".join(["fleettrio", *arguments]), limit_s):
+        return _run_command(arguments, given)
 
 
 @contextlib.contextmanager

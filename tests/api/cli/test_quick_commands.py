@@ -36,7 +36,7 @@ from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 from tests.support.cli import canned
 from tests.support.e2e.calls import attach
-from tests.support.in_process import InProcessFleet
+from tests.support.in_process import PIPE_BYTES, InProcessFleet, run_in_process
 
 QUICK = (sys.executable, "-P", "-c", "from fleettrio.__main__ import main; main()")
 """This form is never forked from a server, which would hide a missing import."""
@@ -106,7 +106,17 @@ class Pair:
     def run(self, program, line, *, given=b"", env=None, output="pipe", interrupt_at=""):
         self.proxy.requests = []
         home = Path(self.proxy.server_address).parents[1]
+        has_usual_streams = output == "pipe" and len(given) <= PIPE_BYTES and "PYTHONIOENCODING" not in (env or {})
         env = {**self.host.env, "FLEETTRIO_HOME": str(home), "FLEETTRIO_TOKEN": self.token, **(env or {})}
+        if program == CLICK and has_usual_streams and not interrupt_at:
+            code, out, err = run_in_process(["--", *self.arguments(line)], env, given=given, cwd=self.folder)
+        else:
+            code, out, err = self._run_process(program, line, given, env, output, interrupt_at)
+        requests = [(method, with_defaults(method, params)) for method, params in self.proxy.requests]
+        out = re.sub(rb"(for|,) \d+ s\b", rb"\1 N s", out)  # the ages in `peek`
+        return Result(requests, out, re.sub(rb"after \d+ s", b"after N s", err), code)
+
+    def _run_process(self, program, line, given, env, output, interrupt_at):
         if program != CLICK or output in ("broken", "closed"):  # another environment prevents a fork
             env.pop("PYTHONUNBUFFERED", None)
         reader, writer = pty.openpty() if output == "terminal" else os.pipe()
@@ -128,9 +138,7 @@ class Pair:
             with open(reader, "rb", 0) as stream, contextlib.suppress(OSError):  # a terminal ends with EIO
                 while chunk := stream.read(65_536):
                     out += chunk
-        requests = [(method, with_defaults(method, params)) for method, params in self.proxy.requests]
-        out = re.sub(rb"(for|,) \d+ s\b", rb"\1 N s", out)  # the ages in `peek`
-        return Result(requests, out, re.sub(rb"after \d+ s", b"after N s", err), child.returncode)
+        return child.returncode, out, err
 
     def compare(self, line, **how):
         """Run the command on both paths, check that they agree, and return the result."""
