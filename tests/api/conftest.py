@@ -13,10 +13,15 @@ def _reset_logging():
         yield
 
 
-@pytest.fixture
-def prompt_presence(monkeypatch):
-    """Announce agents at once. Otherwise each `attach` waits a second until the other hosts list its agent."""
-    monkeypatch.setattr("fleettrio.core.fleet.presence.DEBOUNCE_S", 0.05)
+@pytest.fixture(scope="module", autouse=True)
+def _short_timers():
+    """Shorten the delays that only save traffic or work. Otherwise each `attach`, for example, takes a second."""
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr("fleettrio.core.fleet.presence.DEBOUNCE_S", 0.0)
+        patched.setattr("fleettrio.core.fleet.peers.ROSTER_JITTER_S", 0.1)
+        patched.setattr("fleettrio.daemon.methods.messages.watch.CHECK_S", 0.1)
+        patched.setattr("fleettrio.daemon.methods.messages.wait.CHECK_S", 0.1)
+        yield
 
 
 @pytest.fixture(scope="module")

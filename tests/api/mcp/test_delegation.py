@@ -9,8 +9,6 @@ from tests.support.e2e.calls import call, take
 from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.e2e.responders import new_agent, responding
 
-pytestmark = pytest.mark.usefixtures("prompt_presence")
-
 
 @pytest.fixture
 def alpha(fleet):

@@ -12,8 +12,6 @@ from tests.support.e2e.calls import call, send, take
 from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.e2e.responders import new_agent
 
-pytestmark = pytest.mark.usefixtures("prompt_presence")
-
 TEXTS = [f"review file {number}" for number in range(8)]
 
 

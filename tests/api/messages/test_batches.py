@@ -17,8 +17,6 @@ from tests.support.e2e.batches import by_line, ended, ndjson, reply, running, te
 from tests.support.e2e.calls import call, inbox, send, take, wait_state
 from tests.support.e2e.responders import new_agent, responding
 
-pytestmark = pytest.mark.usefixtures("prompt_presence")
-
 
 @pytest.fixture
 def alpha(fleet):

@@ -15,7 +15,7 @@ LIMIT = 2_000
 
 @pytest.fixture(scope="module")
 def fleet():
-    with InProcessFleet("large", "small", more="") as fleet:
+    with InProcessFleet("large", "small") as fleet:
         for name, limit in (("large", 600_000), ("small", LIMIT)):
             fleet[name].stop()
             with fleet[name].paths.config_file.open("a") as settings:

@@ -19,8 +19,6 @@ from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.e2e.responders import new_agent, responding
 from tests.support.in_process import InProcessFleet
 
-pytestmark = pytest.mark.usefixtures("prompt_presence")
-
 
 @pytest.fixture
 def job(fleet, tmp_path):

@@ -61,7 +61,7 @@ def test_send_on_a_terminal_fails_if_the_recipient_has_a_lower_limit(hosts, larg
     os.close(terminal)
 
 
-def test_recipient_explains_a_message_whose_sender_is_offline(hosts, large):
+def test_recipient_explains_a_message_whose_sender_is_offline(hosts, large, monkeypatch):
     alpha, beta = hosts
     token = attach(beta, "reader", seen_from=alpha)
     beta.stop()
@@ -73,7 +73,9 @@ def test_recipient_explains_a_message_whose_sender_is_offline(hosts, large):
     assert "0 of 16 MiB" in beta.ok("inbox", token=token).text
     taken = beta.ok("inbox", "--take", token=token)
     assert (taken.text, short in taken.err) == ("", True)
-    wait_until("doctor fails", lambda: any(check.name == "files alpha" for check in call(beta, "doctor").checks))
+    with monkeypatch.context() as patched:
+        patched.setattr("fleettrio.core.fleet.roster.OFFLINE_AFTER_MS", 500)  # beta missed alpha's last heartbeat
+        wait_until("doctor fails", lambda: any(check.name == "files alpha" for check in call(beta, "doctor").checks))
     alpha.up()
     for host in hosts:
         found = json.loads(host.ok("history", "--search", "screen.png", "--json").out)["messages"]

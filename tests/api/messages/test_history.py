@@ -45,7 +45,7 @@ def test_invalid_option_is_a_usage_error(fleet, arguments):
 
 
 def test_without_keep_sent_only_the_recipient_has_the_text():
-    with InProcessFleet("alpha", "beta", more="[store]\nkeep_sent = false\n") as fleet:
+    with InProcessFleet("alpha", "beta", more="[timers]\nbeat_s = 0.5\n[store]\nkeep_sent = false\n") as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
         worker = attach(beta, "worker", seen_from=alpha)
         task = send(alpha, "worker@beta", TASK)

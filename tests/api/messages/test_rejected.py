@@ -7,7 +7,7 @@ LIMIT = 50_000
 LARGE = "x" * (LIMIT + 1)
 
 
-def test_each_kind_of_send_fails_without_ending_the_session(fleet, prompt_presence, tmp_path):
+def test_each_kind_of_send_fails_without_ending_the_session(fleet, tmp_path):
     alpha, beta, broker = fleet["alpha"], fleet["beta"], fleet.memory_broker
     worker = attach(beta, "worker", groups=["all"])
     broker.model.max_message_size, sessions = LIMIT, len(broker.sessions)

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import fleettrio
-from fleettrio.daemon.methods.messages.watch import CHECK_S
+from fleettrio.daemon.methods.messages import wait
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.transports.text.frame import MARK, unframe
@@ -18,8 +18,6 @@ from tests.support.e2e.calls import call, send, take, view, wait_state
 from tests.support.e2e.delegator import Delegator
 from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.e2e.responders import new_agent
-
-pytestmark = pytest.mark.usefixtures("prompt_presence")
 
 WORDS = "under way\n\x1b[2Jmore soon"
 SHOWN = clean(WORDS)
@@ -74,15 +72,20 @@ def test_a_command_prints_progress_and_pending_work_once(fleet, worker, lead, fo
     assert (MARK in after, worker.helper in after, out.count("under way")) == (False, False, 1)
 
 
+@pytest.fixture(scope="module")
+def agent(fleet, tmp_path_factory):
+    agent = AcpAgent(fleet["beta"], tmp_path_factory.mktemp("agent")).started()
+    yield agent
+    call(fleet["beta"], "stop", target=agent.name)
+
+
 @pytest.mark.parametrize("form", ["send", "lines"])
-def test_a_command_says_that_the_agent_is_at_a_dialog(fleet, tmp_path, form):
-    agent = AcpAgent(fleet["beta"], tmp_path).started()
+def test_a_command_says_that_the_agent_is_at_a_dialog(fleet, agent, form):
     wait_until("alpha lists it", lambda: fleet["alpha"].agent(agent.address))
     with waiter(fleet["alpha"], form, agent.address, "run make") as process:
         read_until(process, f"fleettrio peek {agent.address}")
         call(fleet["beta"], "approve", agent=agent.name, request=agent.request().request)
         assert (b"ran make" in process.stdout.read(), process.wait(BOUND_S)) == (True, 0)
-    call(fleet["beta"], "stop", target=agent.name)
 
 
 @pytest.mark.parametrize("method", ["request", "map"])
@@ -207,6 +210,6 @@ def test_a_socket_wait_returns_for_a_change_only_if_asked_to(fleet, worker):
     assert not call(fleet["alpha"], "wait", ids=[task.msg_id], changes=True).done
     with ThreadPoolExecutor() as pool:
         plain = pool.submit(call, fleet["alpha"], "wait", ids=[task.msg_id])
-        assert not call(fleet["alpha"], "wait", ids=[task.msg_id], limit_s=3 * CHECK_S).done
+        assert not call(fleet["alpha"], "wait", ids=[task.msg_id], limit_s=3 * wait.CHECK_S).done
         worker.finish()
         assert plain.result().done

@@ -33,7 +33,7 @@ FLAGS = {"any": "--any", "claim": "--claim", "expires_s": "--expires", "after_s"
 
 @pytest.fixture(scope="module")
 def fleet():
-    with InProcessFleet("alpha", "beta", more="") as fleet:
+    with InProcessFleet("alpha", "beta") as fleet:
         beta = fleet["beta"]
         beta.stop()
         with beta.paths.config_file.open("a") as settings:

@@ -8,8 +8,6 @@ import pytest
 from fleettrio.errors import FAILED
 from tests.api.waiting.cases import BY_ID, BY_KEY, CASES, answer, answer_and_read, check, offering
 
-pytestmark = pytest.mark.usefixtures("prompt_presence")
-
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
 def test_followers(stage, case):

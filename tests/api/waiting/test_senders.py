@@ -6,8 +6,6 @@ import pytest
 
 from tests.api.waiting.cases import CASES, SENDERS, check, offering
 
-pytestmark = pytest.mark.usefixtures("prompt_presence")
-
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=name) for name, case in CASES.items() if case.is_live])
 def test_senders(stage, case):
