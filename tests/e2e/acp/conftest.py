@@ -34,7 +34,7 @@ def make(host, tmp_path):
 @pytest.fixture(scope="module")
 def shared_agent(host, tmp_path_factory):
     """One agent for the tests that neither end its program nor read its history."""
-    agent = AcpAgent(host, tmp_path_factory.mktemp("agent")).started()
+    agent = AcpAgent(host, tmp_path_factory.mktemp("agent"), "sdk").started()
     yield agent
     call(host, "detach", name=agent.name, forget=True)
     wait_until("its processes end", lambda: not agent.processes())

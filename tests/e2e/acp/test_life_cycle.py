@@ -65,7 +65,7 @@ def test_a_program_that_disappears_is_reported_until_it_is_back(make, tmp_path):
 @pytest.mark.release_variants
 @pytest.mark.parametrize("features", [(), ("auth-status", "mode-option")])
 def test_auth_and_mode_are_selected_and_an_unknown_mode_is_refused(make, features):
-    agent = make(*features)
+    agent = make("sdk", *features)
     assert agent.start("--mode", "yolo").code == FAILED
     assert "ask, plan" in agent.view().problem
     (agent.folder / "logged-out").touch()
@@ -76,7 +76,7 @@ def test_auth_and_mode_are_selected_and_an_unknown_mode_is_refused(make, feature
 @pytest.mark.release_variants
 @pytest.mark.parametrize("feature", ["resume", "load"])
 def test_after_a_reboot_the_conversation_continues_and_nothing_runs_twice(make, host, feature):
-    agent = make(feature).started()
+    agent = make("sdk", feature).started()
     running, queued = agent.task("wait"), agent.task("history")
     wait_until("it works", lambda: agent.view().session and "waiting" in agent.peek().output)
     host.stop()
@@ -120,6 +120,7 @@ def test_a_program_that_does_not_load_the_tools_starts_with_a_warning(make, host
     assert ("warning:" in done.err, agent.view().has_tools) == (True, False)
 
 
+@pytest.mark.release
 def test_an_error_in_the_adapter_leaves_its_traceback_and_no_process(make, host):
     agent = make().started()
     (pipe,) = (host.paths.state_dir / "streams").glob(f"{agent.view().gid}-*/in")

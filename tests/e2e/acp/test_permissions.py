@@ -47,6 +47,7 @@ def test_a_reply_selects_an_option_by_its_kind(agent, host):
     wait_until("the unclear reply is explained", lambda: any(one.re == sent for one in inbox(host)))
 
 
+@pytest.mark.release
 def test_a_reply_counts_after_a_daemon_restart(make, host):
     agent = make().started()
     result, message = agent.task("run it"), announcement(host, agent)

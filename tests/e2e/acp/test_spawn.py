@@ -30,7 +30,7 @@ def fleet(broker, folder):
     settings = {"mode": "plan", "approver": "human@alpha", "env": {"SECRET": "s3cr3t"}}
     profiles = [profile | settings | {"name": "coder"}, profile | {"name": "hasty", "limit_s": 0.5}]
     sandbox = tomlkit.parse(EXAMPLE.read_text()).unwrap()["profile"][0]["sandbox"]
-    visible = [*PROGRAM[:-1], shutil.copy(PROGRAM[-1], folder), str(folder)]
+    visible = [*PROGRAM[:-1], shutil.copy(PROGRAM[-1], folder), str(folder), "sdk"]
     profiles.append(profile | {"name": "caged", "sandbox": sandbox, "command": visible})
     with Fleet(broker, "alpha", "beta", more=tomlkit.dumps({"profile": profiles})) as fleet:
         fleet["alpha"].ok("host", "grant", "alpha", "spawn:coder", "spawn:hasty")

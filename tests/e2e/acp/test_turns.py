@@ -26,7 +26,7 @@ def test_a_task_sent_during_start_up_is_held_and_then_answered(make, host):
 @pytest.mark.release_variants
 @pytest.mark.parametrize("features", [(), ("built-on-claude",)])
 def test_the_agent_replies_with_a_tool_and_needs_no_permission(make, features):
-    agent = make(*features).started()
+    agent = make("sdk", *features).started()
     assert agent.ask("tool by hand") == (0, "by hand")
     assert agent.decisions() == ["fleet_reply allow_once"]
 

@@ -1,4 +1,4 @@
-"""Run the SDK's ACP agent on a test host."""
+"""Run `acp_program` on a test host."""
 
 import secrets
 import sys

@@ -1,12 +1,16 @@
-"""An ACP agent that is built on the official SDK and shares no code with fleettrio.
+"""An ACP agent that shares no code with fleettrio.
 
 Usage: acp_program.py FOLDER [FEATURE...]. It keeps its conversations in FOLDER, and obeys the first word of each
 message's body. These files in FOLDER control its start: `hold` delays it, and `logged-out` refuses a session. While
 `error.json` exists, each prompt fails with that error; with the feature `stuck`, so does each later one.
+
+With the feature `sdk`, it runs on the official SDK, which checks every message against the protocol's schema but
+takes a second to import. Tests copy this file, so it imports no other.
 """
 
 import asyncio
 import gc
+import itertools
 import json
 import os
 import re
@@ -14,26 +18,130 @@ import subprocess
 import sys
 import uuid
 from pathlib import Path
-
-import pydantic
-
-# Building the SDK's unused models, and collecting garbage meanwhile, would be much of the start-up time.
-pydantic.BaseModel.model_config["defer_build"] = True
-gc.disable()
-
-import acp  # noqa: E402
-from acp import schema  # noqa: E402
+from types import SimpleNamespace
 
 FOLDER, FEATURES = Path(sys.argv[1]), sys.argv[2:]
 MODES = ("ask", "plan")
 KINDS = ("allow_always", "reject_always", "reject_once", "allow_once")
+HANDLERS = {
+    "initialize": "initialize",
+    "authenticate": "authenticate",
+    "auth/status": "auth_status",
+    "session/new": "new_session",
+    "session/resume": "resume_session",
+    "session/load": "load_session",
+    "session/set_mode": "set_session_mode",
+    "session/set_config_option": "set_config_option",
+    "session/cancel": "cancel",
+    "session/prompt": "prompt",
+}
+MAX_LINE = 64 << 20
 
 
-def chunk_of(text):
-    return schema.AgentMessageChunk(content=schema.TextContentBlock(text=text))
+# --- the protocol, without the SDK
+
+
+class RequestError(Exception):
+    def __init__(self, code, message, data=None):
+        super().__init__(message)
+        self.code, self.data = code, data
+
+
+def _with_attributes(fields):
+    return SimpleNamespace({re.sub("([A-Z])", r"_\1", name).lower(): value for name, value in fields.items()})
+
+
+def _write(**message):
+    print(json.dumps({"jsonrpc": "2.0", **message}), flush=True)
+
+
+class Client:
+    """The methods of the SDK's connection that the agent uses."""
+
+    def __init__(self):
+        self._ids = itertools.count()
+        self._responses = {}
+
+    async def _request(self, method, **params):
+        number = next(self._ids)
+        self._responses[number] = asyncio.get_running_loop().create_future()
+        _write(id=number, method=method, params=params)
+        return await self._responses[number]
+
+    def on_response(self, message):
+        response = self._responses.pop(message.id)
+        if hasattr(message, "error"):
+            response.set_exception(RequestError(message.error.code, message.error.message))
+        else:
+            response.set_result(message.result)
+
+    async def session_update(self, session_id, update):
+        _write(method="session/update", params={"sessionId": session_id, "update": update})
+
+    async def ext_notification(self, method, params):
+        _write(method=f"_{method}", params=params)
+
+    async def read_text_file(self, session_id, path):
+        return await self._request("fs/read_text_file", sessionId=session_id, path=path)
+
+    async def request_permission(self, session_id, tool_call, options):
+        return await self._request(
+            "session/request_permission", sessionId=session_id, toolCall=tool_call, options=options
+        )
+
+
+async def _call(agent, message):
+    if message.method not in HANDLERS:
+        raise RequestError(-32601, "Method not found", {"method": message.method})
+    try:
+        return await getattr(agent, HANDLERS[message.method])(**vars(message.params))
+    except RequestError:
+        raise
+    except Exception as error:
+        raise RequestError(-32603, "Internal error", {"details": str(error)}) from error
+
+
+async def _answer(agent, message):
+    try:
+        response = {"result": await _call(agent, message) or {}}
+    except RequestError as error:
+        response = {"error": {"code": error.code, "message": str(error), "data": error.data}}
+    if hasattr(message, "id"):
+        _write(id=message.id, **response)
+
+
+async def serve(agent):
+    """Serve until the end of standard input."""
+    client, lines, tasks = Client(), asyncio.StreamReader(MAX_LINE), []
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
+    agent.on_connect(client)
+    async for line in lines:
+        message = json.loads(line, object_hook=_with_attributes)
+        if hasattr(message, "method"):
+            tasks.append(asyncio.create_task(_answer(agent, message)))
+        else:
+            client.on_response(message)
+
+
+# --- the agent
+
+
+def chunk_of(text, kind="agent_message_chunk"):
+    return {"sessionUpdate": kind, "content": {"type": "text", "text": text}}
+
+
+def tool_call(call, title, **fields):
+    return {"sessionUpdate": "tool_call", "toolCallId": call, "title": title, **fields}
+
+
+def camel_case(name):
+    return re.sub("_(.)", lambda found: found[1].upper(), name)
 
 
 class Agent:
+    def __init__(self, error_type):
+        self.error_type = error_type
+
     def on_connect(self, client):
         self.client, self.mode, self.is_authenticated = client, MODES[0], False
         self.error = None
@@ -43,53 +151,53 @@ class Agent:
             await asyncio.sleep(0.02)
         can = {"loadSession": "load" in FEATURES, "sessionCapabilities": {"resume": {}} if "resume" in FEATURES else {}}
         can["auth"] = {"status": {}} if "auth-status" in FEATURES else {}
-        return acp.InitializeResponse(
-            protocol_version=2 if "version-2" in FEATURES else protocol_version,
-            agent_capabilities=can,
-            auth_methods=[{"id": "key", "name": "API key"}],
-            agent_info={"name": "fleettrio", "version": "1.0"},
-        )
+        return {
+            "protocolVersion": 2 if "version-2" in FEATURES else protocol_version,
+            "agentCapabilities": can,
+            "authMethods": [{"id": "key", "name": "API key"}],
+            "agentInfo": {"name": "fleettrio", "version": "1.0"},
+        }
 
     async def authenticate(self, method_id, **_):
         self.is_authenticated = method_id == "key"
-        return acp.AuthenticateResponse()
+        return {}
 
     def _is_logged_out(self):
         return (FOLDER / "logged-out").exists() and not self.is_authenticated
 
     async def auth_status(self, **_):
-        return schema.AuthStatusResponse(state="unauthenticated" if self._is_logged_out() else "authenticated")
+        return {"state": "unauthenticated" if self._is_logged_out() else "authenticated"}
 
     def _open(self, servers):
         if self._is_logged_out() and "auth-status" not in FEATURES:
-            raise acp.RequestError.auth_required()
+            raise self.error_type(-32000, "Authentication required")
         (self.server,) = servers
         if "mode-option" not in FEATURES:
             return {"modes": {"currentModeId": self.mode, "availableModes": [{"id": m, "name": m} for m in MODES]}}
         group = {"group": "g", "name": "g", "options": [{"value": mode, "name": mode} for mode in MODES]}
         option = {"id": "m", "name": "m", "category": "mode", "type": "select", "currentValue": self.mode}
-        return {"config_options": [option | {"options": [group]}]}
+        return {"configOptions": [option | {"options": [group]}]}
 
     async def new_session(self, cwd, mcp_servers, **_):
-        return acp.NewSessionResponse(session_id=uuid.uuid4().hex, **self._open(mcp_servers))
+        return {"sessionId": uuid.uuid4().hex, **self._open(mcp_servers)}
 
     async def resume_session(self, session_id, cwd, mcp_servers, **_):
         opened = self._open(mcp_servers)
         if not (FOLDER / session_id).exists():
-            raise acp.RequestError.resource_not_found(session_id)
-        return schema.ResumeSessionResponse(**opened)
+            raise self.error_type(-32002, "Resource not found", {"uri": session_id})
+        return opened
 
     async def load_session(self, cwd, session_id, mcp_servers, **_):
         await self.resume_session(session_id, cwd, mcp_servers)
         await self.client.session_update(session_id, chunk_of("replayed"))
-        return acp.LoadSessionResponse(**self._open(mcp_servers))
+        return self._open(mcp_servers)
 
     async def set_session_mode(self, session_id, mode_id, **_):
         self.mode = mode_id
 
     async def set_config_option(self, config_id, session_id, value, **_):
         self.mode = value
-        return acp.SetSessionConfigOptionResponse(**self._open([self.server]))
+        return self._open([self.server])
 
     async def cancel(self, session_id, **_):
         self.cancelled.set()
@@ -104,9 +212,9 @@ class Agent:
         elif "stuck" not in FEATURES:
             self.error = None
         if self.error:
-            raise acp.RequestError(**self.error)
+            raise self.error_type(**self.error)
         verb, _, rest = body.partition(" ")
-        return acp.PromptResponse(stop_reason=await getattr(self, f"do_{verb}")(rest) or "end_turn")
+        return {"stopReason": await getattr(self, f"do_{verb}")(rest) or "end_turn"}
 
     async def do_say(self, text):
         for chunk in (text[:2], text[2:]):
@@ -157,13 +265,13 @@ class Agent:
     async def do_work(self, text):
         """Use what a client may not support, and answer after a tool call."""
         await self.do_say("let me look")
-        await self.client.session_update(self.session, schema.AgentThoughtChunk(content=chunk_of("thinking").content))
+        await self.client.session_update(self.session, chunk_of("thinking", "agent_thought_chunk"))
         await self.client.ext_notification("progress", {})
-        await self.client.session_update(self.session, schema.ToolCallStart(tool_call_id="t0", title="Read the file"))
+        await self.client.session_update(self.session, tool_call("t0", "Read the file"))
         await self.client.session_update("another-session", chunk_of("a subagent"))
         try:
             await self.client.read_text_file(session_id=self.session, path="/etc/hostname")
-        except acp.RequestError as error:
+        except self.error_type as error:
             await self.do_say(f"{text} {error.code}")
 
     async def do_wait(self, _):
@@ -180,7 +288,7 @@ class Agent:
         return reason
 
     async def do_fail(self, text):
-        raise acp.RequestError.internal_error({"details": text})
+        raise self.error_type(-32603, "Internal error", {"details": text})
 
     async def do_crash(self, _):
         subprocess.Popen(["sleep", "600"])  # noqa: ASYNC220 - it keeps the output open
@@ -195,10 +303,9 @@ class Agent:
     async def do_run(self, text, title="Run a command", kinds=KINDS, **fields):
         """Ask for permission, giving the details only in an earlier update. Log the option that is selected."""
         call = uuid.uuid4().hex
-        start = schema.ToolCallStart(tool_call_id=call, title=title, raw_input={"command": text})
-        await self.client.session_update(self.session, start)
-        options = [schema.PermissionOption(option_id=f"id-{kind}", name=kind, kind=kind) for kind in kinds]
-        update = schema.ToolCallUpdate(tool_call_id=call, **fields)
+        await self.client.session_update(self.session, tool_call(call, title, rawInput={"command": text}))
+        options = [{"optionId": f"id-{kind}", "name": kind, "kind": kind} for kind in kinds]
+        update = {"toolCallId": call} | {camel_case(name): value for name, value in fields.items()}
         outcome = (await self.client.request_permission(self.session, update, options)).outcome
         selected = getattr(outcome, "option_id", "cancelled").removeprefix("id-")
         with (FOLDER / "decisions").open("a") as decisions:
@@ -244,5 +351,16 @@ class Agent:
         await server.communicate(b"")
 
 
+async def serve_with_sdk():
+    import pydantic
+
+    # Building the SDK's unused models, and collecting garbage meanwhile, would be much of the start-up time.
+    pydantic.BaseModel.model_config["defer_build"] = True
+    gc.disable()
+    import acp
+
+    await acp.run_agent(Agent(acp.RequestError), use_unstable_protocol=True)
+
+
 if __name__ == "__main__":
-    asyncio.run(acp.run_agent(Agent(), use_unstable_protocol=True))
+    asyncio.run(serve_with_sdk() if "sdk" in FEATURES else serve(Agent(RequestError)))
