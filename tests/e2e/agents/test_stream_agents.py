@@ -29,6 +29,7 @@ IGNORE_SIGNALS = ("/bin/sh", "-c", "trap '' TERM HUP; exec \"$@\"", "sh")
 """A command prefix that makes the program ignore SIGTERM and SIGHUP."""
 EXAMPLE = Path(__file__).parents[3] / "examples" / "transports" / "screen"
 SCRIPT_HARNESS = Path(SOURCE) / "fleettrio" / "transports" / "harness" / "script.toml"
+UTF_8 = {"LC_ALL": "C.UTF-8"}
 STARTED: list[StandIn] = []
 BROKEN = """
 class Broken:
@@ -42,8 +43,23 @@ class Broken:
 
 
 @pytest.fixture(scope="module")
-def alpha(room: TmuxRoom, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
-    """Start a standalone host with two transport plugins: a broken one and the GNU Screen example."""
+def alpha(room: TmuxRoom) -> Iterator[Host]:
+    with Fleet(None, "alpha", env=room.env) as fleet:
+        (fleet["alpha"].paths.config_dir / "harness").mkdir()
+        yield fleet["alpha"]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _kill_programs() -> Iterator[None]:
+    """Stream programs outlive their daemon."""
+    yield
+    for agent in STARTED:
+        kill_all(agent)
+
+
+@pytest.fixture(scope="module")
+def plugged(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
+    """Start a host whose daemon has two transport plugins: a broken one and the GNU Screen example."""
     site = tmp_path_factory.mktemp("site")
     info = site / "pigeons-1.0.dist-info"
     info.mkdir()
@@ -52,20 +68,18 @@ def alpha(room: TmuxRoom, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         "[fleettrio.transports]\nbroken = pigeons:Broken\nscreen = fleettrio_screen:open_screen\n"
     )
     (site / "pigeons.py").write_text(BROKEN)
-    with Fleet(None, "alpha", env=room.env) as fleet:
+    with Fleet(None, "alpha") as fleet:
         host = fleet["alpha"]
         host.stop()
         path = os.pathsep.join((host.env["PYTHONPATH"], str(site), str(EXAMPLE)))
         screens = fleet.folder / "screens"
         screens.mkdir(mode=0o700)
-        host.env = {**host.env, "PYTHONPATH": path, "SCREENDIR": str(screens), "TERM": "xterm", "LC_ALL": "C.UTF-8"}
+        host.env |= {"SCREENDIR": str(screens), "TERM": "xterm"}
         harnesses = host.paths.config_dir / "harness"
         harnesses.mkdir()
         shutil.copy(EXAMPLE / "ascii.toml", harnesses)
-        host.up()
+        host.up({"PYTHONPATH": path, **UTF_8})
         yield host
-        for agent in STARTED:  # Stream programs outlive the daemon.
-            kill_all(agent)
 
 
 def kill_all(agent: StandIn) -> None:
@@ -144,12 +158,12 @@ def test_programs_detached_just_before_a_crash_are_terminated_by_next_daemon(alp
     wait_until("the program has exited", lambda: not Path(f"/proc/{pid}").exists())
 
 
-def test_broken_transport_affects_only_its_agent_and_reports_the_error(alpha: Host, tmp_path: Path) -> None:
-    alpha.ok("attach", "--name", "pigeon", "--transport", "broken", "--target", "roof")
-    short = alpha.ok("send", "pigeon", "fly", "--json").json()["messages"][0]["short"]
-    wait_status_text(alpha, short, "the pigeon is ill")
-    stream_agent(alpha, tmp_path, "other", "--answer", "unharmed")
-    assert "unharmed" in alpha.ok("send", "other", "and you?", "--wait", "--timeout", "90s").text
+def test_broken_transport_affects_only_its_agent_and_reports_the_error(plugged: Host, tmp_path: Path) -> None:
+    plugged.ok("attach", "--name", "pigeon", "--transport", "broken", "--target", "roof")
+    short = plugged.ok("send", "pigeon", "fly", "--json").json()["messages"][0]["short"]
+    wait_status_text(plugged, short, "the pigeon is ill")
+    stream_agent(plugged, tmp_path, "other", "--answer", "unharmed")
+    assert "unharmed" in plugged.ok("send", "other", "and you?", "--wait", "--timeout", "90s").text
 
 
 @pytest.mark.release_variants
@@ -203,23 +217,24 @@ def test_headless_claude_gets_messages_as_stream_json(alpha: Host, tmp_path: Pat
     assert [unframe(turn) for turn in StandIn("", "", log).turns()] == ["go"]
 
 
-def test_gnu_screen_example_works_as_documented(alpha: Host, tmp_path: Path) -> None:
+def test_gnu_screen_example_works_as_documented(plugged: Host, tmp_path: Path) -> None:
     log = tmp_path / "screen.jsonl"
     screen = ["screen", "-S", "work"]
-    subprocess.run([*screen, "-U", "-c", "/dev/null", "-dm", *composer(log, "--glyph", ">")], env=alpha.env, check=True)
+    start = [*screen, "-U", "-c", "/dev/null", "-dm", *composer(log, "--glyph", ">")]
+    subprocess.run(start, env=plugged.env | UTF_8, check=True)
     try:
         wait_until("the program has started", lambda: StandIn("", "", log).events("begun"))
         attach = ("attach", "--name", "old", "--transport", "screen", "--target", "work", "--harness", "ascii")
-        wait_until("the agent is attached", lambda: alpha.cli(*attach).code == 0)
-        alpha.ok("send", "old", "please review", "--wait=delivered", "--timeout", "90s")
+        wait_until("the agent is attached", lambda: plugged.cli(*attach).code == 0)
+        plugged.ok("send", "old", "please review", "--wait=delivered", "--timeout", "90s")
         (turn,) = StandIn("", "", log).turns()
         assert unframe(turn) == "please review"
-        listed = alpha.agent("old@alpha")
+        listed = plugged.agent("old@alpha")
         assert listed is not None
         assert (listed.path, listed.wakes) == ("screen", True)
     finally:
-        subprocess.run([*screen, "-X", "quit"], env=alpha.env, check=False)
-    wait_until("the agent is away", lambda: (agent := alpha.agent("old@alpha")) and agent.status == "away", 90)
+        subprocess.run([*screen, "-X", "quit"], env=plugged.env, check=False)
+    wait_until("the agent is away", lambda: (agent := plugged.agent("old@alpha")) and agent.status == "away", 90)
 
 
 def test_attach_reports_invalid_harness_file(alpha: Host) -> None:

@@ -14,8 +14,6 @@ from tests.support.e2e.calls import attach, send, wait_injected, wait_state, wai
 from tests.support.e2e.mcp_clients import RawMcpClient, raw_mcp_client
 from tests.support.e2e.workers import attach_fake_agent
 
-pytestmark = pytest.mark.real_exec
-
 THREAD = "019f0000-0000-7000-8000-00000000c0de"
 
 

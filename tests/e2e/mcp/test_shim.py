@@ -65,15 +65,6 @@ def test_shim_imports_no_heavy_modules() -> None:
     assert loaded & heavy == set()
 
 
-@pytest.mark.real_exec
-def test_shim_peak_memory_is_at_most_16_mib(fleet: Fleet, shim: RawMcpClient) -> None:
-    shim.call("fleet_list")
-    shim.call("fleet_send", to="nobody", text="x" * 100_000)
-    status = Path(f"/proc/{shim.process.pid}/status").read_text()
-    peak_kib = next(int(line.split()[1]) for line in status.splitlines() if line.startswith("VmHWM"))
-    assert peak_kib <= 16 * 1024
-
-
 def test_call_fails_while_daemon_is_down_and_works_after_restart(fleet: Fleet, shim: RawMcpClient) -> None:
     host = fleet["solo"]
     assert shim.call("fleet_list")["structuredContent"]["you"] == "bot@solo"
@@ -83,6 +74,15 @@ def test_call_fails_while_daemon_is_down_and_works_after_restart(fleet: Fleet, s
     assert "fleettrio up" in offline["content"][0]["text"]
     host.up()
     assert shim.call("fleet_list")["structuredContent"]["you"] == "bot@solo"
+
+
+@pytest.mark.real_exec
+def test_shim_peak_memory_is_at_most_16_mib(fleet: Fleet, shim: RawMcpClient) -> None:
+    shim.call("fleet_list")
+    shim.call("fleet_send", to="nobody", text="x" * 100_000)
+    status = Path(f"/proc/{shim.process.pid}/status").read_text()
+    peak_kib = next(int(line.split()[1]) for line in status.splitlines() if line.startswith("VmHWM"))
+    assert peak_kib <= 16 * 1024
 
 
 def test_a_call_with_unknown_outcome_is_an_error_and_is_not_repeated(fleet, shim):
@@ -156,7 +156,6 @@ def test_request_with_invalid_id_is_refused_not_treated_as_notification(
     assert shim.request("ping")["result"] == {}
 
 
-@pytest.mark.real_exec
 def test_a_line_is_not_forwarded_to_a_daemon_that_has_died(fleet, shim):
     shim.request("ping")
     shim.process.send_signal(signal.SIGSTOP)  # it will see the line and the disconnection together
