@@ -8,6 +8,11 @@ from tests.unit.daemon.store.rows import NOW
 
 
 @pytest.fixture
+def _new_stores() -> None:
+    """Replace the fixture that copies new stores: their creation is under test here."""
+
+
+@pytest.fixture
 def path(tmp_path: Path) -> Path:
     return tmp_path / "state" / "store.db"
 
