@@ -25,7 +25,10 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.socket.auth.callers import Caller, CallerRules, Process
 from fleettrio.daemon.socket.listener import serve
 from fleettrio.daemon.socket.service import Connection
+from fleettrio.testing.hosts import clean_environment
 from tests.support.cli.canned import status
+
+_HOST_ENVIRONMENT = clean_environment()
 
 Answer = Any
 """A result, an exception to raise, a function of the parameters, or a list of these to use one per call."""
@@ -142,7 +145,9 @@ class Cli:
     def start(self, *args: str, **options: Any) -> subprocess.Popen[bytes]:
         """Start the command as a subprocess."""
         pipes: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-        return subprocess.Popen([sys.executable, "-m", "fleettrio", *args], **(pipes | options))
+        # With a test host's settings for Python, the process can be forked.
+        env = os.environ | {name: _HOST_ENVIRONMENT[name] for name in ("PYTHONPATH", "PYTHONUTF8")}
+        return subprocess.Popen([sys.executable, "-m", "fleettrio", *args], **(pipes | {"env": env} | options))
 
     def on_terminal(self, *args: str, columns: int = 80) -> list[str]:
         """Run the command on a pseudo-terminal of the given width and return its unstyled output lines."""

@@ -69,8 +69,9 @@ def test_what_the_quick_parser_accepts_means_the_same_to_click(command, flag, da
     needed = {"send": ["w", "--wait"][: 1 + (flag == "--timeout")], "inbox": ["--take"], "list": [], "status": []}
     before = needed.get(command, ["id"])
     after = data.draw(st.lists(WORDS | flags, max_size=3))
+    check_arguments(command, [*before, flag, *after])
     for value in WORDS.elements:
-        for option in ([flag], [flag, value], [f"{flag}={value}"]):
+        for option in ([flag, value], [f"{flag}={value}"]):
             check_arguments(command, [*before, *option, *after])
 
 

@@ -18,6 +18,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import HARNESSES
 from tests.support.cli.canned import agent, fleet, sent
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
+from tests.support.in_process import run_in_process
 
 ATTACHED = schema.Attached("gid", "worker", "alpha", "tok'en", True)
 
@@ -334,12 +335,18 @@ def test_every_registered_command_exists() -> None:
 
 @pytest.mark.parametrize("args", [[], *([name] for name, _ in every_command())])
 def test_every_help_fits_80_columns_and_has_an_example(args: list[str]) -> None:
-    done = subprocess.run(
-        [sys.executable, "-m", "fleettrio", *args, "--help"], capture_output=True, timeout=180, check=True
-    )
-    text = done.stdout.decode()
+    code, out, _ = run_in_process([*args, "--help"], os.environ)
+    text = out.decode()
+    assert code == 0
     assert "Example" in text
     assert max(len(line) for line in text.splitlines()) <= 80
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("name", [name for name, _ in every_command()])
+def test_every_command_loads_in_a_new_process(name: str) -> None:
+    """An import cycle may show only if a command's module is the first to be imported."""
+    subprocess.run([sys.executable, "-m", "fleettrio", name, "--help"], capture_output=True, timeout=180, check=True)
 
 
 def test_send_does_not_import_heavy_modules(cli: Cli, daemon: FakeDaemon) -> None:

@@ -1,5 +1,6 @@
 """Every option takes effect, is refused, or causes a warning that names it."""
 
+import functools
 import itertools
 
 import click
@@ -7,6 +8,7 @@ import msgspec
 import pytest
 
 from fleettrio import schema
+from fleettrio.attachments.handover import build_handover
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.ignored import RULES, warn_about_ignored_options
 from fleettrio.cli.main import cli as root
@@ -100,11 +102,26 @@ def answering(daemon, monkeypatch):
     return daemon
 
 
+@pytest.fixture
+def cached_git_work(monkeypatch, tmp_path_factory):
+    """Build the git work once for each set of arguments. The repository does not change during a test."""
+    built = {}
+
+    def build_once(directory, _folder, **options):
+        key = repr((directory, options))
+        if key not in built:
+            built[key] = build_handover(directory, tmp_path_factory.mktemp("work"), **options)
+        return built[key]
+
+    monkeypatch.setattr("fleettrio.attachments.outgoing.build_handover", build_once)
+
+
 def without_elapsed_time(params):
     fields = msgspec.structs.asdict(params)
     return {name: value > 1 if name in ("limit_s", "wait_s") and value else value for name, value in fields.items()}
 
 
+@pytest.mark.usefixtures("cached_git_work")
 @pytest.mark.parametrize("name", COMMANDS)
 def test_no_option_is_silently_ignored_beside_another(cli, answering, name, tmp_path, monkeypatch):
     Repo.new(tmp_path / "repo", a_txt="old").write(0, a_txt="new")
@@ -112,6 +129,7 @@ def test_no_option_is_silently_ignored_beside_another(cli, answering, name, tmp_
     monkeypatch.setattr("fleettrio.cli.messages.attaching.read_optional_body", read_body)  # `select` needs a real file
     monkeypatch.setattr("fleettrio.cli.agents.spawn._ANNOUNCE_S", 0)  # this daemon never lists the new agent
 
+    @functools.cache
     def outcome(*options):
         answering.calls.clear()
         result = cli(name, *COMMANDS[name], *options, stdin=b'{"to": "w", "text": "x"}')
@@ -123,7 +141,7 @@ def test_no_option_is_silently_ignored_beside_another(cli, answering, name, tmp_
     silent = []
     for base, added in itertools.product(alone, spellings(name)):
         if added not in base and (name, *base, added) not in IMPLIED:
-            result, effect = outcome(*base, added)
+            result, effect = outcome(*sorted((*base, added)))  # click passes options on by name, not in order
             is_named = "warning: " in result.err and added.partition("=")[0] in result.err
             if result.code != 2 and effect == alone[base][1] and not is_named:
                 silent.append((*base, added))
