@@ -3,7 +3,10 @@
 A host runs a fixture's code when that is the host's PYTHONPATH.
 """
 
+import os
 import shutil
+import subprocess
+import sys
 
 import pytest
 
@@ -28,11 +31,14 @@ def current():
 def wheel(tmp_path_factory, worker_id):
     """The working tree as pip installs it, without the extension. The workers of a run share it."""
 
-    def copy_source(folder):
+    def install(folder):
         ignored = shutil.ignore_patterns("*.so", "*.egg-info", "__pycache__")
         shutil.copytree(ROOT / "src", folder / "src", ignore=ignored)
         for name in BUILD_FILES:
             shutil.copy(ROOT / name, folder)
+        options = ["--quiet", "--no-index", "--no-deps", "--no-build-isolation", "--ignore-requires-python"]
+        command = [sys.executable, "-m", "pip", "install", *options, "--target", folder / "installed", folder]
+        subprocess.run(command, env=os.environ | {"FLEETTRIO_EXTENSIONS": "no"}, check=True)
 
     own = tmp_path_factory.getbasetemp()
-    return install_once((own if worker_id == "master" else own.parent) / "wheel", copy_source)
+    return install_once((own if worker_id == "master" else own.parent) / "wheel", install)

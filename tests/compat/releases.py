@@ -1,11 +1,14 @@
 """The released commits, and hosts that change from one installation to another."""
 
+import compileall
 import fcntl
 import importlib.metadata
 import os
+import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -15,7 +18,7 @@ from fleettrio.daemon.broker import stepped_loop
 from fleettrio.ssh.platforms import PYTHON
 from fleettrio.testing.fleet import Fleet
 from tests.architecture.sources import ROOT
-from tests.support.mirror import RELEASED_LIBRARIES, mirror_variables
+from tests.support.mirror import RELEASED_LIBRARIES, unpack_wheel
 
 BODY = "two lines\nwith ünïcode\n"
 RELEASES = {
@@ -36,6 +39,9 @@ _PORTS = (
     ("runs/**/store.py", '?mode=rw", 60,', '?mode=rw", timeout=60,'),
     ("ssh/platforms.py", 'PYTHONS = ("3.13",', f'PYTHONS = ("{PYTHON}",'),
 )
+_SCRIPT = "#!{python}\nimport sys\nfrom {module} import {function}\nsys.exit({function}())\n"
+_NOT_COMPILED = re.compile("/fleettrio/(bench|dashboard|demo|testing)/")
+"""Large folders that few tests load from a release."""
 
 
 def each_of(*selected):
@@ -63,43 +69,54 @@ def unpack(release, folder):
     subprocess.run(["tar", "-C", folder, "-xf", "-"], input=archive, check=True)
 
 
-def _pip_install(target, *packages, **variables):
-    options = ["--quiet", "--no-index", "--no-deps", "--no-build-isolation", "--ignore-requires-python"]
-    command = [sys.executable, "-m", "pip", "install", *options, "--target", target, *packages]
-    subprocess.run(command, env=os.environ | variables, check=True)
-
-
-def install(source):
-    """Build a wheel without the extension, and install it in the folder `installed` of its source."""
-    target = source / "installed"
-    _pip_install(target, source, FLEETTRIO_EXTENSIONS="no")
-    locate = [sys.executable, "-P", "-c", "import fleettrio; print(fleettrio.__file__)"]
-    found = subprocess.check_output(locate, env=os.environ | {"PYTHONPATH": str(target)}, text=True)
-    assert Path(found).is_relative_to(target), "the editable installation shadows the release"
-
-
-def install_once(folder, copy_source):
-    """Return the installation in `folder`. The first process that needs it builds it, while the others wait."""
+def install_once(folder, install):
+    """Return the subfolder `installed`, which `install(folder)` fills. One process does so, while the others wait."""
+    target = folder / "installed"
     folder.parent.mkdir(exist_ok=True)
     with folder.with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (folder / "complete").exists():
             shutil.rmtree(folder, ignore_errors=True)
             folder.mkdir()
-            copy_source(folder)
             install(folder)
+            _assert_importable(target)
             (folder / "complete").touch()
-    return folder / "installed"
+    return target
 
 
-def _port_to_this_python(folder):
+def _assert_importable(installation):
+    locate = [sys.executable, "-P", "-c", "import fleettrio; print(fleettrio.__file__)"]
+    found = subprocess.check_output(locate, env=os.environ | {"PYTHONPATH": str(installation)}, text=True)
+    assert Path(found).is_relative_to(installation), "the editable installation shadows the release"
+
+
+def _port_to_this_python(target):
     """Patch a release that predates this Python, and give it its own AMQP libraries and a stand-in for trio-asyncio."""
     for pattern, old, new in _PORTS:
-        for file in folder.glob(f"src/fleettrio/{pattern}"):
+        for file in target.glob(f"fleettrio/{pattern}"):
             file.write_text(file.read_text().replace(old, new))
-    _pip_install(folder / "installed", *RELEASED_LIBRARIES, **mirror_variables(conda=False))
+    for library in RELEASED_LIBRARIES:
+        unpack_wheel(library, target)
     stand_in = f"{Path(stepped_loop.__file__).read_text()}\nTrioEventLoop = _SteppedLoop\n"
-    (folder / "installed/trio_asyncio/__init__.py").write_text(stand_in)
+    (target / "trio_asyncio/__init__.py").write_text(stand_in)
+
+
+def _write_metadata(target, project):
+    (version,) = re.findall(r'(?m)^__version__ = "(.+)"', (target / "fleettrio/__init__.py").read_text())
+    lines = ["Metadata-Version: 2.1", "Name: fleettrio", f"Version: {version}"]
+    lines += [f"Requires-Dist: {requirement}" for requirement in project["dependencies"]]
+    folder = target / f"fleettrio-{version}.dist-info"
+    folder.mkdir()
+    (folder / "METADATA").write_text("".join(f"{line}\n" for line in lines))
+
+
+def _write_scripts(target, project):
+    (target / "bin").mkdir()
+    for name, entry_point in project["scripts"].items():
+        module, function = entry_point.split(":")
+        script = target / "bin" / name
+        script.write_text(_SCRIPT.format(python=sys.executable, module=module, function=function))
+        script.chmod(0o755)
 
 
 def installed(release):
@@ -108,12 +125,19 @@ def installed(release):
     It is kept in the virtual environment, where later runs find it and the machines of a test network can read it.
     """
 
-    def prepare(folder):
+    def install(folder):
+        """Lay out the files as pip would. Building and installing a wheel takes several times as long."""
         unpack(release, folder)
+        target = (folder / "src").rename(folder / "installed")
+        (folder / "src").symlink_to(target.name)
+        project = tomllib.loads((folder / "pyproject.toml").read_text())["project"]
+        _write_metadata(target, project)
+        _write_scripts(target, project)
         if predates(release, "0.7"):
-            _port_to_this_python(folder)
+            _port_to_this_python(target)
+        compileall.compile_dir(target, quiet=1, rx=_NOT_COMPILED)
 
-    return install_once(Path(sys.prefix, "releases", RELEASES[release]), prepare)
+    return install_once(Path(sys.prefix, "releases", RELEASES[release]), install)
 
 
 def version_of(installation):

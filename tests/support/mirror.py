@@ -1,11 +1,21 @@
 """The local package mirror, which `make mirror` downloads. `FLEETTRIO_TEST_MIRROR` moves it from `.mirror`."""
 
 import os
+import zipfile
 from pathlib import Path
 
 MIRROR = Path(os.environ.get("FLEETTRIO_TEST_MIRROR") or Path(__file__).parents[2] / ".mirror").resolve()
 RELEASED_LIBRARIES = ["aiormq==7.2.4", "pamqp==4.0.1", "trio-asyncio==0.16.0"]
 """The dependencies of 0.1 to 0.6 that differ from the locked ones."""
+
+
+def unpack_wheel(pinned, folder):
+    """Install the pure-Python package `NAME==VERSION` in `folder`, without the second that pip takes to start."""
+    name, version = pinned.split("==")
+    wheel = MIRROR / f"wheels/{name.replace('-', '_')}-{version}-py3-none-any.whl"
+    assert wheel.exists(), f"{wheel} is missing: run `make mirror`"
+    with zipfile.ZipFile(wheel) as archive:
+        archive.extractall(folder)
 
 
 def mirror_variables(*, conda=True):
