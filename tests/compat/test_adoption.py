@@ -46,6 +46,7 @@ def test_a_released_standalone_store_joins_under_another_id(fleet, current):
     assert list(take_texts(host, None)) == ["after"]
 
 
+@pytest.mark.release
 def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current):
     desk, host = fleet["desk"], fleet["laptop"]
     host.configure()

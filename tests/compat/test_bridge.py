@@ -2,6 +2,8 @@
 
 import shutil
 
+import pytest
+
 from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, root_of
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import wait_until
@@ -9,7 +11,7 @@ from tests.compat.releases import LATEST, ReleasedFleet, each_of, restart_with
 from tests.support.e2e.calls import send, take_texts, view, wait_state
 
 
-@each_of("0.2", LATEST)
+@each_of(pytest.param("0.2", marks=pytest.mark.release), LATEST)
 def test_parcels_at_every_stage_survive_an_upgrade(released, current, tmp_path):
     def spool(host, to, text):
         msg_id = send(host, to, text).msg_id

@@ -1,5 +1,7 @@
 """The messages in a released store are found after the migration."""
 
+import pytest
+
 from fleettrio.daemon.store.history.archive import MIN_MISSING
 from fleettrio.daemon.store.history.index import missing_blocks
 from fleettrio.daemon.store.integrity import open_read_only
@@ -32,7 +34,7 @@ def test_search_finds_what_a_release_indexed_in_another_form(released, current):
             assert [message.msg_id for message in call(alpha, "history", search=words).messages] == [wanted]
 
 
-@each_of("0.1", "0.2")
+@each_of("0.1", pytest.param("0.2", marks=pytest.mark.release))
 def test_search_finds_what_a_release_received(broker, released, current):
     with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]

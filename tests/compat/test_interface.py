@@ -83,6 +83,7 @@ REMOVALS = {
 """An item, with the file and the replacement that remove it."""
 
 
+@pytest.mark.release
 def test_removals_are_detected(before, tree):
     (tree / "src/fleettrio/wire/wordlist.py").write_text("WORDS = ()")
     for name, old, new in REMOVALS.values():
@@ -90,6 +91,7 @@ def test_removals_are_detected(before, tree):
     assert before - interface(tree / "src") >= {*REMOVALS, "python fleettrio.wire.wordlist:WORDS"}
 
 
+@pytest.mark.release
 def test_an_addition_to_a_released_schema_is_detected(before, tree):
     file = tree / "src/fleettrio/daemon/store/schema.py"
     file.write_text(file.read_text().replace("_V9, _V10", "_V9, (*_V10, 'CREATE TABLE more(key)')"))

@@ -30,7 +30,7 @@ def python(installation, *arguments, given="", env=None):
 
 @pytest.mark.parametrize(
     ("released", "shutdown"),
-    [("0.1", "stop"), *((release, "kill") for release in RELEASES)],
+    [pytest.param("0.1", "stop", marks=pytest.mark.release), *((release, "kill") for release in RELEASES)],
     indirect=["released"],
 )
 def test_a_released_home_keeps_its_agents_tokens_messages_and_claims(fleet, current, shutdown):

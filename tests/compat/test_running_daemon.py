@@ -13,7 +13,7 @@ from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S
 from fleettrio.transports.text.frame import unframe
-from tests.compat.releases import OUTDATED, each_of, installed, since
+from tests.compat.releases import OUTDATED, RELEASES, each_of, installed, sampled
 from tests.support.e2e.calls import call, inbox, take
 from tests.support.e2e.machines import machine
 from tests.support.e2e.responders import new_agent, responding
@@ -116,7 +116,7 @@ def test_installed_dashboard_asks_for_a_restart(installed_host):
         assert fleet_error(origin, token) is None
 
 
-@since("0.1")
+@each_of(*sampled(RELEASES))
 def test_released_command_waits_through_the_current_daemon(released):
     """A script may keep using an earlier installation."""
     with Fleet(None, "alpha") as fleet:

@@ -13,7 +13,7 @@ from tests.support.runs import CHECK, PROFILE, await_run, changed, review, run, 
 from tests.support.stored_runs import stored_run
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def fleet(broker, released):
     with mixed_fleet(broker, released, more=PROFILE) as fleet:
         grant(fleet, "alpha", "manage:beta", "spawn:scripted")
@@ -36,7 +36,9 @@ def test_run_is_refused_before_the_project_is_sent(fleet, tmp_path, laptop, host
 
 
 @pytest.mark.parametrize(
-    ("released", "upgraded"), [(LATEST, "laptop"), (LATEST, "host"), (OUTDATED, "laptop")], indirect=["released"]
+    ("released", "upgraded"),
+    [(LATEST, "laptop"), (LATEST, "host"), pytest.param(OUTDATED, "laptop", marks=pytest.mark.release)],
+    indirect=["released"],
 )
 def test_only_stop_works_while_one_end_is_older(broker, released, current, tmp_path, upgraded):
     repo = new_project(tmp_path)

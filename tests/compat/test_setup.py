@@ -8,7 +8,7 @@ from tests.compat.releases import RELEASES, sampled
 
 @pytest.mark.parametrize(
     ("released", "is_set_up_again"),
-    [("0.1", False), *sampled(RELEASES, True)],
+    [pytest.param("0.1", False, marks=pytest.mark.release), *sampled(RELEASES, True)],
     indirect=["released"],
 )
 def test_released_setup_is_recognised(released, wheel, tmp_path, is_set_up_again):

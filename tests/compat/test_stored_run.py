@@ -12,7 +12,7 @@ from fleettrio.errors import FAILED
 from fleettrio.runs.host.store import stored_runs
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import each_of, restart_with, since, version_of
+from tests.compat.releases import LATEST, each_of, restart_with, since, version_of
 from tests.support.e2e.machines import machine
 from tests.support.e2e.teams import new_project
 from tests.support.runs import CHECK, PROFILE, await_run, changed, review, run, shown
@@ -22,9 +22,20 @@ def states(report):
     return [task["state"] for task in report["tasks"]]
 
 
-@since("0.5")
-@pytest.mark.parametrize("is_power_cut", [False, True], ids=["restart", "power cut"])
-def test_unfinished_run_continues_after_an_upgrade(released, current, tmp_path, is_power_cut):
+@pytest.mark.parametrize(
+    ("released", "upgrade"),
+    [
+        pytest.param("0.5", "restart", marks=pytest.mark.release),
+        ("0.5", "power cut"),
+        pytest.param("0.6", "restart", marks=pytest.mark.release),  # CI continues an unfinished plan of 0.6
+        pytest.param("0.6", "power cut", marks=pytest.mark.release),
+        (LATEST, "restart"),
+        (LATEST, "power cut"),
+    ],
+    indirect=["released"],
+)
+def test_unfinished_run_continues_after_an_upgrade(released, current, tmp_path, upgrade):
+    is_power_cut = upgrade == "power cut"
     repo = new_project(tmp_path)
     agent = tmp_path / "agent"
     held = f"touch half; echo $$ > {agent}; until test -e {tmp_path}/go; do sleep 0.2; done; mv half c"
@@ -92,7 +103,7 @@ def test_unfinished_plan_keeps_its_order_and_options(released, current, tmp_path
         assert (view.summary.id, view.options, view.extra) == (stored.summary.id, stored.options, stored.extra)
 
 
-@since("0.6")
+@since("0.6", all_in_ci=False)
 def test_the_next_night_goes_on_from_released_runs_even_if_one_was_pruned(released, current, tmp_path):
     repo = new_project(tmp_path)
     tasks = ["DO: touch a", "DO: touch b", "DO: touch c"]
@@ -108,7 +119,7 @@ def test_the_next_night_goes_on_from_released_runs_even_if_one_was_pruned(releas
         assert ([task["title"] for task in report["tasks"]], report["combined"]["check"]) == (tasks[2:], "passed")
 
 
-@since("0.5")
+@each_of("0.5", pytest.param("0.6", marks=pytest.mark.release))  # test_finished_run.py has the later releases
 def test_finished_run_in_a_released_backup_is_whole(released, tmp_path):
     repo = new_project(tmp_path)
     with Fleet(None, "desk", more=PROFILE, env={"PYTHONPATH": str(released)}) as fleet, machine("desk") as new:
