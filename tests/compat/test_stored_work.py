@@ -13,7 +13,7 @@ from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import since, version_of
 from tests.support.e2e.teams import PROFILE
 from tests.support.processes import signal_each
-from tests.support.ssh.agents import sees
+from tests.support.ssh.agents import daemon_pid, sees
 from tests.support.ssh.network import STATE, add_machine, allow_login, network
 
 PROGRAM = ".fleettrio/bin/fleettrio"
@@ -32,9 +32,16 @@ def kill(machine, command):
     wait_until(f"`{command}` has ended", lambda: set(processes).isdisjoint(machine.processes(command)))
 
 
+def kill_daemon(machine):
+    """A forked daemon has the command line of its server, so only its pid identifies it."""
+    pid = daemon_pid(machine)
+    machine.sh(f"kill -9 {pid}")
+    wait_until("the daemon has ended", lambda: machine.sh(f"kill -0 {pid}", check=False).code)
+
+
 def replace_far_end(home, installation):
     """Have the link reopen with another program on box, and wait until it carries messages."""
-    home.box.use_packages(installation)
+    home.box.use_packages(installation, forks=True)
     kill(home.box, "remote tunnel")
     home.laptop.wait_ping("box")
 
@@ -117,7 +124,7 @@ def home(released, current):
         box = add_machine(net, "box")
         home = types.SimpleNamespace(laptop=laptop, box=box)
         for machine in (laptop, box):
-            machine.use_packages(released)
+            machine.use_packages(released, forks=True)
         box.write(".config/fleettrio/fleettrio.toml", PROFILE)
         allow_login(laptop, box)
         laptop.ok("connect", "box")
@@ -127,13 +134,13 @@ def home(released, current):
         replace_far_end(home, current)
         assert [machine.json("status")["version"] for machine in (laptop, box)] == [version_of(released)] * 2
 
-        kill(box, "up --foreground")
+        kill_daemon(box)
         laptop.cli("erase", home.half_erased)
         assert erasure(home, home.half_erased) == ["erased", "pending"]
         home.in_transit = send(home, "reader@box", "in transit")
-        kill(laptop, "up --foreground")
+        kill_daemon(laptop)
 
-        laptop.use_packages(current)
+        laptop.use_packages(current, forks=True)
         for machine in (laptop, box):
             machine.ok("up", "--wait-ready")
             assert machine.json("status")["version"] == __version__
@@ -203,4 +210,4 @@ def test_link_works_with_a_released_far_end(home, released, current):
         replace_far_end(home, released)
         assert home.laptop.link("box")["state"] == "up"
     finally:
-        home.box.use_packages(current)
+        home.box.use_packages(current, forks=True)

@@ -5,7 +5,8 @@ from pathlib import Path
 
 from fleettrio.testing.agents.room import SOURCE
 from tests.e2e.tutorial import install_fake_harness, run_page
-from tests.support.ssh.guides import laptop_and_box
+from tests.support.ssh.guides import fork_commands, laptop_and_box
+from tests.support.ssh.network import launcher
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = (ROOT / "docs/how-to/run.md").read_text("utf-8")
@@ -68,7 +69,8 @@ def test_the_guide_ends_with_merged_work():
     assert not re.findall(r"(?<!-->\n)```sh", PAGE)
     with laptop_and_box("laptop", install, "SetEnv FLEETTRIO_CLIENTS_TOOLS_WAIT_S=0") as machines:
         laptop, box = machines.values()
-        box.write(".local/bin/fleettrio", (laptop.bin / "fleettrio").read_text(), 0o700)  # saves an installation
+        fork_commands(laptop)
+        box.write(".local/bin/fleettrio", f"#!/bin/sh\n{launcher(forks=True)}", 0o700)  # saves an installation
         laptop.install("gh", 'cat > "$HOME/body.md"')
         laptop.sh(PROJECT)
         laptop.env["START"] = "shop"

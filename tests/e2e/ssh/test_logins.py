@@ -1,4 +1,4 @@
-"""Logins that need the user: a passphrase, a password, an agent, an approval and a changed host key."""
+"""Logins that need the user: a passphrase, a password, an agent and an approval."""
 
 import subprocess
 import time
@@ -7,15 +7,14 @@ import pytest
 
 from fleettrio.testing.waiting import wait_until
 from tests.e2e.network import USER
-from tests.support.processes import signal_each
-from tests.support.ssh.network import add_machine, allow_login, network, new_host_key, sshd_log
+from tests.support.ssh.network import add_machine, allow_login, drop_logins, network, sshd_log
 
 SECRET = "open sesame"
 
 
 @pytest.fixture(scope="module")
 def net():
-    with network("laptop", "keyed", "guarded", "changed", "lax", "held", "jump", "inner") as found:
+    with network("laptop", "keyed", "guarded", "held", "jump", "inner") as found:
         yield found
 
 
@@ -37,10 +36,6 @@ def typing(laptop):
 
 def prompts(laptop):
     return len((laptop.home / "prompts").read_text().split())
-
-
-def drop_logins(machine):
-    signal_each(machine.processes(f"sshd: {USER}@"))
 
 
 def connections(machine):
@@ -86,22 +81,6 @@ def test_password_is_asked_once_for_each_login(net, laptop, typing):
     laptop.wait_link("guarded", "needs-login")
     laptop.ok("connect", "guarded", **typing)
     assert (prompts(laptop), "Failed password" in sshd_log(box)) == (2, False)
-
-
-@pytest.mark.release_variants
-@pytest.mark.parametrize(("name", "setting"), [("changed", ""), ("lax", "StrictHostKeyChecking no\nLogLevel QUIET")])
-def test_changed_host_key_stops_the_link(net, laptop, name, setting):
-    box = add_machine(net, name, forks=True)
-    allow_login(laptop, box, setting)
-    laptop.ok("connect", name)
-    known = (laptop.home / ".ssh/known_hosts").read_text()
-
-    new_host_key(box)
-    drop_logins(box)
-
-    laptop.wait_link(name, "host-key")
-    assert laptop.cli("ping", name).code != 0
-    assert (laptop.home / ".ssh/known_hosts").read_text() == known
 
 
 @pytest.mark.release

@@ -1,4 +1,4 @@
-"""A link returns by itself, and messages wait for it."""
+"""A link returns by itself unless the host key has changed, and messages wait for it."""
 
 import json
 import signal
@@ -8,12 +8,12 @@ import pytest
 from fleettrio.testing.waiting import wait_until
 from tests.support.processes import signal_each
 from tests.support.ssh.agents import attach_worker, daemon_pid, handled, sees
-from tests.support.ssh.network import STATE, add_machine, allow_login, network, sshd_log
+from tests.support.ssh.network import STATE, add_machine, allow_login, drop_logins, network, new_host_key, sshd_log
 
 
 @pytest.fixture(scope="module")
 def machines():
-    with network("laptop", "box", "other") as net:
+    with network("laptop", "box", "other", "changed", "lax") as net:
         laptop = add_machine(net, "laptop", forks=True)
         box = add_machine(net, "box", forks=True)
         allow_login(laptop, box)
@@ -89,6 +89,24 @@ def test_link_starts_the_daemon_after_every_process_on_box_is_killed(pair):
 
     assert replies(laptop, send(laptop, "worker@box", ["task-reboot"])) == ["task-reboot"]
     assert daemon_pid(box) != before
+
+
+@pytest.mark.release_variants
+@pytest.mark.parametrize(("name", "setting"), [("changed", ""), ("lax", "StrictHostKeyChecking no\nLogLevel QUIET")])
+def test_changed_host_key_stops_the_link(machines, name, setting):
+    net, laptop, _ = machines
+    box = add_machine(net, name, forks=True)
+    allow_login(laptop, box, setting)
+    laptop.ok("connect", name)
+    known = (laptop.home / ".ssh/known_hosts").read_text()
+
+    new_host_key(box)
+    drop_logins(box)
+
+    laptop.wait_link(name, "host-key")
+    assert laptop.cli("ping", name).code != 0
+    assert (laptop.home / ".ssh/known_hosts").read_text() == known
+    laptop.ok("host", "remove", name, "--yes")
 
 
 @pytest.mark.release

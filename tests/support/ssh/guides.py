@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.e2e.network import Node, login_variables, network
 from tests.e2e.tutorial import run_page
 from tests.support.mirror import mirror_variables
-from tests.support.ssh.network import STATE, allow_login, start_sshd
+from tests.support.ssh.network import OPERATOR_TOKEN, STATE, allow_login, launcher, start_sshd
 
 TEAM = (Path(__file__).resolve().parents[3] / "docs/how-to/team.md").read_text("utf-8")
 _ON_TWO_MACHINES = TEAM.partition("## Define a profile")[0]
@@ -41,6 +41,12 @@ def laptop_and_box(host_name, install, sshd=""):
         start_sshd(box, sshd)
         allow_login(laptop, box)
         yield found
+
+
+def fork_commands(machine):
+    """Fork the user's commands and their daemons. A fork has no terminal, so it gets the operator's token."""
+    as_operator = f'[ -n "$FLEETTRIO_TOKEN" ] || export {OPERATOR_TOKEN}'
+    machine.install("fleettrio", f"{as_operator}\n{launcher(forks=True)}")
 
 
 def run_team_guide(machines, *, swaps_clients=False):

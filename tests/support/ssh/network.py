@@ -14,16 +14,20 @@ from pathlib import Path
 
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import HostTrouble, wait_until
-from tests.e2e.network import IS_ROOT, Node, login_variables, network
+from tests.e2e.network import IS_ROOT, USER, Node, login_variables, network
 from tests.support.plugins.forks import IS_ENABLED
+from tests.support.processes import signal_each
 
 __all__ = (
     "COMPILER",
+    "OPERATOR_TOKEN",
     "RABBITMQ",
     "STATE",
     "SshMachine",
     "add_machine",
     "allow_login",
+    "drop_logins",
+    "launcher",
     "network",
     "new_host_key",
     "sshd_log",
@@ -34,11 +38,19 @@ RABBITMQ = ("/usr/lib/rabbitmq",)  # the programs in /usr/sbin are links into it
 COMPILER = ("/usr/bin/gcc", "/usr/bin/cc")
 STATE = ".local/state/fleettrio"
 _FORK_CLIENT = shlex.join([sys.executable, "-IS", str(Path(__file__).with_name("fork_client.py"))])
-_FORK = f"""case ${{FLEETTRIO_TOKEN+token}}$FLEETTRIO_MSG_ID:$* in
+_INSTALLATION_CLIENT = shlex.join([sys.executable, "-ES", str(Path(__file__).with_name("installation_client.py"))])
+_FORK = """case ${{FLEETTRIO_TOKEN+token}}$FLEETTRIO_MSG_ID:$* in
 token:mcp* | "token:remote tunnel"*) ;;
-token:* | ":remote describe") exec {_FORK_CLIENT} "$@"
+token:* | ":remote describe") exec {client} "$@"
 esac
 """
+OPERATOR_TOKEN = f"FLEETTRIO_TOKEN=$(cat ~/{STATE}/keys/operator.token 2> /dev/null || :)"
+
+
+def launcher(*, forks, client=_FORK_CLIENT):
+    """Return the shell lines that run fleettrio. If it `forks`, `client` runs the commands that have a token."""
+    fork = _FORK.format(client=client) if forks and IS_ENABLED else ""
+    return f'{fork}exec {shlex.join(COMMAND)} "$@"\n'
 
 
 class SshMachine(Node):
@@ -46,8 +58,7 @@ class SshMachine(Node):
 
     def command(self, *words):
         """Return the script that runs fleettrio as the operator."""
-        token = f"FLEETTRIO_TOKEN=$(cat ~/{STATE}/keys/operator.token 2> /dev/null || :)"
-        return f"{token} PATH=~/.fleettrio/bin:~/.local/bin:/usr/bin:/bin fleettrio {shlex.join(words)}"
+        return f"{OPERATOR_TOKEN} PATH=~/.fleettrio/bin:~/.local/bin:/usr/bin:/bin fleettrio {shlex.join(words)}"
 
     def cli(self, *words, given=b"", **env):
         return self.sh(self.command(*words), given, check=False, **env)
@@ -58,9 +69,10 @@ class SshMachine(Node):
     def json(self, *words, **env):
         return self.ok(*words, "--json", **env).json()
 
-    def use_packages(self, installation):
-        """Make the user's own fleettrio run the code in this folder."""
-        script = f'#!/bin/sh\nPYTHONPATH={shlex.quote(str(installation))} exec {shlex.join(COMMAND)} "$@"\n'
+    def use_packages(self, installation, *, forks=False):
+        """Make the user's own fleettrio run the code in this folder. `forks` is as for `add_machine`."""
+        start = launcher(forks=forks, client=_INSTALLATION_CLIENT)
+        script = f"#!/bin/sh\nexport PYTHONPATH={shlex.quote(str(installation))}\n{start}"
         self.write("program", script, 0o700)
         self.sh("mv program .fleettrio/bin/fleettrio")
 
@@ -97,8 +109,7 @@ def add_machine(net, name, *, installed=True, forks=False, hide=(), shell="/bin/
     for path in filter(os.path.exists, hide):
         machine.as_root(f"mount {'-t tmpfs none' if os.path.isdir(path) else '--bind /dev/null'} {shlex.quote(path)}")
     if installed:
-        fork = _FORK if forks and IS_ENABLED else ""
-        machine.write(".fleettrio/bin/fleettrio", f'#!/bin/sh\n{fork}exec {shlex.join(COMMAND)} "$@"\n', 0o700)
+        machine.write(".fleettrio/bin/fleettrio", f"#!/bin/sh\n{launcher(forks=forks)}", 0o700)
     start_sshd(machine, sshd)
     return machine
 
@@ -127,6 +138,10 @@ def new_host_key(node):
     """Give sshd another key. It reads the file for each connection."""
     key = _sshd_folder(node) / "key"
     node.as_root(f"rm -f {key} {key}.pub; ssh-keygen -q -t ed25519 -N '' -f {key}")
+
+
+def drop_logins(node):
+    signal_each(node.processes(f"sshd: {USER}@"))
 
 
 def sshd_log(node):
