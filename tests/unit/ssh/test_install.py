@@ -37,17 +37,33 @@ def box(tmp_path, monkeypatch):
     return login
 
 
+def use_small_package(tmp_path, monkeypatch):
+    """Replace the package that is copied with the few modules that activate a build, and return its folder."""
+    small = tmp_path / "small"
+    for name in ("__init__.py", "_util/own_copy.py", "_util/process_list.py", "ssh/activate.py"):
+        (small / name).parent.mkdir(exist_ok=True)
+        shutil.copy(bundle._PACKAGE / name, small / name)
+    monkeypatch.setattr(bundle, "_PACKAGE", small)
+    return small
+
+
+def make_runnable(package):
+    """Add stand-ins for the modules that the trial of a build loads."""
+    modules = dict.fromkeys(("cli/main.py", "daemon/main.py", "daemon/mcp/server.py", "ssh/far_end.py"), "")
+    modules["_accel.py"] = 'IMPLEMENTATION = "pure"'
+    modules["_util/build_id.py"] = f"def build_id(): return {build_id()!r}"
+    for name, text in modules.items():
+        (package / name).parent.mkdir(parents=True, exist_ok=True)
+        (package / name).write_text(text)
+
+
 @pytest.fixture
 def old_build(box, tmp_path, monkeypatch):
     """An earlier build, and a new one that is small and does not run. The test must leave the first as it is."""
     (box.data / "builds/old").mkdir(parents=True)
     (box.data / "current").symlink_to("builds/old")
     (box.data / "partial-of-a-killed-copy").mkdir()
-    small = tmp_path / "small"
-    for name in ("__init__.py", "_util/own_copy.py", "_util/process_list.py", "ssh/activate.py"):
-        (small / name).parent.mkdir(exist_ok=True)
-        shutil.copy(bundle._PACKAGE / name, small / name)
-    monkeypatch.setattr(bundle, "_PACKAGE", small)
+    use_small_package(tmp_path, monkeypatch)
     yield
     assert (os.readlink(box.data / "current"), os.listdir(box.data / "builds")) == ("builds/old", ["old"])
     assert sorted(os.listdir(box.data)) == ["builds", "builds.lock", "current"]
@@ -140,7 +156,7 @@ def test_interrupt_names_the_step(box, old_build, monkeypatch):
     assert "downloading" in notes[-1]
 
 
-def test_installation_repair_and_removal(box):
+def test_installation_repair_and_removal(box, tmp_path, monkeypatch):
     box.program("old/tmux", "echo tmux 2.6")
     box.profile('PATH="$HOME/old:$PATH"')
     theirs = box.program(".local/bin/fleettrio-bridge", "echo theirs")
@@ -170,6 +186,7 @@ print(os.readlink(shutil.which("tmux", path=login_environment(os.environ)["PATH"
 
     (current / "packages/fleettrio/acp/adapter.py").write_text("")
     assert probe(box).command == ()
+    make_runnable(use_small_package(tmp_path, monkeypatch))  # compiling and trying the whole package takes seconds
     for name in ("oldest", "sandboxed"):
         (box.data / "builds" / name).mkdir()
     sandbox = [sys.executable, "-c", "input()", box.data / "builds/sandboxed"]
