@@ -194,8 +194,8 @@ class RunMethods:
     # --- reading and changing
 
     async def _list(self, params: runs.ListRuns, origin: Origin) -> runs.Runs:
-        stored = await self._on_disk(self._runners.summaries)
-        found = [run for run in stored if run.state != views.UNREADABLE and params.project in ("", run.project)]
+        stored = await self._on_disk(self._runners.summaries, params.project)
+        found = [run for run in stored if run.state != views.UNREADABLE]
         listed = found[: origin.room // _SUMMARY_BYTES]
         return runs.Runs(listed, len(found) - len(listed))
 

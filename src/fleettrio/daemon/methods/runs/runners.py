@@ -73,14 +73,16 @@ class Runners:
             raise RunError("no-such-run", text, "the branches that you have fetched remain")
         return RunStore(self.folder / run_id)
 
-    def summaries(self) -> list[RunSummary]:
-        """Describe the runs, newest first, including those that are `UNREADABLE`. Blocks."""
+    def summaries(self, project: str = "") -> list[RunSummary]:
+        """Describe the runs of `project` or of all, newest first, and every run that is `UNREADABLE`. Blocks."""
         found = []
         for store in map(RunStore, run_folders(self.folder)):
             with contextlib.suppress(FileNotFoundError):  # it has just been removed
                 try:
                     self.store(store.folder.name)
-                    found += [] if store.run().is_abandoned else [summary(store, self._host)]
+                    run = store.run()
+                    if project in ("", run.project) and not run.is_abandoned:
+                        found.append(summary(store, self._host))
                 except RunError:
                     found.append(unreadable(store, self._host))
         return sorted(found, key=lambda run: run.created_at, reverse=True)
