@@ -47,7 +47,9 @@ env = {{ {variables} }}
 """
 
 
-PROFILE = "[timers]\nbeat_s = 0.5\n" + profile("scripted")
+QUIET_PROFILE = profile("scripted")
+"""Leaves the heartbeats at their default, which suffices unless a test waits for one."""
+PROFILE = "[timers]\nbeat_s = 0.5\n" + QUIET_PROFILE
 
 
 def run(host, repo, tasks, *options, agents="scripted"):

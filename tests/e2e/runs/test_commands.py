@@ -13,12 +13,12 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach
 from tests.support.e2e.teams import new_project, team_fleet
 from tests.support.repositories import Repo
-from tests.support.runs import CHECK, PROFILE, await_run, changed, review, run, shown
+from tests.support.runs import CHECK, QUIET_PROFILE, await_run, changed, review, run, shown
 
 
 @pytest.fixture(scope="module")
 def fleet(broker):
-    with team_fleet(broker, more=PROFILE) as fleet:
+    with team_fleet(broker, more=QUIET_PROFILE) as fleet:
         yield fleet
 
 

@@ -12,14 +12,20 @@ from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.teams import grant, new_project
-from tests.support.runs import CHECK, PROFILE, await_run, changed, profile, review, run, shown
+from tests.support.runs import CHECK, PROFILE, QUIET_PROFILE, await_run, changed, profile, review, run, shown
+
+
+@pytest.fixture
+def fleet(broker):
+    with Fleet(broker, "laptop", "box", more=QUIET_PROFILE) as fleet:
+        grant(fleet, "laptop", "manage:box")
+        yield fleet
 
 
 @pytest.fixture(scope="module")
-def fleet(broker):
-    with Fleet(broker, "laptop", "box", more=PROFILE + profile("faulty", FAULTY="1")) as fleet:
-        grant(fleet, "laptop", "manage:box")
-        yield fleet
+def box():
+    with Fleet(None, "box", more=PROFILE + profile("faulty", FAULTY="1")) as fleet:
+        yield fleet["box"]
 
 
 def outcomes(report):
@@ -83,8 +89,7 @@ def test_a_night_without_the_laptop_ends_with_checked_code(fleet, tmp_path):
     subprocess.run(["sh", "-c", CHECK], cwd=repo.folder, check=True)
 
 
-def test_a_follow_up_settles_a_conflict_and_is_left_out_with_what_it_contains(fleet, tmp_path):
-    box = fleet["box"]
+def test_a_follow_up_settles_a_conflict_and_is_left_out_with_what_it_contains(box, tmp_path):
     repo = new_project(tmp_path)
     tasks = ["DO: echo x > shared", "DO: echo y > shared", "DO: touch broken c"]
     run(box, repo, tasks, "--check", CHECK, "--no-settle", "--wait")
@@ -103,15 +108,14 @@ def test_a_follow_up_settles_a_conflict_and_is_left_out_with_what_it_contains(fl
 @pytest.mark.parametrize(
     ("limit", "line"), [("idle-timeout", "sleep 900"), ("task-timeout", "while sleep 1; do echo .; done")]
 )
-def test_an_attempt_that_does_not_end_fails(fleet, tmp_path, limit, line):
+def test_an_attempt_that_does_not_end_fails(box, tmp_path, limit, line):
     repo = new_project(tmp_path)
-    run(fleet["box"], repo, [f"DO: {line}"], f"--{limit}", "2s", "--attempts", "1")
-    code, report = review(fleet["box"], repo, "--wait")
+    run(box, repo, [f"DO: {line}"], f"--{limit}", "2s", "--attempts", "1")
+    code, report = review(box, repo, "--wait")
     assert (code, outcomes(report), report["tasks"][0]["reason"]) == (FAILED, [("failed", None)], limit)
 
 
-def test_stop_cancels_what_is_unfinished_and_keeps_all_work(fleet, tmp_path):
-    box = fleet["box"]
+def test_stop_cancels_what_is_unfinished_and_keeps_all_work(box, tmp_path):
     repo = new_project(tmp_path)
     run(box, repo, ["DO: touch a", f"DO: touch half {tmp_path}/began; sleep 900", "DO: touch c"])
     await_run(box, repo, lambda _: (tmp_path / "began").exists())
@@ -124,10 +128,10 @@ def test_stop_cancels_what_is_unfinished_and_keeps_all_work(fleet, tmp_path):
     assert [changed(repo, "main", ref) for ref in report["tasks"][1]["kept"]] == [["half"]]
 
 
-def test_a_profile_that_always_fails_costs_no_task(fleet, tmp_path):
+def test_a_profile_that_always_fails_costs_no_task(box, tmp_path):
     repo = new_project(tmp_path)
     tasks = [f'DO: test -z "$FAULTY" || exit 1; touch {name}' for name in "abc"]
-    assert run(fleet["box"], repo, tasks, "--wait", agents="faulty,scripted").code == 0
+    assert run(box, repo, tasks, "--wait", agents="faulty,scripted").code == 0
     assert changed(repo, "main", "run/tasks/all") == ["a", "b", "c"]
 
 
