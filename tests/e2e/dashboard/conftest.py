@@ -7,6 +7,7 @@ from playwright.sync_api import expect
 
 from fleettrio.testing.dashboard import open_browser, running_dashboard
 from fleettrio.testing.waiting import BOUND_S
+from tests.e2e.dashboard.pages import without_errors
 
 
 @pytest.fixture(scope="module")
@@ -25,24 +26,17 @@ def url(fleet):
 @pytest.fixture
 def open_page(browser):
     """Return a function that opens a link in a new profile. A script error or policy violation fails the test."""
-    errors = []
-
-    def on_console(message):
-        if message.type == "error" and not message.text.startswith("Failed to load resource"):
-            errors.append(message.text)
 
     def open_page(url, **options):
         profile = profiles.enter_context(browser.new_context(**options))
         profile.set_default_timeout(BOUND_S * 1000)
         page = profile.new_page()
-        page.on("pageerror", errors.append)
-        page.on("console", on_console)
+        profiles.enter_context(without_errors(page))
         page.goto(url)
         return page
 
     with contextlib.ExitStack() as profiles:
         yield open_page
-    assert errors == []
 
 
 @pytest.fixture

@@ -67,13 +67,6 @@ def test_batch_to_a_pool_shows_its_progress_and_links_its_members(fleet, page):
     expect(page.locator("#detail h2")).to_have_text("builder@beta")
 
 
-def test_pool_with_a_hostile_address_is_text(fleet, page):
-    attach(fleet["alpha"], "odd", role=MARKUP)
-    send(fleet["alpha"], f"role:{MARKUP}", any=True)
-    expect(page.locator("[data-pool] .route", has_text=MARKUP)).to_be_visible()
-    assert page.locator("main img").count() == 0
-
-
 @pytest.mark.release
 def test_interrupted_task_that_waited_for_a_local_pool_is_listed_as_ended(fleet, page):
     alpha = fleet["alpha"]

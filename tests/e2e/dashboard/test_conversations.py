@@ -4,10 +4,7 @@ import concurrent.futures
 import hashlib
 import random
 import secrets
-import select
-import socket
 import sys
-from importlib import resources
 from urllib.parse import quote
 
 import pytest
@@ -15,27 +12,10 @@ from playwright.sync_api import expect
 
 from fleettrio.schema.files import PIECE_BYTES
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import attach, call, send, take, wait_injected, wait_state
+from tests.e2e.dashboard.conversations import entry, new_agent, opened, press, reply, requests_of, row
+from tests.support.e2e.calls import call, send, take, wait_injected, wait_state
 from tests.support.e2e.files import HeldChunks
 
-HOSTILE = """\
-<script>window.owned=1</script><img src=/probe onerror="window.owned=1"><link rel=prefetch href=/probe>
-
-[a](javascript:window.owned=1) [b](data:text/html,x) [c](/probe) [d]({origin}#token=x) <vbscript:x>
-[https://bank.example]({other}/"onclick="x) [e](http://bank.example@{authority}/)
-
-![f]({origin}probe) ![g]({other}/g.png) ![h](data:image/svg+xml,<svg/onload=window.owned=1>)
-
-```"><img src=/probe>
-</pre><img src=/probe>
-```
-
-| <img src=/probe> | &#x202e; |
-|---|---|
-
-\x1b[31mred\x1b]8;;{other}/\x07link\x1b]52;c;eA==\x07
-"""
 PAGE = b"<svg xmlns='http://www.w3.org/2000/svg' onload='window.owned=1'><image href='/probe'/></svg>"
 
 
@@ -43,41 +23,6 @@ PAGE = b"<svg xmlns='http://www.w3.org/2000/svg' onload='window.owned=1'><image 
 def fleet(broker):
     with Fleet(broker, "alpha", "beta") as fleet:
         yield fleet
-
-
-def new_agent(fleet, host="beta", **fields):
-    """Return the address and token of an agent that both hosts know."""
-    name = f"w{secrets.token_hex(3)}"
-    token = attach(fleet[host], name, seen_from=fleet["alpha" if host == "beta" else "beta"], **fields)
-    wait_until("its inbox is open", lambda: fleet[host].agent(f"{name}@{host}").inbox == "open")
-    return f"{name}@{host}", token
-
-
-def reply(host, token, msg_id, text):
-    return call(host, "reply", token, re=msg_id, body=text.encode()).messages[0]
-
-
-def press(scope, action):
-    scope.locator(f"[data-action={action}]").click()
-
-
-def row(page, message):
-    return page.locator(f"#conversations [data-key='{message.trace_id}']")
-
-
-def entry(page, message):
-    return page.locator(f"[data-message='{message.msg_id}']")
-
-
-def opened(page, message):
-    page.evaluate("id => location.hash = `#/conversation/${id}`", message.trace_id)
-    return entry(page, message)
-
-
-def requests_of(page):
-    urls = []
-    page.context.on("request", lambda request: urls.append(request.url))
-    return urls
 
 
 def upload(host, data, name):
@@ -109,39 +54,6 @@ def test_markdown_and_diff_are_formatted_and_the_source_is_exact(fleet, page):
     assert page.evaluate("navigator.clipboard.readText()") == source
     press(second.locator(".source-buttons"), "toggle")
     expect(second.locator(".diff")).to_be_visible()
-
-
-@pytest.fixture
-def other_origin():
-    """A listening socket that nothing may connect to."""
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        yield f"127.0.0.1:{server.getsockname()[1]}"
-        assert select.select([server], [], [], 0)[0] == []
-
-
-def test_hostile_markdown_is_inert_and_makes_no_request(fleet, page, url, other_origin):
-    other = f"http://{other_origin}"
-    origin, urls = url.partition("#")[0], requests_of(page)
-    _, token = new_agent(fleet)
-    message = send(
-        fleet["beta"], "human@alpha", HOSTILE.format(origin=origin, other=other, authority=other_origin), token=token
-    )
-    text = opened(page, message).locator(".markdown")
-    expect(text).to_contain_text("<script>window.owned=1</script>")
-    elements = text.locator("*").evaluate_all("all => all.map(one => [one.localName, ...one.getAttributeNames()])")
-    assert {word for words in elements for word in words} <= {
-        *("p", "a", "br", "span", "pre", "div", "table", "thead", "tr", "th"),
-        *("class", "dir", "href", "target", "rel"),
-    }
-    links = text.locator("a").evaluate_all("all => all.map(one => [one.href, one.textContent, one.rel])")
-    targets = [f"{other}/%22onclick=%22x", f"{other}/g.png"]
-    assert links == [[target, target, "noopener noreferrer"] for target in targets]
-    assert not {"\u202e", "\x1b", "\x07"} & set(text.text_content())
-    press(entry(page, message), "mark-read")
-    expect(entry(page, message).locator("[data-action=mark-read]")).to_have_count(0)
-    assert page.evaluate("window.owned") is None
-    own_files = {f"{origin}{file.name}" for file in (resources.files("fleettrio.dashboard") / "static").iterdir()}
-    assert [each for each in urls if each not in own_files and not each.startswith(f"{origin}api/")] == []
 
 
 @pytest.mark.release

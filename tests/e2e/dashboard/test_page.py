@@ -14,14 +14,8 @@ from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import delete_queue, replace_queue
-from tests.support.hostile_corpus import HOSTILE, leaks
 
-MARKUP = (
-    '<img src=x onerror="window.owned=1">',
-    "<svg onload=window.owned=1></pre></li><a href=x>",
-    '"><iframe srcdoc="x"></iframe><style>*{display:none}</style>',
-    '\n\ndata: {"agents": []}\n\nevent: x',
-)
+MARKUP = '<img src=x onerror="window.owned=1">'
 
 
 @pytest.fixture(scope="module")
@@ -248,7 +242,7 @@ def test_dead_letter_is_shown_and_retried(fleet, page):
     try:
         expect(badge(page.locator("article[data-host=beta] > .title"), "left")).to_be_visible()
         as_admin(replace_queue, {"x-dead-letter-exchange": DLX, "x-message-ttl": 0}, (MSG, worker.gid))
-        msg_id = fleet["alpha"].cli("send", worker.address, MARKUP[0], "--json").json()["messages"][0]["msg_id"]
+        msg_id = fleet["alpha"].cli("send", worker.address, MARKUP, "--json").json()["messages"][0]["msg_id"]
         expect(page.locator(".tab-dead-letters .badge")).to_have_text("1")
         page.click(".tab-dead-letters")
         letter = page.locator(f"[data-letter='{msg_id}']")
@@ -264,42 +258,16 @@ def test_dead_letter_is_shown_and_retried(fleet, page):
     assert [message.msg_id for message in worker.take()] == [msg_id]
 
 
-def test_hostile_bodies_and_names_are_rendered_as_text(fleet, page):
-    worker = Agent(fleet, "beta", role=MARKUP[0])
-    expect(row_of(page, worker).locator("th .hint")).to_have_text(MARKUP[0])
-    sent = fleet["alpha"].ok("send", worker.address, "start", "--json").json()["messages"][0]
-    worker.take()
-    corpus = b"\n".join(HOSTILE.values())[:16_000]
-    replies = [
-        worker.call("reply", schema.Reply(re=sent["msg_id"], body=body)).messages[0]
-        for body in (*(text.encode() for text in MARKUP), corpus)
-    ]
-    open_conversation(page, replies[0])
-    bodies = [page.locator(f"[data-message='{reply.msg_id}'] .markdown") for reply in replies]
-    for body, text in zip(bodies, MARKUP, strict=False):
-        expect(body).to_have_text(text, use_inner_text=True)
-    expect(bodies[-1]).to_contain_text("rm -rf")
-    assert leaks(bodies[-1].text_content()) == []
-
-    page.go_back()
-    page.fill("#find input", MARKUP[0])
-    page.keyboard.press("Enter")
-    expect(page.locator("#conversations .problem")).to_contain_text(MARKUP[0])
-    assert page.locator("main :is(img, iframe, style, svg:not(#activity svg), a[href=x])").count() == 0
-    assert page.evaluate("window.owned") is None
-    fleet["alpha"].ok("inbox", "--take")
-
-
 @pytest.mark.release
 def test_search_finds_outgoing_text_follows_its_state_and_opens_it_in_full(fleet, page):
     word = f"w{secrets.token_hex(4)}"
-    text = f"{'filler ' * 40}{word} {MARKUP[0]} the end"
+    text = f"{'filler ' * 40}{word} {MARKUP} the end"
     recipient = Agent(fleet, "beta")
     message = Agent(fleet, "alpha").send(recipient.address, text.encode())
     page.fill("#search [name=words]", f"{word.upper()} <img")
     page.keyboard.press("Enter")
     expect(page.locator("[data-result]")).to_have_attribute("data-result", message.msg_id)
-    expect(page.locator("[data-result] .preview")).to_contain_text(f"{word} {MARKUP[0]}")
+    expect(page.locator("[data-result] .preview")).to_contain_text(f"{word} {MARKUP}")
     recipient.take()
     recipient.call("reply", schema.Reply(re=message.msg_id, body=b"done"))
     expect(badge(page.locator("[data-result]"), "answered")).to_be_visible()

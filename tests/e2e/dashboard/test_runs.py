@@ -10,11 +10,14 @@ from fleettrio.runs.model.records import Attempt, Claim, Findings, Task, now_ms
 from fleettrio.runs.model.verification import verdict_of
 from fleettrio.schema.runs import MAX_TASKS, Usage, Window
 from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.waiting import BOUND_S
+from tests.e2e.dashboard.pages import without_errors
 from tests.support.e2e.attention import manage
 from tests.support.e2e.teams import new_project
 from tests.support.stored_runs import stored_run
 
 MARKUP = "<img src=x onerror=window.owned=1> **bold** " + "w" * 120
+DESKTOP = {"width": 1280, "height": 720}
 WINDOW = Window(profile="claude", name="5h", used_percent=42, resets_at=1)
 PROFILE = """
 [[profile]]
@@ -31,6 +34,31 @@ def fleet(broker):
     with Fleet(broker, "alpha", "beta", more=PROFILE) as fleet:
         manage(fleet, "alpha", "beta")
         yield fleet
+
+
+@pytest.fixture(scope="module")
+def tab(browser):
+    """One tab for all tests, because starting its process is most of a test's cost."""
+    with browser.new_context() as profile:
+        profile.set_default_timeout(BOUND_S * 1000)
+        yield profile.new_page()
+
+
+@pytest.fixture
+def open_page(tab):
+    """Return a function that loads a link afresh in the shared tab."""
+
+    def open_page(url, viewport=DESKTOP):
+        tab.set_viewport_size(viewport)
+        if tab.url == "about:blank":
+            tab.goto(url)
+        else:  # `goto` would only change the fragment
+            tab.evaluate("url => history.replaceState(null, '', url)", url)
+            tab.reload()
+        return tab
+
+    with without_errors(tab):
+        yield open_page
 
 
 def test_run_of_a_managed_host_is_reviewed_as_text_on_a_phone(fleet, open_page, url, tmp_path):
