@@ -10,7 +10,11 @@ from fleettrio.testing.flood import FLOODS, FloodCase, behind_proxy, flood_throu
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import inbox
 
-CASES = {**FLOODS, "body-outlasts-confirm-limit": FloodCase("8 s per message", 1, up=256e3)}
+CASES = {
+    **FLOODS,
+    "unthrottled": FloodCase("unthrottled", 96),  # six times the largest window of the data lane
+    "body-outlasts-confirm-limit": FloodCase("8 s per message", 1, up=256e3),
+}
 
 
 @pytest.fixture

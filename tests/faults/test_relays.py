@@ -18,29 +18,42 @@ TIMERS = "[timers]\nbeat_s = 3\n"
 BACKLOG = 8
 
 
+def three_regions(broker, far=None):
+    """eu and us are joined through world. us is on the RabbitMQ node `far`, if that is given."""
+    leaves = Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world", far)
+    return RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}, more=TIMERS)
+
+
+def assert_no_internal_error(fleet):
+    assert [host.name for host in fleet if "internal error" in host.log] == []
+
+
 @pytest.fixture(scope="module")
 def regions(broker, tmp_path_factory):
-    """eu and us are joined through world. us has a RabbitMQ node of its own."""
     with BrokerNode(tmp_path_factory.mktemp("far")) as far:
-        leaves = Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world", far)
-        with RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}, more=TIMERS) as fleet:
+        with three_regions(broker, far) as fleet:
             yield fleet
         far.kill()  # a clean shutdown takes seconds
+
+
+@pytest.fixture(scope="module")
+def regions_on_one_node(broker):
+    with three_regions(broker) as fleet:
+        yield fleet
 
 
 @pytest.fixture
 def fleet(regions):
     wait_ping(regions["alpha"], "beta")
     yield regions
-    assert [host.name for host in regions.hosts.values() if "internal error" in host.log] == []
+    assert_no_internal_error(regions)
 
 
 @pytest.fixture
 def own_fleet(broker):
-    leaves = Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world")
-    with RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}, more=TIMERS) as fleet:
+    with three_regions(broker) as fleet:
         yield fleet
-        assert [host.name for host in fleet if "internal error" in host.log] == []
+        assert_no_internal_error(fleet)
 
 
 def vhost(fleet, region):
@@ -70,7 +83,9 @@ def failure_of(fleet, to):
 
 
 @pytest.mark.parametrize("region", ["eu", "world", "us"])
-def test_a_killed_relay_loses_repeats_and_reorders_nothing(fleet, region):
+def test_a_killed_relay_loses_repeats_and_reorders_nothing(regions_on_one_node, region):
+    fleet = regions_on_one_node
+    wait_ping(fleet["alpha"], "beta")
     fleet.proxy("eu", "world").delay(0.1)  # so that messages are in flight when it dies
     with SteadyTraffic(fleet["alpha"], fleet["beta"], f"past-{region}") as traffic:
         traffic.wait_flowing()
@@ -80,6 +95,7 @@ def test_a_killed_relay_loses_repeats_and_reorders_nothing(fleet, region):
         traffic.wait_flowing()
     fleet.proxy("eu", "world").delay(0)
     assert traffic.violations() == {}
+    assert_no_internal_error(fleet)
 
 
 @pytest.mark.release

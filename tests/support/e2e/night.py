@@ -21,7 +21,8 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.attention import items, manage
 
 ROLE = "worker"
-TASKS = range(1, 41)
+TASKS = range(1, 25)
+"""More than the members take up before the last fault of a night is over."""
 PATIENCE_S = 300
 """Long enough for a limit to be reset, and for a client to notice that."""
 
