@@ -18,7 +18,6 @@ from tests.faults.answering import IMPATIENT_REPLY, KINDS, Answering
 from tests.faults.pair import ROUNDS
 from tests.support.e2e.calls import attach, inbox, view, wait_state
 
-KILLS = 5 * ROUNDS
 LONG = "x" * 5_000
 """Too long for one atomic write to a pipe."""
 
@@ -100,7 +99,7 @@ def test_task_that_the_agent_received_just_before_a_crash_is_answered(fleet, sta
     agent.assert_works()
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("kind", "point", "more"),
     [
@@ -153,6 +152,7 @@ def test_crash_at_the_end_of_a_turn_answers_its_task_and_not_the_next(fleet, sta
     agent.assert_works()
 
 
+@pytest.mark.release
 def test_task_that_arrives_before_the_end_of_a_turn_is_noticed_survives_a_crash_there(fleet, start):
     agent = start("stream")
     agent.hold()
@@ -168,7 +168,7 @@ def test_task_that_arrives_before_the_end_of_a_turn_is_noticed_survives_a_crash_
     agent.assert_answered(*second)
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @pytest.mark.parametrize("more", ["", LONG], ids=["short", "long"])
 def test_task_that_was_pasted_before_a_crash_is_submitted_and_answered(fleet, start, more):
     agent = start("hook", harness="codex")
@@ -179,6 +179,7 @@ def test_task_that_was_pasted_before_a_crash_is_submitted_and_answered(fleet, st
     agent.assert_works()
 
 
+@pytest.mark.release
 def test_answer_above_the_body_limit_is_whole_after_a_crash_at_its_commit(fleet, start):
     agent = start("acp")
     task = crash_on(fleet, agent, "T3-answer-recorded", "pad 300000")
@@ -186,6 +187,7 @@ def test_answer_above_the_body_limit_is_whole_after_a_crash_at_its_commit(fleet,
     agent.assert_answered(*task, padding=300_000)
 
 
+@pytest.mark.release
 def test_task_that_a_hook_returned_before_a_crash_is_answered(start):
     agent = start("hook", harness="codex")
     first = agent.send()
@@ -271,15 +273,14 @@ def test_command_that_ends_unobserved_without_a_reply_ends_the_wait(start):
     assert (ended.state, ended.reason, answers) == ("ended", "session-ended", [])
 
 
-@pytest.mark.parametrize("kind", KINDS)
-def test_kills_during_a_batch_lose_no_answer(fleet, start, report, kind):
+def check_kills_during_a_batch(fleet, start, report, kind, kills):
     beta, agents = fleet["beta"], [start(kind, holds=False) for _ in range(2)]
     tasks = []
 
     def runs():
         return [name for agent in agents for name in agent.log("runs")]
 
-    for _ in range(KILLS):
+    for _ in range(kills):
         enough = len(runs()) + random.randint(1, 3)
         tasks += [(agent, *agent.send(random.choice(("", LONG)))) for agent in agents * 2]
         wait_until("some tasks have started", lambda enough=enough: len(runs()) >= enough)
@@ -292,7 +293,18 @@ def test_kills_during_a_batch_lose_no_answer(fleet, start, report, kind):
     assert len(runs()) == len(set(runs()))
     for name, (ended, answers) in results.items():
         assert answers == [f"done {name}"] if name in runs() else (ended.state, answers) == ("unconfirmed", []), ended
-    report(f"{kind}: {KILLS} kills, {len(runs())} tasks answered, {len(tasks) - len(runs())} unconfirmed and never run")
+    report(f"{kind}: {kills} kills, {len(runs())} tasks answered, {len(tasks) - len(runs())} unconfirmed and never run")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_kills_during_a_batch_lose_no_answer(fleet, start, report, kind):
+    check_kills_during_a_batch(fleet, start, report, kind, kills=3 * ROUNDS)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("kind", KINDS)
+def test_further_kills_during_a_batch_lose_no_answer(fleet, start, report, kind):
+    check_kills_during_a_batch(fleet, start, report, kind, kills=2 * ROUNDS)
 
 
 @contextlib.contextmanager
@@ -320,7 +332,7 @@ def small_disk(host, folder):
         subprocess.run(["umount", "-l", spool, state], check=True)
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @pytest.mark.needs_root
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_answers_on_a_full_disk_arrive_once_there_is_room(room, tmp_path, is_killed):

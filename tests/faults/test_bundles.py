@@ -27,6 +27,7 @@ def dead_letters(host, count):
     return [(letter.msg_id, letter.reason, letter.queue) for letter in letters]
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("point", ["R1-delivered", "R2-committed"])
 def test_recipient_crash_within_a_bundle_loses_and_repeats_nothing(bursts, point):
     bursts.kill_recipient()
@@ -38,6 +39,7 @@ def test_recipient_crash_within_a_bundle_loses_and_repeats_nothing(bursts, point
     bursts.receive([*sent, *bursts.send()])
 
 
+@pytest.mark.release
 def test_crashed_sender_learns_the_outcome_of_each_member(bursts):
     alpha = bursts.sender
     alpha.stop()
@@ -50,6 +52,7 @@ def test_crashed_sender_learns_the_outcome_of_each_member(bursts):
     bursts.receive(sent[-SIZE:])
 
 
+@pytest.mark.release
 def test_dead_lettered_bundle_is_reported_for_each_member(bursts):
     bursts.kill_recipient()
     replace_queue(bursts.fleet, bursts.queue, {"x-dead-letter-exchange": DLX, "x-message-ttl": 200}, (MSG, bursts.gid))
@@ -60,6 +63,7 @@ def test_dead_lettered_bundle_is_reported_for_each_member(bursts):
     assert dead_letters(bursts.sender, SIZE) == [(msg_id, "expired", bursts.queue) for msg_id in sent]
 
 
+@pytest.mark.release
 def test_member_that_crashes_the_daemon_fails_alone(bursts):
     bursts.kill_recipient()
     sent = bursts.send()

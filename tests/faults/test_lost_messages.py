@@ -1,5 +1,7 @@
 """A message that the broker confirmed and then lost is reported as absent, and can be retried."""
 
+import pytest
+
 from fleettrio.schema import Attach, Send
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.fleet import Fleet
@@ -25,6 +27,7 @@ def test_message_lost_with_the_brokers_data_can_be_retried(broker):
         assert [message["short"] for message in beta.ok("inbox", "--json").json()["messages"]] == [short]
 
 
+@pytest.mark.release
 def test_host_is_connected_only_once_its_inboxes_exist_again(broker):
     names = [f"agent-{number}" for number in range(30)]
     with Fleet(broker, "alpha", "beta") as fleet:

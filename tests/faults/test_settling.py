@@ -56,6 +56,7 @@ def test_settle_needs_a_round_trip_through_each_control_queue(broker):
         wait_until("no confirm is pending", lambda: pending(settle, fleet)[0][1].startswith("ping to beta"))
 
 
+@pytest.mark.release
 def test_settle_waits_for_a_frozen_daemon_but_not_for_a_stopped_one(broker):
     with Fleet(broker, "alpha", "beta") as fleet:
         fleet["beta"].freeze()
@@ -64,6 +65,7 @@ def test_settle_waits_for_a_frozen_daemon_but_not_for_a_stopped_one(broker):
         settle(fleet)
 
 
+@pytest.mark.release
 def test_attach_waits_until_the_other_host_lists_the_agent(fleet, proxy):
     alpha, beta = fleet
     proxy.delay(0.3)
@@ -74,6 +76,7 @@ def test_attach_waits_until_the_other_host_lists_the_agent(fleet, proxy):
     assert alpha.agent("far@beta")
 
 
+@pytest.mark.release
 def test_damage_to_a_shared_fleet_is_found(fleet, proxy):
     before = connections(fleet)
     check_intact(before)

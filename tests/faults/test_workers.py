@@ -98,6 +98,7 @@ def test_each_task_runs_once_and_is_answered_although_a_daemon_crashes(crew, poi
     assert crew.run(bodies, restart) == dict.fromkeys(bodies, 1)
 
 
+@pytest.mark.release
 def test_tasks_of_a_killed_worker_are_answered_once_it_is_started_again(crew):
     bodies = [f"task {number}" for number in range(TASKS)]
     bodies.insert(TASKS // 2, "fatal")

@@ -29,6 +29,7 @@ def fleet(broker, room, tmp_path_factory):
         yield fleet
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("host", "caller", "profile", "outcome"),
     [
@@ -47,6 +48,7 @@ def test_the_outcome_is_what_the_caller_can_know(fleet, host, caller, profile, o
     wait_until(f"it is listed as {status}", lambda: fleet[host].agent(result["agent"]).status == status)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("profile", "warns"), [("asking", True), ("shell", False)])
 def test_a_single_spawn_warns_of_what_it_cannot_see(fleet, profile, warns):
     assert ("warning:" in fleet["guest"].ok("spawn", f"{profile}@box", "true").err) is warns

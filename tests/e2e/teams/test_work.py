@@ -57,6 +57,7 @@ def test_a_crew_starts_from_the_laptops_files_and_its_work_comes_back(laptop, bo
     repo.git("fsck", "--strict")
 
 
+@pytest.mark.release
 def test_a_second_spawn_sends_only_what_is_new(laptop, repo, name):
     (repo.folder / "large").write_bytes(os.urandom(2_000_000))
     repo.commit(-40, "lead")
@@ -70,6 +71,7 @@ def test_a_second_spawn_sends_only_what_is_new(laptop, repo, name):
     assert second["base"] == repo.head
 
 
+@pytest.mark.release
 def test_an_agent_starts_in_the_callers_folder(laptop, box, repo, name):
     laptop.ok("spawn", "shell@box", "--from-here", "--name", name, cwd=repo.folder / "src")
     assert laptop.ok("send", f"{name}@box", "pwd", "--wait").text.split()[0] == f"{worktree_of(box, name).folder}/src"
@@ -90,6 +92,7 @@ def test_an_edit_after_the_fetch_keeps_the_worktree_until_it_is_fetched_too(lapt
     assert not tree.folder.exists()
 
 
+@pytest.mark.release
 def test_unfetched_commits_stay_and_are_found_by_their_group(laptop, box, repo, name):
     [agent] = spawn_here(laptop, repo, "--name", name, "--group", name)
     commit = worktree_of(box, agent).commit(1, "agent", a_txt="work")
@@ -98,6 +101,7 @@ def test_unfetched_commits_stay_and_are_found_by_their_group(laptop, box, repo, 
     assert [each["commit"] for each in fetch(laptop, repo, f"group:{name}")] == [commit]
 
 
+@pytest.mark.release
 def test_a_rewritten_history_loses_no_commit(laptop, box, repo, agent, name):
     tree = worktree_of(box, agent)
     old = tree.commit(1, "agent", a_txt="old")
@@ -110,6 +114,7 @@ def test_a_rewritten_history_loses_no_commit(laptop, box, repo, agent, name):
     assert repo.git("for-each-ref", "--contains", old, "refs/fleettrio/saved")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_checked_out", [False, True])
 def test_a_branch_that_the_user_has_taken_over_stays(laptop, box, repo, agent, name, is_checked_out):
     tree, branch = worktree_of(box, agent), f"fleet/box/{name}"
@@ -128,6 +133,7 @@ def test_a_branch_that_the_user_has_taken_over_stays(laptop, box, repo, agent, n
     assert state_of(repo) == before
 
 
+@pytest.mark.release
 def test_a_later_agent_of_the_same_name_does_not_replace_the_branch(laptop, box, repo, name):
     tips = []
     for text in ("monday", "tuesday"):
@@ -139,6 +145,7 @@ def test_a_later_agent_of_the_same_name_does_not_replace_the_branch(laptop, box,
     assert repo.git("rev-parse", f"fleet/box/{name}", f"fleet/box/{name}.2").split() == tips
 
 
+@pytest.mark.release
 def test_ignored_files_keep_the_worktree_until_they_are_discarded(laptop, box, repo, agent):
     tree = worktree_of(box, agent)
     tree.write(1, new__a_txt="fetched", new__build__report_txt="ignored")
@@ -150,6 +157,7 @@ def test_ignored_files_keep_the_worktree_until_they_are_discarded(laptop, box, r
     assert not tree.folder.exists()
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("kind", ["hidden", "nested", "unfetched"])
 def test_what_a_fetch_did_not_take_is_never_discarded(laptop, box, repo, agent, kind):
     tree = worktree_of(box, agent)
@@ -166,6 +174,7 @@ def test_what_a_fetch_did_not_take_is_never_discarded(laptop, box, repo, agent, 
     assert tree.folder.exists()
 
 
+@pytest.mark.release
 def test_work_that_was_put_aside_is_named(laptop, box, repo, agent):
     tree = worktree_of(box, agent)
     tree.git("switch", "-qc", "experiment")
@@ -186,6 +195,7 @@ def test_another_repository_gets_nothing(laptop, repo, agent, tmp_path):
     assert laptop.cli("fetch", agent, cwd=tmp_path).code == USAGE
 
 
+@pytest.mark.release
 def test_an_existing_clone_supplies_the_history(laptop, box, repo, name, tmp_path):
     (repo.folder / "large").write_bytes(os.urandom(500_000))
     repo.commit(-40, "lead")
@@ -199,6 +209,7 @@ def test_an_existing_clone_supplies_the_history(laptop, box, repo, name, tmp_pat
     assert not Repo(clone).git("status", "--porcelain")
 
 
+@pytest.mark.release
 def test_a_shallow_clone_needs_a_clone_on_the_host(laptop, repo, name, tmp_path):
     repo.git("clone", "-q", "--depth=1", f"file://{repo.cwd}", str(shallow := tmp_path / "shallow"))
     assert laptop.cli("spawn", "shell@box", "--from-here", cwd=shallow).code == USAGE
