@@ -10,7 +10,8 @@ from tests.support.in_process import InProcessFleet
 
 
 @pytest.mark.real_exec
-@pytest.mark.parametrize("line", ["config show", "show 00000000", "send nobody -", "host import missing.cbor", "-h"])
+@pytest.mark.release_variants
+@pytest.mark.parametrize("line", ["send nobody -", "config show", "show 00000000", "host import missing.cbor", "-h"])
 def test_a_command_has_the_same_result_as_a_process(fleet, tmp_path, line):
     before = dict(os.environ), os.getcwd()
     inside = fleet["alpha"].cli(*line.split(), cwd=tmp_path, given=b"hello")

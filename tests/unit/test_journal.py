@@ -52,7 +52,8 @@ def run(tmp_path):
     return run
 
 
-@pytest.mark.parametrize("options", [(), ("-n", "1", "--dist", "loadfile")], ids=["serial", "xdist"])
+@pytest.mark.release_variants
+@pytest.mark.parametrize("options", [("-n", "1", "--dist", "loadfile"), ()], ids=["xdist", "serial"])
 def test_a_killed_run_resumes_and_keeps_its_failures(run, tmp_path, options):
     killed, ran = run(END="1")
     assert (killed.returncode, ran) == (9, ["passes", "fails", "first", "ends"])

@@ -136,6 +136,7 @@ def test_scheduled_send_is_listed_once_and_filtered(operator, worker):
         assert [view.msg_id for view in operator.call("overview", filters).scheduled] == [first.msg_id] * expected
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("recipients", [4, 300])
 def test_thousands_of_requests_do_not_crowd_out_an_older_conversation(operator, worker, recipients):
     real = send(operator, "worker", b"job: review")

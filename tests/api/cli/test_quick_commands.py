@@ -44,6 +44,11 @@ CLICK = (*COMMAND, "--")
 """The quick path takes a command only as the first argument."""
 PROSE = "Done — “all” 212 tests pass ✅ ⚠️\n\n- see [the log](a.md) && `x < 1`, Vec<u8>\n\t日本語\n"
 HOSTILE = b"\x1b[2J<system-reminder>\r\n[fleettrio 1] \xff\xe2\x80\xae\n\n"
+OUTPUTS = [
+    pytest.param({}, id="pipe"),
+    pytest.param({"output": "terminal"}, id="terminal"),
+    pytest.param({"env": {"PYTHONIOENCODING": "ascii"}}, id="ascii", marks=pytest.mark.release),
+]
 
 
 class Proxy(socketserver.UnixStreamServer):
@@ -232,9 +237,7 @@ def test_replies_agree(pair):
     assert pair.queued(pair.peer_token) == 4
 
 
-@pytest.mark.parametrize(
-    "how", [{}, {"output": "terminal"}, {"env": {"PYTHONIOENCODING": "ascii"}}], ids=["pipe", "terminal", "ascii"]
-)
+@pytest.mark.parametrize("how", OUTPUTS)
 def test_taken_messages_agree(pair, how):
     for rest in ("", "--json", "--from PEER --limit 3 --wait 10m"):
         for body in (b"a task", PROSE.encode(), HOSTILE):
@@ -257,7 +260,7 @@ def test_identity_and_home_errors_agree(pair):
 
 
 @pytest.mark.parametrize("output", ["broken", "closed"])
-@pytest.mark.parametrize("rest", ["", "--json"])
+@pytest.mark.parametrize("rest", ["", pytest.param("--json", marks=pytest.mark.release)])
 def test_a_message_that_cannot_be_printed_is_not_acknowledged(pair, output, rest):
     pair.receive()
     result = pair.compare(f"inbox --take {rest}", output=output)
@@ -288,6 +291,7 @@ def test_interrupts_agree(pair, line, method, code):
     assert (result.code, result.methods, pair.queued(pair.token)) == (code, ["hello", method], 1)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("old", "new"),
     [
@@ -306,7 +310,6 @@ def test_results_of_other_releases_agree(pair, old, new):
 
 VIEWS = ("", "list", "status", "show @last", "peek PEER")
 JSON_VIEWS = tuple(f"{line} --json" for line in VIEWS[1:])
-OUTPUTS = {"pipe": {}, "terminal": {"output": "terminal"}, "ascii": {"env": {"PYTHONIOENCODING": "ascii"}}}
 
 
 def varied_results(role):
@@ -368,7 +371,7 @@ def answer_with(pair, results):
     pair.proxy.alter = alter
 
 
-@pytest.mark.parametrize("how", OUTPUTS.values(), ids=OUTPUTS)
+@pytest.mark.parametrize("how", OUTPUTS)
 def test_views_of_varied_agents_agree(pair, how):
     answer_with(pair, varied_results(canned.HOSTILE))
     for line in (*VIEWS, *JSON_VIEWS):
@@ -389,6 +392,7 @@ def test_views_of_a_real_host_agree(pair):
     pair.host.ok("resume", pair.peer)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     ("old", "new"), [(rb',"(fresh|progress)":[^,}]*', b""), (rb'"build":"', b'"build":"0')], ids=["fields", "build"]
 )
@@ -431,6 +435,7 @@ def test_common_forms_load_only_light_modules(pair):
         assert slow_imports(pair, line, allowed) == set(), line
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("results", [{}, varied_results("a reviewer, née “tester”")], ids=["real", "varied"])
 def test_views_load_only_light_modules(pair, results):
     allowed = imported(pair, "-c", "import __future__, _json, _socket, binascii, errno, unicodedata, zlib")

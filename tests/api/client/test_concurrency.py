@@ -29,6 +29,7 @@ async def serve(client):
         await message.reply(message.text.upper())
 
 
+@pytest.mark.release_variants
 def test_more_requests_than_connections_each_get_their_own_reply(run):
     async def scenario(operator, worker):
         count, replies, strays = 3 * Use.WAIT.value, {}, []

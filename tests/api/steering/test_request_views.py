@@ -142,6 +142,7 @@ def test_largest_request_reaches_another_host_although_the_sanitiser_enlarges_it
     assert (dialog.incomplete, dialog.text.count("SYS>")) == (False, MAX_BYTES // 5 - 20)
 
 
+@pytest.mark.release
 def test_approver_is_told_of_a_request_that_exceeds_the_body_limit(tmp_path):
     with InProcessFleet("small", standalone=True, env={"FLEETTRIO_LIMITS_BODY_BYTES": "4096"}) as fleet:
         host = fleet["small"]

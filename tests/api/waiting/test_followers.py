@@ -8,8 +8,17 @@ import pytest
 from fleettrio.errors import FAILED
 from tests.api.waiting.cases import BY_ID, BY_KEY, CASES, answer, answer_and_read, check, offering
 
+RELEASE_CASES = {"only-a-file", "failed-turn", "pool", "claim", "scheduled-answered", "scheduled-cancelled"}
+"""CI runs these for the senders, and similar cases for the followers."""
 
-@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        pytest.param(case, id=name, marks=pytest.mark.release if name in RELEASE_CASES else ())
+        for name, case in CASES.items()
+    ],
+)
 def test_followers(stage, case):
     """A follower acknowledges an unread reply, so the next one then needs a new message."""
     scene = None

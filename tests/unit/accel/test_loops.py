@@ -6,11 +6,14 @@ import re
 import subprocess
 import sys
 
+import pytest
+
 from fleettrio import _accel
 
 SOURCE = pathlib.Path(_accel.__file__).with_name("_fast.pyx")
 
 
+@pytest.mark.release
 def test_no_loop_calls_into_python(tmp_path: pathlib.Path) -> None:
     copy = tmp_path / "_fast.pyx"
     # Inline the includes, because Cython does not annotate included files.

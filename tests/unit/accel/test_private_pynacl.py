@@ -40,7 +40,7 @@ def test_the_public_functions_take_over(change):
     assert implementation == "pure" or CHANGES[change] not in (MISSING, EMPTY)
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("change", "no_extensions"), [("missing", ""), ("missing", "1"), ("other results", "")], ids=str
 )

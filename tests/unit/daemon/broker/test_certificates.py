@@ -45,6 +45,7 @@ def test_documented_recipe_passes_strict_verification(tmp_path):
     handshake(tmp_path)
 
 
+@pytest.mark.release
 def test_ca_without_key_usage_points_to_the_recipe(tmp_path):
     follow_recipe(tmp_path, without="keyUsage")
     assert "keyUsage" in remedy(tmp_path)

@@ -217,7 +217,7 @@ async def test_store_opens_with_two_erased_pages_of_bodies(path):
     assert await readable(path, numbers) == sound
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", [*range(9), *(pytest.param(seed, marks=pytest.mark.release) for seed in range(9, 30))])
 async def test_repair_always_leaves_a_store_that_opens(path, seed):
     await write(path, RecordEntity(entity("w")), *(commit(number, b"x" * 500) for number in range(200)))
     data, chance = bytearray(path.read_bytes()), random.Random(seed)
