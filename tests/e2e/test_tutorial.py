@@ -38,8 +38,15 @@ def test_tutorial_ends_with_merged_work_and_prints_the_documented_output():
         assert set(merged) == {".gitignore", *modules}
 
 
-def test_readme_commands_work_and_the_guides_can_follow_them():
+def test_readme_commands_work_and_the_guide_to_connect_can_follow_them():
     assert "fleettrio connect box\n" in [block.script for block in parse_blocks(README)]
+    with laptop_and_box("laptop") as machines:
+        run_page(README, machines)
+        run_page(CONNECT, machines)
+
+
+@pytest.mark.release
+def test_the_team_guide_can_follow_the_readme():
     with laptop_and_box("laptop") as machines:
         laptop, box = machines.values()
         run_page(README, machines)
