@@ -84,15 +84,16 @@ def run_command(
     return result
 
 
-def end_commands(cwd: Path) -> None:
-    """End what `run_command` has started in `cwd`, even for an earlier runner."""
-    has_ended = end_tree(_tree(cwd))
-    for shell in _shells.pop(cwd, ()):
+def end_commands(*cwds: Path) -> None:
+    """End what `run_command` has started in these folders, even for an earlier runner."""
+    has_ended = end_tree(*map(_tree, cwds))
+    for shell in (shell for cwd in cwds for shell in _shells.pop(cwd, ())):
         if shell.returncode is None or status_of(shell.pid) is None:  # or else another process has its pid
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(shell.pid, signal.SIGKILL)
     if not has_ended:
-        raise FleetTrioError(f"cannot end the processes that a command started in {cwd}", hint="end them by hand")
+        where = " or ".join(map(str, cwds))
+        raise FleetTrioError(f"cannot end the processes that a command started in {where}", hint="end them by hand")
 
 
 def unshared_daemons(env: Mapping[str, str]) -> dict[str, str]:

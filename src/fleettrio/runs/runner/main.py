@@ -57,6 +57,8 @@ class Runner:
         self._concluded_revision = -1
 
     def run(self) -> None:
+        with contextlib.suppress(OSError, FleetTrioError):  # each workspace then tries by itself
+            Workspace.end_commands_of(self._workspaces())
         for workspace in self._workspaces():  # an earlier runner's commands no longer have their turn
             with contextlib.suppress(OSError, FleetTrioError):  # its next step tries again
                 workspace.release()

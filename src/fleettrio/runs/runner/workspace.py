@@ -79,6 +79,7 @@ class Workspace:
         self._store = store
         self._profile = profile
         self._needs_teardown = store.folder / f"{name}.teardown"
+        self._may_have_processes = True  # those of an earlier runner
         self.checkout = repository.checkout(name, store.run().plan)
         self.cwd = self.checkout.path / store.run().folder
         self.is_trusted = False
@@ -109,6 +110,7 @@ class Workspace:
 
     def has_shell(self, shell: str) -> bool:
         wrapper = self._wrapper(self._store.run(), (shell, "-c"))
+        self._may_have_processes = True
         return run_command(":", self.cwd, wrapper, _TEARDOWN_S, lambda: False).code == 0
 
     def has_sandbox(self) -> bool:
@@ -116,11 +118,18 @@ class Workspace:
 
     def release(self) -> None:
         """End what the commands of an interrupted step have left."""
-        end_commands(self.cwd)
+        self._end_commands()
         if self._needs_teardown.exists():
             run = self._store.run()
             with self._turn(run, Watch(lambda: False)):
                 self._tear_down(run)
+
+    @staticmethod
+    def end_commands_of(workspaces: list[Workspace]) -> None:
+        """End the commands of several workspaces with one search."""
+        end_commands(*(workspace.cwd for workspace in workspaces))
+        for workspace in workspaces:
+            workspace._may_have_processes = False
 
     def remove(self) -> None:
         self.release()
@@ -193,8 +202,13 @@ class Workspace:
                 result = self._run(run, run.extra.teardown, _TEARDOWN_S, lambda: False, pipefail=False)
                 self.teardown_failure = "" if result.code == 0 else result.output or f"exit code {result.code}"
         finally:
-            end_commands(self.cwd)
+            self._end_commands()
         self._needs_teardown.unlink(missing_ok=True)
+
+    def _end_commands(self) -> None:
+        """The search reads every process of the machine, so it is not repeated until another command has started."""
+        if self._may_have_processes:
+            self.end_commands_of([self])
 
     @contextlib.contextmanager
     def _turn(self, run: Run, watch: Watch) -> Iterator[bool]:
@@ -241,6 +255,7 @@ class Workspace:
     ) -> Result:
         wrapper = self._wrapper(run, run.shell_argv(pipefail=pipefail))
         _block_if_halting()
+        self._may_have_processes = True
         result = run_command(line, self.cwd, wrapper, limit_s, must_stop, keep=True, max_output=max_output)
         _block_if_halting()
         return Result(result.code, result.output + (_NOT_FOUND_HINT if result.code == _NOT_FOUND else ""))
