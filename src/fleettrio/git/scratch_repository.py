@@ -33,6 +33,21 @@ _COPIED_SETTINGS = (
     *("core.attributesfile", "core.autocrlf", "core.checkstat", "core.eol", "core.excludesfile", "core.filemode"),
     *("core.ignorecase", "core.precomposeunicode", "core.sparsecheckout", "core.symlinks", "core.trustctime"),
 )
+_CONFIG = """\
+[core]
+repositoryFormatVersion = 0
+bare = false
+filemode = true
+symlinks = true
+ignorecase = false
+splitIndex = false
+"""
+_SHA256_CONFIG = """\
+[core]
+repositoryFormatVersion = 1
+[extensions]
+objectFormat = sha256
+"""
 _NEED_OBJECTS = ("pack-objects", "index-pack", "rev-list", "diff-tree")
 _HINT = "attach the files themselves instead"
 
@@ -63,8 +78,12 @@ class ScratchRepository:
         self.folder = folder
         self.is_confined = confined
         self.is_shallow = self.is_partial = False
-        self.git_dir = git_dir = Path(self.query("rev-parse", "--absolute-git-dir"))
-        self.common_dir = common = (tree / self.query("rev-parse", "--git-common-dir")).resolve()
+        description = self.query("rev-parse", "--show-object-format", "--absolute-git-dir")
+        self.object_format, _, path = description.partition("\n")
+        self.git_dir = git_dir = Path(path)
+        if os.path.lexists(git_dir / "commondir"):  # as in a linked worktree
+            path = self.query("rev-parse", "--git-common-dir")
+        self.common_dir = common = (tree / path).resolve()
         entries = (entry.partition("\n") for entry in self.query("config", "-z", "--list").split("\0"))
         self.settings = {key: value if has_value else "true" for key, has_value, value in entries}
         self.is_partial = any(key.endswith((".promisor", ".partialclone")) for key in self.settings)
@@ -72,7 +91,6 @@ class ScratchRepository:
         """Empty before the first commit."""
         if not self.head:
             self.query("symbolic-ref", "HEAD")  # fails if the branch is damaged and not just new
-        self.object_format = self.query("rev-parse", "--show-object-format")
         if confined and not self._owns_objects(common):
             text = f"the repository of {tree} uses objects from another place"
             raise FileError(text, reason="foreign-objects", hint="run `fleettrio send --attach-git` in a shell")
@@ -80,11 +98,7 @@ class ScratchRepository:
         self.scratch = scratch = Path(tempfile.mkdtemp(dir=folder))
         copied = (f"{key}={self.settings[key]}" for key in _COPIED_SETTINGS if key in self.settings)
         self._options = [f"--git-dir={scratch}", "--work-tree=.", *(part for one in copied for part in ("-c", one))]
-        env = git_environment(str(tree)) | {"GIT_DEFAULT_HASH": self.object_format}
-        self._run((), ("init", "-q", "--bare", "--template=", str(scratch)), env)
-        # `init` describes the temporary folder's file system, which may differ from the worktree's.
-        defaults = "[core]\nbare = false\nfilemode = true\nsymlinks = true\nignorecase = false\nsplitIndex = false\n"
-        (scratch / "config").write_text((scratch / "config").read_text() + defaults)
+        _create_git_dir(scratch, self.object_format)
         (scratch / "objects/info/borrowed").symlink_to(common / "objects")  # an alternate's path needs quoting
         (scratch / "objects/info/alternates").write_text("info/borrowed\n")
         (scratch / "info").symlink_to(common / "info")
@@ -136,7 +150,8 @@ class ScratchRepository:
 
     def git_paths(self, *command: str, paths: Iterable[str]) -> list[str]:
         """Run a command that takes `-z --stdin` on `paths`, and return the fields of its output."""
-        return self.git(*command, "-z", "--stdin", data="".join(f"{path}\0" for path in paths)).split("\0")[:-1]
+        data = "".join(f"{path}\0" for path in paths)
+        return self.git(*command, "-z", "--stdin", data=data).split("\0")[:-1] if data else []
 
     def diff(self, command: str, *arguments: str, data: str = "") -> list[Change]:
         """Run one of git's low-level diff commands. For a merge, the old version is that of the first parent."""
@@ -160,6 +175,8 @@ class ScratchRepository:
 
     def staged(self, paths: Collection[str]) -> dict[str, str]:
         """Map those of `paths` that are regular files in the index to their blobs."""
+        if not paths:
+            return {}
         entries = (entry.split("\t", 1) for entry in self.git("ls-files", "-z", "--stage").split("\0")[:-1])
         return {path: entry.split()[1] for entry, path in entries if path in paths and entry.startswith(_REGULAR)}
 
@@ -188,6 +205,8 @@ class ScratchRepository:
 
     def add(self, paths: Sequence[str]) -> None:
         """Add files and symlinks to the index."""
+        if not paths:
+            return
         options = self._options
         if self.is_confined:  # git would follow a symlink that replaces a file after it was listed
             _copy_files(self.tree, paths, self.scratch / "files")
@@ -252,6 +271,14 @@ class ScratchRepository:
         errors = [line for line in os.fsdecode(result.stderr).splitlines() if not line.startswith("warning:")]
         cause = escaped(errors[0].removeprefix("fatal: ").removeprefix("error: ")) if errors else "it was killed"
         raise _failure(f"{failed}: {cause}{gaps}", f"correct that, or {_HINT}")
+
+
+def _create_git_dir(folder: Path, object_format: str) -> None:
+    """Write an empty repository. `git init` would describe the folder's file system, and not the worktree's."""
+    for name in ("objects/info", "objects/pack", "refs"):
+        (folder / name).mkdir(parents=True)
+    (folder / "HEAD").write_text("ref: refs/heads/main\n")
+    (folder / "config").write_text(_CONFIG + (_SHA256_CONFIG if object_format == "sha256" else ""))
 
 
 def _copy_files(tree: Path, paths: Iterable[str], into: Path) -> None:

@@ -66,7 +66,8 @@ def sample_history(repo: ScratchRepository, tips: Sequence[str]) -> list[str]:
 
 def present(repo: ScratchRepository, commits: Iterable[str]) -> list[str]:
     """Return those of `commits` that the repository has."""
-    listed = repo.git("cat-file", "--batch-check", data="".join(f"{commit}\n" for commit in commits))
+    data = "".join(f"{commit}\n" for commit in commits)
+    listed = repo.git("cat-file", "--batch-check", data=data) if data else ""
     return [fields[0] for fields in map(str.split, listed.splitlines()) if fields[1] == "commit"]
 
 
