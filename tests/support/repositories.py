@@ -1,5 +1,6 @@
 """Real git repositories for tests, with controlled commit times and authors."""
 
+import contextlib
 import os
 import subprocess
 from pathlib import Path
@@ -9,6 +10,8 @@ MESSAGE_TIME = 2_100_000_000_000
 
 It is far in the future, so that changes made by a test are also newer than a message from a real daemon.
 """
+NO_MAINTENANCE = {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "maintenance.auto", "GIT_CONFIG_VALUE_0": "false"}
+"""Keeps each commit, merge and fetch from starting a second process."""
 
 
 class Repo:
@@ -21,7 +24,10 @@ class Repo:
     def new(cls, folder: Path, **files: str) -> Repo:
         folder.mkdir(parents=True)
         repo = cls(folder)
-        repo.git("init", "-q", "-b", "main")
+        repo.git("init", "-q", "-b", "main", "--template=")  # copying the sample hooks would double the cost
+        (folder / ".git/hooks").mkdir()
+        (folder / ".git/info").mkdir()
+        (folder / ".git/info/exclude").touch()
         if files:
             repo.commit(-60, "lead", **files)
         return repo
@@ -30,6 +36,7 @@ class Repo:
         env = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
         when = f"@{MESSAGE_TIME // 1000 + int(at_min * 60)} +0000"
         env |= {"GIT_CONFIG_NOSYSTEM": "1", "GIT_CONFIG_GLOBAL": os.devnull, "GIT_ALLOW_PROTOCOL": "file"}
+        env |= NO_MAINTENANCE
         for who in ("AUTHOR", "COMMITTER"):
             env |= {f"GIT_{who}_NAME": by, f"GIT_{who}_EMAIL": f"{by}@example.org", f"GIT_{who}_DATE": when}
         done = subprocess.run(["git", *command], cwd=self.folder, env=env, capture_output=True, text=True, check=True)
@@ -56,6 +63,10 @@ class Repo:
 
     @property
     def head(self) -> str:
+        with contextlib.suppress(OSError):  # only a loose branch of the main worktree can be read without git
+            branch = (self.folder / ".git/HEAD").read_text().removeprefix("ref: ").strip()
+            if (commit := (self.folder / ".git" / branch).read_text().strip()).isalnum():
+                return commit
         return self.git("rev-parse", "HEAD")
 
     @property

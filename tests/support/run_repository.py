@@ -5,6 +5,7 @@ import subprocess
 
 from fleettrio.runs.git.repository import Repository
 from fleettrio.schema.runs import RunOptions, RunRequest
+from tests.support.repositories import NO_MAINTENANCE
 
 FILES = r"""
 mkdir src tests
@@ -18,6 +19,7 @@ INCLUDED = {".env": (0o600, b"SECRET=1\n"), "private/tool": (0o755, b"tool\n")}
 def sh(folder, script):
     env = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
     env |= {"GIT_CONFIG_GLOBAL": os.devnull, "GIT_CONFIG_NOSYSTEM": "1", "GIT_CEILING_DIRECTORIES": str(folder.parent)}
+    env |= NO_MAINTENANCE
     result = subprocess.run(["sh", "-ec", script], cwd=folder, env=env, capture_output=True)
     assert result.returncode == 0, result
     return os.fsdecode(result.stdout).strip()

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 
@@ -90,8 +91,14 @@ def source(tmp_path_factory):
     return make_source(tmp_path_factory.mktemp("runs") / "source")
 
 
+@pytest.fixture(scope="module")
+def template(tmp_path_factory, source):
+    return RunRepository(tmp_path_factory.mktemp("runs") / "template", source).repository.objects.path
+
+
 @pytest.fixture
-def run(tmp_path, source):
+def run(tmp_path, source, template):
+    shutil.copytree(template, tmp_path / "a run: ü" / template.name)  # a repository that exists is not created again
     return RunRepository(tmp_path / "a run: ü", source)
 
 
