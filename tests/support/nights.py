@@ -4,6 +4,7 @@ import subprocess
 
 import msgspec
 
+from fleettrio._util import shell_commands
 from fleettrio.config.boundary import missing_boundary
 from fleettrio.config.paths import resolve_paths
 from fleettrio.runs.git.repository import Repository
@@ -18,6 +19,11 @@ from tests.support.repositories import Repo
 from tests.support.run_repository import sh
 
 DONE = Progress(answer="Done.")
+
+
+def omit_stamps(monkeypatch):
+    """Start commands with only the mark of their tree. The stamp needs a full fork of this large process."""
+    monkeypatch.setattr(shell_commands, "stamper", lambda _env: None)
 
 
 class Night:
@@ -124,3 +130,11 @@ class Night:
 
     def task(self, n=1):
         return views.detail(self.store, n).task
+
+
+class UnconfinedNight(Night):
+    """A run for tests of the runner's decisions. The boundary and the stamp cost far more than a short check."""
+
+    def __init__(self, folder, monkeypatch, script, **options):
+        omit_stamps(monkeypatch)
+        super().__init__(folder, monkeypatch, script, skip_permissions=True, **options)

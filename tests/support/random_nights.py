@@ -24,6 +24,7 @@ from fleettrio.runs.runner import attempts, workspace
 from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import MAX_TASKS, NewTask, RunOptions, RunProfile, RunRequest
+from tests.support.nights import omit_stamps
 from tests.support.repositories import Repo
 
 CHECK = 'n=0; for f in load.*; do test ! -e "$f" -o -e "fix.${f#load.}" || n=$((n+1)); done; test $n -le 1'
@@ -97,7 +98,9 @@ class RandomNight:
         self.serials = itertools.count(1)
         self.shape = self.random.choice(("chain", "graph", "graph", "graph", "list"))
         self.plans = [self._new_plan()]
-        self.options = RunOptions(check=self._new_check(), attempts=self.random.choice((1, 1, 2)))
+        self.options = RunOptions(
+            check=self._new_check(), attempts=self.random.choice((1, 1, 2)), skip_permissions=True
+        )
         self.agents = self.random.choice((1, 2, 2))
         self.outcomes = self._skewed(self.OUTCOMES)
         self.settlements = self._skewed(self.SETTLEMENTS)
@@ -393,6 +396,7 @@ class RandomNight:
         def thread(*, args, **_):
             return SimpleNamespace(start=lambda: self._slots.append(args), join=self._slots.clear)
 
+        omit_stamps(monkeypatch)
         monkeypatch.setattr(RunStore, "transaction", transaction)
         monkeypatch.setattr(Git, "run", git)
         monkeypatch.setattr(workspace, "run_command", command)

@@ -6,7 +6,7 @@ import sys
 
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.runner.agents import Progress
-from tests.support.nights import DONE, Night
+from tests.support.nights import DONE, UnconfinedNight
 
 CHECK = 'bad=0; for t in tests/*.sh; do sh "$t" || { echo "FAIL $t"; bad=1; }; done; exit $bad'
 BASE = """mkdir tests lib; echo 'for f in lib/*.sh; do . "./$f"; done; "run_$1"' > shop.sh
@@ -53,7 +53,7 @@ until {sys.executable} -P -m fleettrio reply "$FLEETTRIO_MSG_ID" "$answer" --key
     return f'[[profile]]\nname = "shop"\ncommand = {command}\nruntime = "process"\nroots = ["/"]\n'
 
 
-class ShopNight(Night):
+class ShopNight(UnconfinedNight):
     """`flaws` has a key of `FLAWS` by task. A test replaces an agent by assigning `author`, `verifier` or `repairer`.
 
     `turns` has the role and the profile of each prompt that opens a conversation.

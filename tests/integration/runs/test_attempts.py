@@ -16,14 +16,14 @@ from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import PackRun
 from fleettrio.testing.waiting import wait_until
-from tests.support.nights import DONE, Night
+from tests.support.nights import DONE, UnconfinedNight
 from tests.support.patching import patch_in_module
 from tests.support.run_repository import sh
 
 
 @pytest.fixture
 def night(tmp_path, monkeypatch):
-    return lambda *script, **options: Night(tmp_path, monkeypatch, [*script], **options)
+    return lambda *script, **options: UnconfinedNight(tmp_path, monkeypatch, [*script], **options)
 
 
 def test_a_task_moves_to_a_free_agent_at_a_usage_limit_and_uses_no_attempt(night):

@@ -9,7 +9,7 @@ from fleettrio.runs.host import edits
 from fleettrio.runs.host.branch_updates import update_branch
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import UpdateRun
-from tests.support.nights import DONE, Night
+from tests.support.nights import DONE, UnconfinedNight
 from tests.support.repositories import Repo
 from tests.support.run_repository import sh
 
@@ -23,7 +23,9 @@ class Morning:
     def __init__(self, folder, monkeypatch):
         self.script = [("echo task >> log", DONE), ("echo 1 > other", DONE)]
         base = "echo first > log; mkdir tests; printf 'test ! -e other -o ! -e clash\\ntrue\\n' > tests/test_log.sh"
-        self.night = Night(folder, monkeypatch, self.script, tasks=2, settle=True, base=base, check="sh -e tests/*")
+        self.night = UnconfinedNight(
+            folder, monkeypatch, self.script, tasks=2, settle=True, base=base, check="sh -e tests/*"
+        )
         self.repo = Repo(folder / "shop")
         self.store = self.night.store
         self.view = self.night.finish()

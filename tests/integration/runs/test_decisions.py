@@ -7,7 +7,7 @@ from fleettrio.runs.host import edits, views
 from fleettrio.runs.model.records import RunError
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import MAX_TEXT, ChangeTask
-from tests.support.nights import DONE, Night
+from tests.support.nights import DONE, Night, UnconfinedNight
 
 PROJECT = """
 mkdir tests; echo 'answer() { echo 42; }' > lib.sh
@@ -27,7 +27,7 @@ ALL, PROPOSED = "refs/heads/run/tasks/all", "refs/heads/run/tasks/proposed"
 def night(tmp_path, monkeypatch):
     def create(*lines, **options):
         script = [(line, DONE) if isinstance(line, str) else (line[0], Progress(answer=line[1])) for line in lines]
-        return Night(tmp_path, monkeypatch, script, **{"base": PROJECT, "check": "make test"} | options)
+        return UnconfinedNight(tmp_path, monkeypatch, script, **{"base": PROJECT, "check": "make test"} | options)
 
     return create
 

@@ -9,7 +9,7 @@ from fleettrio.runs.audit.trees import blobs_of
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.host import edits
 from fleettrio.runs.runner.agents import Progress
-from tests.support.nights import DONE, Night
+from tests.support.nights import DONE, UnconfinedNight
 from tests.support.repositories import Repo
 from tests.support.run_repository import sh
 
@@ -27,7 +27,7 @@ ONE_SIDE = {
 def night(tmp_path, monkeypatch):
     def start(*script, **options):
         steps = [each if isinstance(each, tuple) else (each, DONE) for each in script]
-        return Night(tmp_path, monkeypatch, steps, **{"settle": True, "base": "echo zero > log"} | options)
+        return UnconfinedNight(tmp_path, monkeypatch, steps, **{"settle": True, "base": "echo zero > log"} | options)
 
     return start
 

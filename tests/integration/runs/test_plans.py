@@ -10,7 +10,7 @@ from fleettrio.runs.host import edits, views
 from fleettrio.runs.model.records import RunError
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import NewTask
-from tests.support.nights import DONE, Night
+from tests.support.nights import DONE, UnconfinedNight
 from tests.support.run_repository import sh
 
 FAILS = (":", Progress(failure="worker-failed"))
@@ -22,7 +22,7 @@ TESTS_FIRST = "! test -e test || test -e code"
 def night(tmp_path, monkeypatch):
     def start(*script, **options):
         steps = [each if isinstance(each, tuple) else (each, DONE) for each in script]
-        return Night(tmp_path, monkeypatch, steps, **{"attempts": 1, "tasks": 3} | options)
+        return UnconfinedNight(tmp_path, monkeypatch, steps, **{"attempts": 1, "tasks": 3} | options)
 
     return start
 

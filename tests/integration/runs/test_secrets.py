@@ -6,7 +6,7 @@ import pytest
 from fleettrio.runs.host import packing, views
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import PackRun
-from tests.support.nights import DONE, Night
+from tests.support.nights import DONE, UnconfinedNight
 from tests.support.run_repository import sh
 
 INCLUDED = {"DB_PASSWORD": "tulips", "API_KEY": "qwertzuiopasdfgh", "WEBHOOK": "https://chat.example.test/shop/alerts"}
@@ -19,7 +19,9 @@ COMMIT = "git add -A; git commit -qm"
 @pytest.fixture
 def night(tmp_path, monkeypatch):
     monkeypatch.setenv("GITHUB_TOKEN", TOKEN)
-    return lambda *script, files=FILES, **options: Night(tmp_path, monkeypatch, [*script], files=files, **options)
+    return lambda *script, files=FILES, **options: UnconfinedNight(
+        tmp_path, monkeypatch, [*script], files=files, **options
+    )
 
 
 def download(run):

@@ -10,7 +10,7 @@ from fleettrio.runs.host import edits, views
 from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.runs.runner.workspace import Workspace
-from tests.support.nights import DONE, Night
+from tests.support.nights import DONE, UnconfinedNight
 from tests.support.run_repository import sh
 
 KEEP_BOTH = "grep -x '[0-9]*' log | sort -un > new; mv new log"
@@ -20,7 +20,7 @@ KEEP_BOTH = "grep -x '[0-9]*' log | sort -un > new; mv new log"
 def night(tmp_path, monkeypatch):
     def start(*script, **options):
         steps = [each if isinstance(each, tuple) else (each, DONE) for each in script]
-        return Night(tmp_path, monkeypatch, steps, **{"settle": True, "tasks": 2} | options)
+        return UnconfinedNight(tmp_path, monkeypatch, steps, **{"settle": True, "tasks": 2} | options)
 
     return start
 

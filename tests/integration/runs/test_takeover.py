@@ -17,7 +17,7 @@ FIXES = "echo 'run_0() { echo 0; }' > lib/0.sh"
 
 @pytest.fixture
 def night(tmp_path, monkeypatch):
-    monkeypatch.setattr(runner, "POLL_S", 0.01)
+    monkeypatch.setattr(runner, "POLL_S", 0.05)
     return functools.partial(ShopNight, tmp_path, monkeypatch, verify=False, profiles=("claude", "codex"))
 
 

@@ -7,7 +7,7 @@ from fleettrio.runs.host import edits, views
 from fleettrio.runs.model import prompts
 from fleettrio.runs.runner import base_check
 from fleettrio.runs.runner.agents import Progress
-from tests.support.nights import DONE, Night
+from tests.support.nights import DONE, UnconfinedNight
 
 PROJECT = """
 mkdir tests; echo 'answer() { echo 42; }' > lib.sh
@@ -22,7 +22,7 @@ BREAK = "sed -i s/42/43/ lib.sh"
 def night(tmp_path, monkeypatch):
     def create(*lines, **options):
         script = [(line, DONE) if isinstance(line, str) else line for line in lines]
-        return Night(tmp_path, monkeypatch, script, **options)
+        return UnconfinedNight(tmp_path, monkeypatch, script, **options)
 
     return create
 

@@ -25,7 +25,7 @@ LOADS_FIRST = f'for t in tests/*.sh; do sh -n "$t" || exit; done; {CHECK}'
 
 @pytest.fixture
 def night(tmp_path, monkeypatch):
-    monkeypatch.setattr(runner, "POLL_S", 0.01)
+    monkeypatch.setattr(runner, "POLL_S", 0.05)
     return functools.partial(ShopNight, tmp_path, monkeypatch)
 
 
