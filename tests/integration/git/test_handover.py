@@ -301,7 +301,7 @@ def test_conflicts_are_sent_as_they_are_in_the_worktree(origin, sender, build):
     assert notes_on(handover, "a.txt")
 
 
-@pytest.mark.parametrize("confined", [False, True])
+@pytest.mark.parametrize("confined", [pytest.param(False, marks=pytest.mark.release), True])
 @pytest.mark.parametrize("has_attributes", [False, True])
 def test_line_endings_are_converted_as_git_add_would(origin, build, has_attributes, confined):
     origin.commit(0, "lead", _gitattributes="a.txt eol=crlf\n" * has_attributes)
@@ -351,7 +351,16 @@ def test_lfs_pointers_are_named(sender, build):
     assert notes_on(build(sender), "logo.psd")
 
 
-@pytest.mark.parametrize("change", ["none", "edit", "untracked", "staged", "commit"])
+@pytest.mark.parametrize(
+    "change",
+    [
+        "none",
+        "edit",
+        pytest.param("untracked", marks=pytest.mark.release),
+        pytest.param("staged", marks=pytest.mark.release),
+        "commit",
+    ],
+)
 def test_submodule_changes_are_omitted_and_named(origin, build, tmp_path, home, change):
     library = Repo.new(tmp_path / "library", lib_txt="1\n", _gitattributes="*.txt filter=x\n")
     origin.git("submodule", "add", "-q", library.cwd, "vendor")

@@ -17,6 +17,7 @@ from fleettrio.daemon.git.unsaved import CHANGED
 from fleettrio.testing.agents.room import until
 from fleettrio.wire.causal import Causal
 from tests.integration.launch.conftest import AUTHOR, COMMITTER, LaunchHost, git
+from tests.support.repositories import NO_MAINTENANCE
 
 PRELUDE = """set -e
 commit() { echo "$1" > "$1"; git add "$1"; git commit -qm "$1"; }
@@ -33,7 +34,7 @@ echo '*.bin filter=x' > .gitattributes; git add .gitattributes; commit z.bin
 
 
 def sh(folder: Path, script: str) -> str:
-    env = {"PATH": os.environ["PATH"], **AUTHOR, **COMMITTER, "GIT_CONFIG_GLOBAL": "/dev/null"}
+    env = {"PATH": os.environ["PATH"], **AUTHOR, **COMMITTER, "GIT_CONFIG_GLOBAL": "/dev/null", **NO_MAINTENANCE}
     done = subprocess.run(["sh", "-c", PRELUDE + script], cwd=folder, env=env, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
@@ -143,7 +144,7 @@ async def test_worktree_with_unsaved_work_is_kept_and_the_work_is_named(host: La
     assert str(path) in note
 
 
-@pytest.mark.parametrize("released", [False, True])
+@pytest.mark.parametrize("released", [False, pytest.param(True, marks=pytest.mark.release)])
 @pytest.mark.parametrize(
     ("before", "after", "ref"),
     [
@@ -201,7 +202,7 @@ PLANTED = {
 }
 
 
-@pytest.mark.parametrize("released", [False, True])
+@pytest.mark.parametrize("released", [False, pytest.param(True, marks=pytest.mark.release)])
 @pytest.mark.parametrize("case", PLANTED)
 async def test_nothing_that_the_agent_planted_runs(host: LaunchHost, case: str, released: bool) -> None:
     _, path = await worktree_of(host, SUBMODULE if case == "submodule" else "", released=released)

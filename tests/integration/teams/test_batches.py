@@ -26,6 +26,7 @@ def put_away(laptop, repo, agent):
     wait_until("it is away", lambda: laptop.agent(agent).status == "away")
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("address", ["group:{}", "{}@box"])
 def test_a_stopped_teams_tasks_wait_for_their_own_project(laptop, repo, agent, name, tmp_path, address):
     to = address.format(name)

@@ -14,7 +14,11 @@ def take(repo, result):
     repo.git(*shlex.split(result["merge_command"])[1:])
 
 
-@pytest.mark.parametrize("uncommitted", [{}, {"tasks_txt": "list", "src__app_py": "v2\n"}], ids=["clean", "dirty"])
+@pytest.mark.parametrize(
+    "uncommitted",
+    [pytest.param({}, marks=pytest.mark.release), {"tasks_txt": "list", "src__app_py": "v2\n"}],
+    ids=["clean", "dirty"],
+)
 def test_the_command_takes_only_new_work_and_the_next_agent_reuses_the_branch(laptop, box, repo, name, uncommitted):
     repo.write(0, **uncommitted)
     [agent] = spawn_here(laptop, repo, "--name", name)

@@ -49,6 +49,7 @@ def test_another_hosts_fetch_does_not_count(laptop, box, repo, agent, tree, tmp_
     assert not tree.folder.exists()
 
 
+@pytest.mark.release
 def test_the_spawners_fetch_does_not_count_for_another_hosts_stop(laptop, box, repo, agent, tree):
     tree.write(1, a_txt="uncommitted")
     fetch(laptop, repo, agent)
@@ -131,6 +132,7 @@ def test_a_worktree_that_the_store_does_not_know_can_be_fetched(repo, tmp_path):
         assert not tree.folder.exists()
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("left", ["renamed", "unlinked"])
 def test_an_interrupted_removal_is_completed(laptop, box, repo, agent, tree, name, left):
     tree.commit(1, "agent", build__a_txt="ignored")
@@ -146,6 +148,7 @@ def test_an_interrupted_removal_is_completed(laptop, box, repo, agent, tree, nam
     assert not any(box.paths.state_dir.glob(f"worktrees*/{name}*"))
 
 
+@pytest.mark.release
 def test_only_tags_that_were_not_sent_keep_a_project(laptop, box, repo, name):
     repo.git("tag", "-am", "release", "v1")
     for has_own in (False, True):

@@ -13,6 +13,10 @@ from tests.support.in_process import InProcessFleet
 from tests.support.mirror import MIRROR
 from tests.support.repositories import Repo
 
+newest_git_for_a_release = pytest.mark.parametrize(
+    "box", ["system", pytest.param("newest", marks=pytest.mark.release)], indirect=True
+)
+
 
 @pytest.fixture(scope="module", params=["system", "newest"])
 def box(request, tmp_path_factory):
@@ -57,13 +61,14 @@ def test_no_configured_hook_or_filter_runs(box, repo, name, tmp_path, request):
     assert (tmp_path / "ran").exists() == ("hook.<friendly-name>.command" in repo.git("help", "--config"))
 
 
+@newest_git_for_a_release
 @pytest.mark.parametrize(
     ("start", "finish"),
     [
         ("rebase main", "rebase --skip"),
         ("rebase --apply main", "rebase --skip"),
         ("rebase --update-refs main above", "rebase --skip"),
-        ("merge main", "merge --abort"),
+        pytest.param("merge main", "merge --abort", marks=pytest.mark.release),
         ("bisect start HEAD HEAD~2", "bisect reset"),
     ],
 )
@@ -86,6 +91,7 @@ def test_a_branch_stays_during_an_operation_on_it(box, repo, agent, tree, tmp_pa
     mine.git(*finish.split())
 
 
+@newest_git_for_a_release
 def test_a_name_that_clashes_gets_another(box, repo, agent, name):
     clashes = {
         "fleet": f"fleet-box-{name}",

@@ -66,6 +66,7 @@ def test_untracked_files_are_named_before_the_transfer(laptop, repo):
     assert "notes.txt" in " ".join(events[: events.index("project.upload")])
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("is_committed", [False, True])
 def test_past_the_limit_the_largest_file_is_named_and_no_pack_stays(laptop, box, repo, agent, tree, is_committed):
     for each in (repo, tree):

@@ -256,6 +256,7 @@ async def test_a_notice_that_wraps_in_a_narrow_pane_is_one_turn(room: TmuxRoom) 
     await until("the line", lambda: f"got {text.notice}" in room.tmux("capture-pane", "-p", "-J", "-t", pane))
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("swallow_as", ["nothing", "line"])
 async def test_ignored_enter_is_retried_once_in_the_other_form(room: TmuxRoom, swallow_as: str) -> None:
     agent = await room.start("--swallow", "1", "--swallow-as", swallow_as)

@@ -149,6 +149,7 @@ async def test_cancelled_call_does_not_break_the_session(session: BrokerSession)
     assert (await send(session, sent))[sent.id].status is PublishStatus.CONFIRMED
 
 
+@pytest.mark.release
 async def test_a_killed_broker_ends_the_session_and_reports_each_pending_publish_once(
     adapter: None, broker: BrokerNode, settings: BrokerSettings
 ) -> None:

@@ -62,6 +62,7 @@ async def test_restricted_login_declares_its_resources(session, login, version, 
             await own.message_count("control.there")  # the rule is in force
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("version", RULES)
 @pytest.mark.parametrize("kind", LOGINS)
 async def test_missing_exchanges_are_diagnosed(adapter, login, version, kind):

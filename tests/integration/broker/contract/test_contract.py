@@ -49,6 +49,9 @@ def scenarios(modules: tuple[ModuleType, ...]) -> Iterator[tuple[str, str, Scena
 
 
 ALL = list(scenarios(MODULES))
+OF_BROKER = list(scenarios((dead_letters, locks, routes)))
+"""These show mainly RabbitMQ's own rules, which no commit changes. So CI runs them only on the model."""
+OF_ADAPTER = [each for each in ALL if each not in OF_BROKER]
 CLASSIC_ONLY = {
     # A quorum queue's length limit is approximate.
     "expiry_frees_queue_capacity",
@@ -96,8 +99,20 @@ def record(module: str, title: str, transcript: list[Line], layers: list[Path]) 
         file.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
-@pytest.mark.parametrize(("module", "title", "scenario"), ALL, ids=[title for _, title, _ in ALL])
+@pytest.mark.parametrize(("module", "title", "scenario"), OF_ADAPTER, ids=[title for _, title, _ in OF_ADAPTER])
 def test_transcript_matches_recording(runner: Runner, module: str, title: str, scenario: Scenario) -> None:
+    compare(runner, module, title, scenario)
+
+
+@pytest.mark.parametrize(
+    "runner",
+    [pytest.param("fast", marks=pytest.mark.release), pytest.param("stock", marks=pytest.mark.release), "model"],
+    indirect=True,
+)
+@pytest.mark.parametrize(("module", "title", "scenario"), OF_BROKER, ids=[title for _, title, _ in OF_BROKER])
+def test_transcript_of_a_brokers_rule_matches_recording(
+    runner: Runner, module: str, title: str, scenario: Scenario
+) -> None:
     compare(runner, module, title, scenario)
 
 
