@@ -20,8 +20,8 @@ from fleettrio.testing.agents.background import KINDS, Background
 from fleettrio.testing.agents.composer import Composer
 from fleettrio.testing.agents.failures import Failure
 from fleettrio.testing.agents.hooks import Answer, Hooks, claude_entries, codex_entries
-from fleettrio.testing.agents.model import ask
 from fleettrio.testing.agents.records import SessionFile, Transcript
+lazy from fleettrio.testing.agents.model import ask
 
 __all__ = ("Agent",)
 

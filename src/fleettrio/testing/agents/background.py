@@ -1,10 +1,10 @@
 """A fake Claude Code's subagents and background commands, as its hooks report them in 2.1.358."""
 
 import collections
-import secrets
 import subprocess
 import threading
 from collections.abc import Callable, Mapping
+lazy import secrets
 
 __all__ = ("KINDS", "Background")
 
