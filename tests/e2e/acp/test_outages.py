@@ -29,6 +29,7 @@ def test_a_task_outlives_a_limit_and_a_daemon_restart(make, host):
     assert agent.view().unavailable is None
 
 
+@pytest.mark.release
 @pytest.mark.release_variants
 @pytest.mark.parametrize("restarts_daemon", [False, True])
 def test_a_program_that_keeps_a_lost_login_is_restarted_with_its_conversation(make, host, restarts_daemon):

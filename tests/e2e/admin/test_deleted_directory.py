@@ -81,6 +81,7 @@ def test_command_names_the_deleted_directory(host):
         assert (done.stderr.count("error: "), "deleted" in done.stderr) == (1, True), line
 
 
+@pytest.mark.release
 @pytest.mark.real_exec
 def test_daemon_stops_and_starts(host):
     host.stop()

@@ -84,6 +84,7 @@ def test_healthy_host_passes_and_each_injected_fault_is_detected(pair: Fleet) ->
     assert without_daemon["daemon"]["fix"] == "fleettrio up"
 
 
+@pytest.mark.release
 def test_fast_and_standard_paths_are_reported_and_both_carry_messages(pair: Fleet) -> None:
     alpha, beta = pair["alpha"], pair["beta"]
     for settings, lane in (

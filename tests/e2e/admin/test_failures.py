@@ -131,6 +131,7 @@ def _error_if_failed(done: Outcome) -> str:
 # --- an inbox locked by another gateway
 
 
+@pytest.mark.release
 def test_locked_inbox_waits_for_the_lock_without_blocking_other_inboxes(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     attach(beta, "contested")

@@ -72,6 +72,7 @@ def test_a_worker_that_writes_to_its_waiting_lead_still_answers(fleet, start, op
     assert_at_rest(fleet, lead, worker)
 
 
+@pytest.mark.release
 def test_a_pool_whose_members_all_ask_that_pool_finishes(fleet, start, tmp_path):
     model = f"""
         job) touch {tmp_path}/$PPID; until [ $(ls {tmp_path} | wc -l) = 2 ]; do sleep 0.1; done

@@ -160,6 +160,7 @@ def test_a_command_gets_the_environment_and_directory_of_its_latest_attach(stati
     assert not file.exists()
 
 
+@pytest.mark.release
 def test_an_unexpected_error_fails_only_that_spawn(station):
     station.host.configure(more=f'[[profile]]\nname = "p"\ncommand = ["cat"]\ncwd = "{station.work}"')
     (station.bin / "sitecustomize.py").write_text(

@@ -246,6 +246,7 @@ def test_worker_cannot_spawn_or_stop_agents(alpha: Host) -> None:
     alpha.ok("detach", "other-hand", "--forget")
 
 
+@pytest.mark.release
 def test_thirty_concurrent_spawns_respect_profile_max(alpha: Host, beta: Host) -> None:
     requests = [beta.popen("spawn", "few@alpha", "--timeout", "300") for _ in range(30)]
     codes = []

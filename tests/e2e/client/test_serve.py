@@ -101,6 +101,7 @@ def test_tasks_behind_a_slow_one_go_to_an_idle_member(caller, serve, process):
     assert caller.wait(blocked).sender == process.address
 
 
+@pytest.mark.release_variants
 def test_sigterm_finishes_the_running_task_and_returns_the_others(host, caller, process):
     bodies = [*map(str, range(20)), "block", "a", "b", "c"]
     sent = {body: caller.send(process.address, body, wants_reply=True).id for body in bodies}

@@ -194,6 +194,7 @@ def test_a_dead_letter_stays_encrypted_and_can_be_retried(fleet, tap, reader):
     assert text.encode() not in tap.readable()
 
 
+@pytest.mark.release
 def test_dead_letters_reveal_no_file_and_only_the_message_is_kept(fleet, tap, reader):
     alpha, beta, file = reader.alpha, reader.beta, MarkedFile(reader.alpha)
     queues = {gid: inbox_queue("beta", InboxQueue(gid))[0] for gid in (reader.gid, chunk_gid(beta))}

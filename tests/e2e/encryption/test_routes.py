@@ -112,7 +112,8 @@ def test_the_rendezvous_stores_only_the_public_marker(fleet, rendezvous, tmp_pat
     assert (msg_id.encode() in stored, found_in(stored, markers)) == (True, {"name"})
 
 
-@pytest.mark.parametrize("name", ["beta", "gamma"], ids=["broker", "relays"])
+@pytest.mark.release_variants
+@pytest.mark.parametrize("name", ["gamma", "beta"], ids=["relays", "broker"])
 def test_brokers_and_links_cannot_read_a_file(fleet, tap, name):
     alpha, file = fleet["alpha"], MarkedFile(fleet["alpha"])
     token = attach(fleet[name], "file-reader", seen_from=alpha)
@@ -123,6 +124,7 @@ def test_brokers_and_links_cannot_read_a_file(fleet, tap, name):
     assert not file.is_revealed_by(tap.readable())
 
 
+@pytest.mark.release
 def test_neither_parcels_nor_the_rendezvous_reveal_a_file(fleet, rendezvous, tmp_path):
     alpha, far = fleet["alpha"], fleet["far"]
     carry_files(far, alpha)

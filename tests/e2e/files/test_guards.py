@@ -63,6 +63,12 @@ def reader(fleet):
     return Reader(fleet)
 
 
+@pytest.fixture(scope="module")
+def idle_reader(fleet):
+    """A reader that the tests share, because nothing is delivered to it."""
+    return Reader(fleet)
+
+
 def entry(name, data, size=None):
     """Encode an entry of the `files` field without checking it."""
     return struct.pack(">32sQB", hashlib.sha256(data).digest(), len(data) if size is None else size, len(name)) + name
@@ -95,10 +101,10 @@ def refused(host, reason):
 
 
 @pytest.mark.parametrize("name", [b"../x", b"/etc/x", b"a\x1b[2Jb", b"a\nb", b"a\0b", b".bashrc", b"-rf", b""])
-def test_recipient_refuses_an_unsafe_name(fleet, reader, name):
-    with refused(reader.host, "invalid-files"):
-        publish(fleet, reader.host, valid_message(fleet["gamma"], reader.gid, files=entry(name, b"")))
-    assert take(reader.host, reader.token, 0) == []
+def test_recipient_refuses_an_unsafe_name(fleet, idle_reader, name):
+    with refused(idle_reader.host, "invalid-files"):
+        publish(fleet, idle_reader.host, valid_message(fleet["gamma"], idle_reader.gid, files=entry(name, b"")))
+    assert take(idle_reader.host, idle_reader.token, 0) == []
 
 
 def test_sender_rewrites_an_unsafe_name(fleet, reader):
@@ -159,6 +165,7 @@ def restarted(fleet, host, **settings):
         fleet.wait_heard()
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize(
     "limit", [{"files_store_bytes": 3 * MIB}, {"files_message_bytes": MIB}], ids=["store", "message"]
 )
@@ -174,6 +181,7 @@ def test_exceeded_quota_fails_the_message_and_a_new_one_succeeds_with_more_room(
         assert take_digests(beta, reader.token) == [sent]
 
 
+@pytest.mark.release
 def test_low_body_limit_does_not_apply_to_chunks(fleet, reader):
     with restarted(fleet, reader.host, limits_body_bytes=1024):
         sent = send_file(fleet["alpha"], reader.address, MIB)
@@ -222,6 +230,7 @@ def test_full_disk_fails_a_new_message_and_holds_one_in_transfer_until_there_is_
         assert take_digests(beta, reader.token) == [(msg_id, digest)]
 
 
+@pytest.mark.release
 def test_full_disk_fails_an_upload_and_keeps_none_of_it(fleet, reader, monkeypatch):
     alpha, piece = fleet["alpha"], {"size": 3 * PIECE_BYTES, "data": bytes(PIECE_BYTES)}
     with small_disk(alpha, monkeypatch) as filler, alpha.client() as client:

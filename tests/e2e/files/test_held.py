@@ -93,6 +93,7 @@ def test_wait_for_a_reply_includes_its_files(fleet, reader):
     assert digest_of(beta, reply.msg_id, token) == reply.files[0].sha256
 
 
+@pytest.mark.release_variants
 @SIZES
 def test_full_inbox_does_not_stall_files(fleet, reader, size):
     alpha, beta, (address, token) = fleet["alpha"], fleet["beta"], reader
@@ -129,7 +130,7 @@ def test_cancel_removes_the_partial_file_and_releases_the_next_message(fleet, re
     assert received_size(beta) == before
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @SIZES
 def test_expiry_removes_the_partial_file(fleet, reader, size):
     alpha, beta = fleet["alpha"], fleet["beta"]
@@ -143,6 +144,7 @@ def test_expiry_removes_the_partial_file(fleet, reader, size):
     assert received_size(beta) == before
 
 
+@pytest.mark.release
 def test_revocation_removes_the_partial_file(broker):
     with Fleet(broker, "alpha", "beta", "gamma") as fleet:
         alpha, beta, gamma = fleet

@@ -55,6 +55,7 @@ def test_answer_in_the_terminal_ends_the_request_and_its_hook(room, host, kind, 
     assert host.cli("deny", agent.name, "--request", request).code == 3
 
 
+@pytest.mark.release_variants
 @both
 def test_daemon_restart_leaves_the_dialog_to_the_terminal(room, host, kind):
     agent, request = blocked(room, host, f"restart-{kind}", kind)

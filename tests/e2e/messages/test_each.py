@@ -38,6 +38,7 @@ def test_batch_says_that_it_waits_for_its_daemon_and_outlasts_a_weekend(solo, tm
             end_process(batch)
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("crash", ["", "S1-recorded"])
 def test_concurrent_reruns_send_each_line_once(job, crash):
     job.command = ("send", job.name, "--each", str(job.file), "--key", "k")
