@@ -151,6 +151,7 @@ def fill_caches():
     check_versions()
     for name in ("claude", "codex"):
         _load_shipped(name)
+    runpy.run_path(str(Path(__file__).with_name("store_template.py")))["copy_stores_from_now_on"]()
 
 
 def serve(channel):

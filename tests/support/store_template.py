@@ -14,6 +14,12 @@ def copied_stores():
     return mock.patch.object(store, "migrate", _copy_or_migrate)
 
 
+def copy_stores_from_now_on():
+    """Prepare a fork server, whose daemons then need not build the empty store."""
+    _empty_store(8192)  # the size of the daemon's pages
+    copied_stores().start()
+
+
 def _copy_or_migrate(connection, path, migrations, at):
     is_new = schema.schema_version(connection, path, len(migrations)) == 0
     if not is_new or migrations is not schema.MIGRATIONS:
