@@ -49,7 +49,7 @@ env = {{ {variables} }}
 
 QUIET_PROFILE = profile("scripted")
 """Leaves the heartbeats at their default, which suffices unless a test waits for one."""
-PROFILE = "[timers]\nbeat_s = 0.5\n" + QUIET_PROFILE
+PROFILE = "[timers]\nbeat_s = 1\n" + QUIET_PROFILE
 
 
 def run(host, repo, tasks, *options, agents="scripted"):

@@ -54,7 +54,7 @@ class Fleet:
         fleet_id: str = "test",
         later: Sequence[str] = (),
         queue_type: QueueType = "classic",
-        more: str = "[timers]\nbeat_s = 0.5\n",
+        more: str = "[timers]\nbeat_s = 1\n",
         env: Mapping[str, str] | None = None,
         port: int = 0,
         folder: Path | None = None,

@@ -38,7 +38,7 @@ size=$(wc -c)
 GRANTS = "send,ask,reply,broadcast,spawn:coder,spawn:few,spawn:slow,spawn:dead"
 PROFILES = """
 [timers]
-beat_s = 0.5
+beat_s = 1
 [[profile]]
 name = "coder"
 command = ["{python}", "-P", "-m", "fleettrio.demo.worker", "--log", "{work}/log.jsonl", "--hold", "{work}/hold"]

@@ -21,7 +21,7 @@ def _reset_logging():
 
 @pytest.fixture(scope="module")
 def fleet():
-    with InProcessFleet("laptop", "box", more=LIMITS + PROFILE.replace("beat_s = 0.5", "") + PAIR + PREPARED) as fleet:
+    with InProcessFleet("laptop", "box", more=LIMITS + PROFILE.replace("beat_s = 1", "") + PAIR + PREPARED) as fleet:
         grant(fleet, "laptop", "manage:box", "spawn:shell@box")
         yield fleet
 

@@ -7,7 +7,7 @@ from tests.support.e2e.calls import attach, call, send, wait_state
 
 NOTIFYING = """
 [timers]
-beat_s = 0.5
+beat_s = 1
 [notify]
 interval_s = 3
 command = ["sh", "-c", 'echo "$0 $1" >> notified', "{what}", "{text}"]

@@ -23,7 +23,7 @@ from tests.support.e2e.forger import ForgedMessage, signer_of, valid_message
 
 LEADS = FleetId("leads")
 _CONFIG = """[timers]
-beat_s = 0.5
+beat_s = 1
 [coordinator]
 coord_id = "{coord_id}"
 uris = ["amqp://127.0.0.1:{port}/{vhost}"]

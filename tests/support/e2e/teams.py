@@ -11,7 +11,7 @@ from tests.support.repositories import Repo
 SCRIPT = f"sed -n 's/^│ //p' | (sh; echo done) | {sys.executable} -P -m fleettrio reply $FLEETTRIO_MSG_ID -"
 PROFILE = f"""
 [timers]
-beat_s = 0.5
+beat_s = 1
 [[profile]]
 name = "shell"
 command = ["sh", "-c", "{SCRIPT}"]

@@ -23,7 +23,7 @@ def coder_config(work: Path) -> str:
     command = json.dumps([*program, "--log", f"{work}/log.jsonl", "--hold", f"{work}/hold"])
     return f"""
 [timers]
-beat_s = 0.5
+beat_s = 1
 [[profile]]
 name = "coder"
 command = {command}
