@@ -18,6 +18,7 @@ from tests.faults.answering import IMPATIENT_REPLY, KINDS, Answering
 from tests.faults.pair import ROUNDS
 from tests.support.e2e.calls import attach, inbox, view, wait_state
 
+KILLS = 5 * ROUNDS
 LONG = "x" * 5_000
 """Too long for one atomic write to a pipe."""
 
@@ -273,14 +274,15 @@ def test_command_that_ends_unobserved_without_a_reply_ends_the_wait(start):
     assert (ended.state, ended.reason, answers) == ("ended", "session-ended", [])
 
 
-def check_kills_during_a_batch(fleet, start, report, kind, kills):
+@pytest.mark.parametrize("kind", KINDS)
+def test_kills_during_a_batch_lose_no_answer(fleet, start, report, kind):
     beta, agents = fleet["beta"], [start(kind, holds=False) for _ in range(2)]
     tasks = []
 
     def runs():
         return [name for agent in agents for name in agent.log("runs")]
 
-    for _ in range(kills):
+    for _ in range(KILLS):
         enough = len(runs()) + random.randint(1, 3)
         tasks += [(agent, *agent.send(random.choice(("", LONG)))) for agent in agents * 2]
         wait_until("some tasks have started", lambda enough=enough: len(runs()) >= enough)
@@ -293,18 +295,7 @@ def check_kills_during_a_batch(fleet, start, report, kind, kills):
     assert len(runs()) == len(set(runs()))
     for name, (ended, answers) in results.items():
         assert answers == [f"done {name}"] if name in runs() else (ended.state, answers) == ("unconfirmed", []), ended
-    report(f"{kind}: {kills} kills, {len(runs())} tasks answered, {len(tasks) - len(runs())} unconfirmed and never run")
-
-
-@pytest.mark.parametrize("kind", KINDS)
-def test_kills_during_a_batch_lose_no_answer(fleet, start, report, kind):
-    check_kills_during_a_batch(fleet, start, report, kind, kills=3 * ROUNDS)
-
-
-@pytest.mark.release
-@pytest.mark.parametrize("kind", KINDS)
-def test_further_kills_during_a_batch_lose_no_answer(fleet, start, report, kind):
-    check_kills_during_a_batch(fleet, start, report, kind, kills=2 * ROUNDS)
+    report(f"{kind}: {KILLS} kills, {len(runs())} tasks answered, {len(tasks) - len(runs())} unconfirmed and never run")
 
 
 @contextlib.contextmanager
