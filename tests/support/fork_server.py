@@ -1,6 +1,6 @@
 """A program that imports fleettrio once and forks a process for each command, and the `Popen` that uses it.
 
-Its argument is the descriptor of a socket. It may run a release, so it imports nothing from `tests`.
+Its argument is the descriptor of a socket. It may run a release, so it does not import the package `tests`.
 `tests.support.plugins.forks` starts it.
 """
 
@@ -121,7 +121,7 @@ class ForkingPopen(subprocess.Popen):
 
 
 def load():
-    """Import the commands, the daemon and the runner. Only the working tree's daemons often need the MCP library."""
+    """Import the commands and the daemon."""
     has_cli = importlib.util.find_spec("fleettrio.cli")  # releases differ in their layout
     packages = ["fleettrio.cli" if has_cli else "fleettrio.clients.cli", "fleettrio.daemon"]
     for package in packages:
@@ -132,16 +132,17 @@ def load():
                 packages += [found.name] * found.ispkg
     for library in ("aio_pika", "psutil"):
         importlib.import_module(library)
+
+
+def load_for_daemons():
+    """Import the runner. For the working tree, also do the slow work that each daemon would repeat."""
     package = Path(sys.modules["fleettrio"].__file__).resolve().parent
     if (package / "runs/__main__.py").exists():
         runpy.run_module(RUNNER, run_name="imports_only")
-    if package.is_relative_to(WORKING_TREE):
-        importlib.import_module("fleettrio.daemon.mcp.server")
-        fill_caches()
+    if not package.is_relative_to(WORKING_TREE):  # tests may change other code while its server runs
+        return
+    importlib.import_module("fleettrio.daemon.mcp.server")
 
-
-def fill_caches():
-    """Compute what every daemon of the working tree would. Other code is left alone, since tests may change it."""
     from fleettrio._util.build_id import build_id
     from fleettrio.daemon.broker.library_compat import check_versions
     from fleettrio.transports.harness import _load_shipped
@@ -154,8 +155,24 @@ def fill_caches():
     runpy.run_path(str(Path(__file__).with_name("store_template.py")))["copy_stores_from_now_on"]()
 
 
+def preload(loader):
+    """Call a function that imports modules, and return the random generators that it creates."""
+    descriptors = os.listdir("/proc/self/fd")
+    gc.disable()
+    loader()
+    assert os.listdir("/proc/self/fd") == descriptors, "an import opened a file, which all forks would share"
+    assert len(os.listdir("/proc/self/task")) == 1, "an import started a thread, which a fork would lack"
+    kind = sys.modules["random"].Random
+    generators = [found for found in gc.get_objects() if issubclass(type(found), kind)]  # such as Trio's scheduler's
+    gc.freeze()  # a collection would copy every page
+    gc.enable()
+    return generators
+
+
 def serve(channel):
     """Answer requests until the clients close the socket. Return only in a new process, with its request."""
+    generators = preload(load)
+    has_served_daemon = False
     pipes = {}
 
     def report(pid, number):
@@ -175,6 +192,10 @@ def serve(channel):
         data, descriptors, _, _ = socket.recv_fds(channel, MAX_REQUEST, 6)
         if not data:
             os._exit(0)
+        words, env = marshal.loads(data)  # noqa: S302  from a test
+        if words[:3] == DAEMON and not has_served_daemon:
+            generators += preload(load_for_daemons)
+            has_served_daemon = True
         pid = os.fork()
         pipes[pid] = descriptors.pop(0)
         if not pid:
@@ -184,7 +205,9 @@ def serve(channel):
             report(0, os.getpid())  # only now may the client signal its process group
             for descriptor in (signals, wakeup, *pipes.values()):
                 os.close(descriptor)
-            return descriptors, *marshal.loads(data)  # noqa: S302  from a test
+            for generator in generators:
+                generator.seed()
+            return descriptors, words, env
         for descriptor in descriptors:
             os.close(descriptor)
 
@@ -243,16 +266,6 @@ def fork_children(channel, own_env, *, is_daemon):
 def main():
     codes = []
     atexit.register(exit_early, codes)  # the first to register runs last
-    descriptors = os.listdir("/proc/self/fd")
-    gc.disable()
-    load()
-    assert os.listdir("/proc/self/fd") == descriptors, "an import opened a file, which all forks would share"
-    assert len(os.listdir("/proc/self/task")) == 1, "an import started a thread, which a fork would lack"
-    kind = sys.modules["random"].Random
-    generators = [found for found in gc.get_objects() if issubclass(type(found), kind)]  # such as Trio's scheduler's
-    gc.freeze()  # a collection would copy every page
-    gc.enable()
-
     with socket.socket(fileno=int(sys.argv[1])) as channel:
         (clients_end, cwd, *streams), words, env = serve(channel)
     adopt_streams(streams)
@@ -260,8 +273,6 @@ def main():
     os.close(cwd)
     os.environ.clear()
     os.environ.update(env)
-    for generator in generators:
-        generator.seed()
     if env.get("FLEETTRIO_FAILPOINT"):
         arm_fail_point()
     fork_children(socket.socket(fileno=clients_end), env, is_daemon=words[:3] == DAEMON)

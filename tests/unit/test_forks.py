@@ -35,7 +35,7 @@ def watch(owner, name):
 
     setattr(owner, name, watched)
 
-load = runpy.run_path(sys.argv[1])["load"]
+server = runpy.run_path(sys.argv[1])
 for owner, names in (
     (type(os.environ), "__getitem__ __iter__"),
     (os, "getcwd getpid getppid getsid isatty urandom"),
@@ -43,7 +43,8 @@ for owner, names in (
 ):
     for name in names.split():
         watch(owner, name)
-load()
+server["load"]()
+server["load_for_daemons"]()
 print(json.dumps(calls))
 """
 
