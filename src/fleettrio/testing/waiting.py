@@ -31,5 +31,5 @@ def wait_until[T](what: str, find: Callable[[], T | None], limit_s: float = BOUN
         now = time.monotonic()
         if now > started + limit_s:
             raise HostTrouble(f"timed out after {limit_s:g} s waiting for: {what}")
-        back_off_s = 0.0 if is_measured else min(20 * (now - began), 0.05 + (now - started) / 8, _MAX_POLL_INTERVAL_S)
+        back_off_s = 0.0 if is_measured else min(40 * (now - began), 0.05 + (now - started) / 4, _MAX_POLL_INTERVAL_S)
         time.sleep(max(_POLL_INTERVAL_S, back_off_s))
