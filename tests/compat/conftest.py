@@ -14,6 +14,7 @@ from fleettrio.testing.hosts import clean_environment
 from tests.architecture.sources import ROOT
 from tests.compat.releases import BUILD_FILES, LATEST, install_once, installed
 from tests.support.e2e.shared_fleets import shared_fleets_stay_intact  # noqa: F401 - a fixture
+from tests.support.memory import tmp_path_in_memory  # noqa: F401 - a fixture
 
 
 @pytest.fixture(scope="module")

@@ -10,6 +10,7 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from tests.faults.pair import Pair
 from tests.support.e2e.shared_fleets import shared_fleets_stay_intact  # noqa: F401 - a fixture
+from tests.support.memory import tmp_path_in_memory  # noqa: F401 - a fixture
 
 
 @pytest.fixture(scope="module")

@@ -2,6 +2,10 @@
 
 import os
 import shutil
+import tempfile
+from pathlib import Path
+
+import pytest
 
 MEMORY = "/dev/shm"
 MIN_FREE_BYTES = 4 * 2**30
@@ -14,3 +18,13 @@ def uses_memory():
     if not os.access(MEMORY, os.W_OK) or os.statvfs(MEMORY).f_flag & os.ST_NOEXEC:
         return False
     return shutil.disk_usage(MEMORY).free >= MIN_FREE_BYTES
+
+
+@pytest.fixture(name="tmp_path")
+def tmp_path_in_memory(tmp_path):
+    """Replace `tmp_path` where this is imported. With FLEETTRIO_TEST_DISK=1, pytest keeps it after a failure."""
+    if not uses_memory():
+        yield tmp_path
+        return
+    with tempfile.TemporaryDirectory(prefix="ft-", dir=MEMORY) as folder:
+        yield Path(folder).resolve()
