@@ -8,9 +8,9 @@ import typing
 import pytest
 import trio
 import trio.testing
-from acp import schema
 from hypothesis import given
 from hypothesis import strategies as st
+lazy from acp import schema
 
 from fleettrio._util.answers import MAX_BODY_BYTES, OUTPUT_LIMIT, has_omission
 from fleettrio.acp import adapter

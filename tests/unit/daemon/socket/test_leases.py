@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 import trio
-from mcp.shared.message import SessionMessage
-from mcp_types import JSONRPCRequest, JSONRPCResponse
+lazy from mcp.shared.message import SessionMessage
+lazy from mcp_types import JSONRPCRequest, JSONRPCResponse
 
-from fleettrio.daemon.mcp.streams import MAX_OPEN, ReadStream, Request, WriteStream
 from fleettrio.daemon.socket.auth.callers import Caller
 from fleettrio.daemon.socket.leases import Lease, Leases
 from fleettrio.daemon.socket.service import Connection
+lazy from fleettrio.daemon.mcp.streams import MAX_OPEN, ReadStream, Request, WriteStream
 
 
 class FakeCore:
