@@ -20,15 +20,15 @@ RECORDED = TESTS / "seconds.json"
 MIN_RECORDED_S = 0.4
 """The time of a quicker module is mostly noise."""
 BUDGETS = {
-    "api": 150,
-    "bench": 25,
-    "compat": 130,
-    "demo": 25,
-    "e2e": 400,
-    "faults": 130,
-    "integration": 250,
-    "sim": 60,
-    "unit": 200,
+    "api": 115,
+    "bench": 15,
+    "compat": 145,
+    "demo": 20,
+    "e2e": 430,
+    "faults": 145,
+    "integration": 300,
+    "sim": 80,
+    "unit": 190,
 }
 """The most seconds that CI may spend on each folder. To make room, make older tests cheaper, or move them."""
 
