@@ -77,6 +77,7 @@ def test_released_managed_broker_is_rebuilt_with_its_logins(released, current, t
         assert take_texts(new, reader) == {"hello": sent}
 
 
+@pytest.mark.release
 @each_of("0.6")  # the last release with an older schema
 def test_release_refuses_a_backup_of_a_newer_schema_and_keeps_none_of_it(released, tmp_path):
     file = str(tmp_path / "backup.db")

@@ -18,7 +18,7 @@ def run(host, installation, hours):
     host.up()
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("release", "way"),
     [

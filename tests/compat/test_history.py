@@ -16,6 +16,7 @@ def is_indexed(host):
         return not missing_blocks(connection)
 
 
+@pytest.mark.release
 @each_of("0.3")
 def test_search_finds_what_a_release_indexed_in_another_form(released, current):
     with ReleasedFleet(None, "alpha", env={"PYTHONPATH": str(released)}) as fleet:

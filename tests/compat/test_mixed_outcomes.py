@@ -12,6 +12,7 @@ from tests.support.e2e.calls import claim_holders, send, wait_state, wait_status
 from tests.support.e2e.workers import attach_fake_agent
 
 
+@pytest.mark.release_variants
 @pytest.mark.parametrize("upgraded", ["alpha", "beta"])
 def test_claims_and_hold_reasons_between_releases(broker, released, upgraded):
     with TmuxRoom() as room, mixed_fleet(broker, released, upgraded=upgraded, env=room.env) as fleet:

@@ -121,6 +121,7 @@ def test_full_backup_rebuilds_the_host(home, current):
         assert take_texts(new, home.reader)[BODY] == sent
 
 
+@pytest.mark.release
 def test_transfers_continue_after_an_upgrade(broker, current):
     with Fleet(broker, "alpha", "beta", env={"PYTHONPATH": str(installed("0.3"))}) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]

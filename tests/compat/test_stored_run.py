@@ -27,9 +27,9 @@ def states(report):
     [
         pytest.param("0.5", "restart", marks=pytest.mark.release),
         ("0.5", "power cut"),
-        pytest.param("0.6", "restart", marks=pytest.mark.release),  # CI continues an unfinished plan of 0.6
+        pytest.param("0.6", "restart", marks=pytest.mark.release),  # CI restarts the unfinished plan below
         pytest.param("0.6", "power cut", marks=pytest.mark.release),
-        (LATEST, "restart"),
+        pytest.param(LATEST, "restart", marks=pytest.mark.release),
         (LATEST, "power cut"),
     ],
     indirect=["released"],

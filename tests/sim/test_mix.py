@@ -26,6 +26,7 @@ FIVE = frozenset({"pools", "steering", "key changes", "files", "relays"})
 SENDER, FIRST, SECOND = (Party(name, name, "alpha", is_push=True) for name in ("human", "w1", "w2"))
 
 
+@pytest.mark.release
 def test_guarantees_hold_for_pools_steering_key_changes_files_and_relays_under_faults():
     assert simulate(34, FIVE).violations == []
 

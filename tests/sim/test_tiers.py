@@ -59,6 +59,7 @@ def test_the_report_counts_the_runs_of_each_tier(capsys):
     assert capsys.readouterr().out.splitlines()[-1].split() == ["all", "0/1", "0/1", "0/1"]
 
 
+@pytest.mark.release
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_search_draws_seeds_until_its_time_is_up(capsys):
     assert main(["--minutes", "0.05", "--only", "peer-records", "--seed", "0", "--processes", "1"]) == 0

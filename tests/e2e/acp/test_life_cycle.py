@@ -86,7 +86,7 @@ def test_after_a_reboot_the_conversation_continues_and_nothing_runs_twice(make, 
     assert queued() == (0, "wait,history")
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @pytest.mark.parametrize("features", [(), ("resume",)])
 def test_a_lost_conversation_is_replaced_and_the_operator_and_each_sender_told(make, host, features):
     agent = make(*features).started()
@@ -103,6 +103,7 @@ def test_a_lost_conversation_is_replaced_and_the_operator_and_each_sender_told(m
     assert [LOST_FOR_SENDER in answer for answer in answers] == [True, False]
 
 
+@pytest.mark.release
 def test_the_name_keeps_its_conversation_until_new_and_detach_leaves_no_process(make, host):
     agent = make("resume").started()
     assert agent.ask("say one") == (0, "one")

@@ -36,6 +36,7 @@ def _wait_claims(logs: list[Path], wanted: int) -> None:
     wait_until(f"{wanted} claims", lambda: sum(log.read_text().count("\n") for log in logs) >= wanted, TIMEOUT_S)
 
 
+@pytest.mark.release
 def test_concurrent_claims_stay_exclusive_across_two_daemon_crashes(solo: Host, tmp_path: Path) -> None:
     tokens = [attach(solo, f"worker-{number}") for number in range(PROCESSES)]
     logs = [tmp_path / f"{number}.log" for number in range(PROCESSES)]

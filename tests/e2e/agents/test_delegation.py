@@ -56,7 +56,7 @@ def test_a_note_to_the_operator_does_not_hold_the_task(fleet, start):
     assert [event["code"] for event in worker.events("command")] == [0]
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @pytest.mark.parametrize("option", ["--wait", ""], ids=["in-a-call", "between-turns"])
 def test_a_worker_that_writes_to_its_waiting_lead_still_answers(fleet, start, option):
     worker = start("beta", "job) fleettrio send role:lead note >&2; echo 'result: 42';; *) echo 'result: 42';;")
@@ -97,6 +97,7 @@ def test_a_chain_of_three_returns_the_outcome_of_the_last(fleet, start, fails):
     assert_at_rest(fleet, first, second, third)
 
 
+@pytest.mark.release
 def test_a_lead_that_resends_whenever_its_worker_fails_is_held(fleet, start):
     worker = start("beta", "*) echo '!fail';;")
     lead = start("alpha", f'*) fleettrio send {worker.name} "attempt $$" >&2; echo Waiting.;;')
@@ -126,6 +127,7 @@ def test_an_interrupt_goes_down_a_chain_and_wakes_nobody(fleet, start):
     assert [len(agent.turns()) for agent in (first, second, third)] == [1, 1, 1]
 
 
+@pytest.mark.release
 def test_a_member_of_a_pool_runs_one_subagent_at_a_time(fleet, start, tmp_path):
     subagent = f"mkdir {tmp_path}/lock && sleep 1 && rmdir {tmp_path}/lock && echo 42"
     start("beta", f"job) echo '!subagent {subagent}'; echo Started.;; *) echo \"$body\";;", role="builder")

@@ -100,6 +100,7 @@ def stored_items(rendezvous, folder):
         return b"\0".join(body for (body,) in store.execute("SELECT body FROM item"))
 
 
+@pytest.mark.release
 def test_the_rendezvous_stores_only_the_public_marker(fleet, rendezvous, tmp_path):
     alpha, markers = fleet["alpha"], {"name": marker(), "body": marker()}
     carry_files(fleet["far"], alpha)

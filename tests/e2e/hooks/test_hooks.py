@@ -336,6 +336,7 @@ def test_idle_agent_is_woken_with_its_draft_untouched(host: Host, room: TmuxRoom
     assert view(host, short).via == "rewake"
 
 
+@pytest.mark.release
 def test_unattended_agent_gets_more_messages_than_its_wake_limit(host: Host, room: TmuxRoom, lead: str) -> None:
     agent = HookedAgent.start(room, host, "unattended")
     agent.type("begin")  # the hooks of the session's start may have run before the agent was attached

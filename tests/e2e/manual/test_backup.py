@@ -48,6 +48,7 @@ def by_hand(home, script):
     return job(home, script, PATH=f"{home}/.fleettrio/bin:/usr/bin:/bin", FLEETTRIO_HOME=str(home / "host"))
 
 
+@pytest.mark.release
 def test_the_crontab_line_saves_a_running_host(desk, home):
     reader = attach(desk, "reader")
     sent = send(desk, "reader").msg_id
@@ -73,6 +74,7 @@ def test_the_timer_saves_a_running_host(desk, home):
     assert [file.stat().st_mode & 0o777 for file in (home / "backups").iterdir()] == [0o600]
 
 
+@pytest.mark.release
 def test_a_job_can_follow_its_hint_but_an_agent_does_not_get_it(desk, home):
     refused = by_hand(home, "fleettrio backup saved.db")
     assert (refused.returncode != 0, (home / "saved.db").exists()) == (True, False)

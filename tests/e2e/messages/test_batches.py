@@ -37,7 +37,7 @@ def test_batch_larger_than_an_inbox(alpha, lead):
     assert texts(by_line(alpha.ok("wait", *ids, token=lead).out)) == texts(results)
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("stop", "count"), [("kill", 300), ("stop", 100), ("R2-committed:3", 30), ("S1-recorded", 30), ("S2-written", 30)]
 )

@@ -183,6 +183,7 @@ def test_message_that_crashes_daemon_twice_is_dead_lettered_and_others_are_deliv
     assert beta.status().broker == "connected"
 
 
+@pytest.mark.release
 def test_three_unrelated_crashes_enable_safe_mode_until_operator_clears_it(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     beta.ok("attach", "--name", "another", "--command", "true")

@@ -82,6 +82,7 @@ def test_box_works_while_the_laptop_sleeps_and_replies_when_it_wakes_at_another_
     assert "192.0.2.99" in sshd_log(box)
 
 
+@pytest.mark.release
 def test_link_starts_the_daemon_after_every_process_on_box_is_killed(pair):
     _, laptop, box = pair
     before = daemon_pid(box)

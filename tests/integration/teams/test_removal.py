@@ -22,6 +22,7 @@ def prune(box, repo, *options):
     return next((each["gone"] for each in orphans if each["what"].endswith(root)), None)
 
 
+@pytest.mark.release
 def test_a_namesake_in_another_project_keeps_its_ignored_files(laptop, box, repo, agent, tree, name, tmp_path):
     tree.write(1, build__results_txt="only here")
     stop(laptop, repo, agent)

@@ -6,7 +6,7 @@ from tests.sim.seeds import check_seeds
 from tests.sim.steering.run import run_shared_turns, run_steering
 
 
-@pytest.mark.release_variants
+@pytest.mark.release
 @pytest.mark.parametrize("seeds", [3, 9])
 def test_guarantees_hold_for_steering_under_random_faults(seeds):
     runs = check_seeds(run_steering, seeds)

@@ -23,5 +23,6 @@ def test_a_task_is_repeated_only_after_a_failure_and_has_one_result():
     check_seeds(run_attempts, 6)
 
 
+@pytest.mark.release
 def test_a_run_is_deterministic():
     assert run_tasks(2) == run_tasks(2)

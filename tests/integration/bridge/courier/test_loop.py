@@ -5,6 +5,8 @@ import os
 import signal
 import threading
 
+import pytest
+
 from fleettrio._util.files import list_names
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
@@ -116,6 +118,7 @@ def test_lost_ack_response_does_not_leave_the_transfer_uncertain(hosts, network,
     assert (far.bodies(), list_names(far.root.uncertain), courier.reasons()) == ([b"hello\n"], [], ["unreachable"])
 
 
+@pytest.mark.release
 def test_rendezvous_killed_under_load_loses_nothing(server, hosts, run):
     near, far = hosts
     bodies = [b"%03d\n" % number for number in range(500)]
