@@ -129,12 +129,14 @@ class TestTheCheckCanFail:
             ({"check": CHECK}, True, ""),
             ({"check": f"{CHECK} 2>&1 | tee test.out"}, True, ""),
             ({"check": f"source /dev/null && cd ../../../../../../shop && {CHECK}"}, False, "check-cannot-fail"),
-            ({"check": f"{CHECK}; true"}, False, "check-cannot-fail"),
-            ({"check": f"{CHECK}; true", "setup": CHECK}, False, "check-cannot-fail"),
+            ({"check": f"{CHECK}; true"}, True, ""),
+            ({"check": f"{CHECK} || true"}, False, "check-cannot-fail"),
+            ({"check": f"{CHECK} || true", "setup": CHECK}, False, "check-cannot-fail"),
             ({"check": "test -e built.out", "setup": f"{CHECK} && touch built.out"}, True, ""),
-            ({"check": f"{CHECK}; true", "setup": "false"}, False, "setup-error"),
-            ({"check": f"yes | head -1 && {CHECK}"}, True, "pipeline-failed"),
-            ({"check": f"{CHECK} | tee test.out", "base": f"{PROJECT}; {BREAK}"}, True, "pipeline-failed"),
+            ({"check": f"{CHECK} || true", "setup": "false"}, False, "setup-error"),
+            ({"check": f"seq 999999 | head -1 && {CHECK}"}, True, "check-hides-failure"),
+            ({"check": CHECK, "setup": "cat missing | sh"}, True, "setup-hides-failure"),
+            ({"check": f"{CHECK} | tee test.out", "base": f"{PROJECT}; {BREAK}"}, True, "check-hides-failure"),
             ({"check": f"{CHECK} | cat && false"}, True, "check-failed"),
             ({"check": f"(yes; {CHECK}) | head -1", "setup": "yes | head -1"}, True, ""),
             ({"check": "true", "base_check": False}, None, ""),
@@ -156,6 +158,11 @@ class TestTheCheckCanFail:
     def test_a_pipeline_keeps_the_failure_of_a_task(self, night):
         view = night(BREAK, "", "", base=PROJECT, check=f"{CHECK} | cat").finish()
         assert (view.shell, view.tasks[0].state) == ("bash", "check-failed")
+
+    def test_a_pipeline_keeps_the_failure_of_set_up_and_of_tear_down(self, night):
+        options = {"setup": "test ! -e broken | cat", "check": "true", "teardown": "false | cat"}
+        view = night(*["touch broken"] * 6, **options).finish()
+        assert (view.tasks[0].state, view.tasks[0].reason, len(view.warnings)) == ("failed", "setup-error", 1)
 
     def test_a_stored_run_keeps_its_shell(self, night):
         run = night("touch a", check='test "$0" = /bin/sh')

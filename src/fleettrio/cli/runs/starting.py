@@ -30,6 +30,11 @@ _WIDEN = (
     "allow the path that the output names with --read PATH or --write PATH, such as --read ~/.ssh for private "
     "dependencies; --skip-permissions gives the account's full rights, which sudo needs"
 )
+_HIDDEN = "before a `|`, a `;` or a line break, where a plain shell would hide that"
+_UNHIDE = (
+    "correct that command, or write `(COMMAND || true)` if it may fail; if `head` or `grep -q` cuts it short, have it "
+    "write to a file"
+)
 _REFUSALS = {
     "setup-error": (
         "set-up failed on your HEAD",
@@ -45,17 +50,18 @@ _REFUSALS = {
             "if the tasks are meant to repair the check, add --no-base-check"
         ),
     ),
-    "pipeline-failed": (
-        "the check passes on your HEAD only without `pipefail`, which would hide each failure before a `|`",
-        (
-            "correct the command before the `|`, or have it write to a file if `head` or `grep -q` cuts it short; "
-            "if the tasks are meant to repair the check, add --no-base-check"
-        ),
+    "setup-hides-failure": (
+        f"a command of set-up failed on your HEAD, {_HIDDEN}",
+        f"{_UNHIDE}; if the tasks create the project, add --no-base-check",
+    ),
+    "check-hides-failure": (
+        f"a command of the check failed on your HEAD, {_HIDDEN}",
+        f"{_UNHIDE}; if the tasks are meant to repair the check, add --no-base-check",
     ),
     "check-cannot-fail": (
         "the check passes even if every source file is broken, so it would pass any work",
         (
-            "keep the tests' exit code, which `;` and `|| true` lose, and have --setup install the project inside each "
+            "keep the tests' exit code, which `|| true` and `&` lose, and have --setup install the project inside each "
             "checkout; if the check is not meant to test the sources, as for documentation, add --no-base-check"
         ),
     ),
@@ -188,7 +194,7 @@ def _describe(
 
 def _describe_options(view: RunView) -> Iterator[str]:
     if view.shell != "bash" and (view.options.setup or view.options.check):
-        yield f"set-up and checks run in {view.shell}"
+        yield f"set-up and checks run in {view.shell}, which hides a failure before a `|` or a `;`"
     if not view.options.check:
         yield "without --check, nothing verifies the agents' work"
     if view.verifiers:

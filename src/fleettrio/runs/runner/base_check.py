@@ -7,6 +7,7 @@ from fleettrio.runs.audit.broken_sources import break_sources
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.runner.availability import Obstacle
+from fleettrio.runs.runner.strict_shell import can_hide_failure
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 
 BROKEN_LIMIT_S = 300.0
@@ -43,8 +44,9 @@ class BaseCheck:
         failure = self._second.checkout.mask(self._second.teardown_failure)
         obstacle = self._blame_boundary(verdict, failure, has_check=has_check)
         warnings = []
-        is_pipeline = not obstacle and verdict.outcome == "check-failed" and self._passes_without_pipefail()
         lacks_setup = verdict.outcome == "setup-error" and not (options.base_check or verdict.was_stopped)
+        if not (obstacle or lacks_setup):
+            obstacle = self._blame_hidden_failure(verdict)
         if lacks_setup:
             warnings.append(f"{_NO_SETUP}: {verdict.output[-500:].strip()}")
         if failure:
@@ -61,8 +63,6 @@ class BaseCheck:
             return obstacle
         if verdict.is_pass or lacks_setup:
             return Obstacle("check-cannot-fail") if can_fail is False else None
-        if is_pipeline:
-            return Obstacle("pipeline-failed", verdict.output)
         return Obstacle(verdict.reason, "\n".join((verdict.output, *self._hints(verdict))))
 
     def _choose_shell(self) -> None:
@@ -100,14 +100,21 @@ class BaseCheck:
         is_cured = teardown_failure and not self._second.teardown_failure
         return Obstacle("teardown-confined", teardown_failure) if is_cured else None
 
-    def _passes_without_pipefail(self) -> bool:
-        if not (self._store.run().has_pipefail and "|" in self._run.options.check.replace("||", "")):
-            return False
+    def _blame_hidden_failure(self, verdict: Verdict) -> Obstacle | None:
+        """Repeat a failure in a plain shell, since the operator may only know the command to pass there."""
+        if verdict.was_stopped or verdict.outcome not in ("setup-error", "check-failed"):
+            return None
+        is_check = verdict.outcome == "check-failed"
+        line = self._run.options.check if is_check else self._run.options.setup
+        if not (self._store.run().has_pipefail and can_hide_failure(line)):
+            return None
         self._set_pipefail(is_on=False)
         try:
-            return self._try_base(has_check=True).is_pass
+            plain = self._try_base(has_check=is_check)
         finally:
             self._set_pipefail(is_on=True)
+        reason = "check-hides-failure" if is_check else "setup-hides-failure"
+        return Obstacle(reason, verdict.output) if plain.is_pass else None
 
     def _set_pipefail(self, *, is_on: bool) -> None:
         with self._store.editing_run() as run:

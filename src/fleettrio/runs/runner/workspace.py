@@ -23,6 +23,7 @@ from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_disk_full
 from fleettrio.runs.model.records import Run
 from fleettrio.runs.runner.check_queue import turn
+from fleettrio.runs.runner.strict_shell import strict
 
 HALTING = threading.Event()
 """Is set when the runner exits. No command may start then, nor its end be taken for a result."""
@@ -166,24 +167,24 @@ class Workspace:
         return verdict._replace(output=self.checkout.mask(verdict.output), used_bytes=max(0, room - left))
 
     def _set_up_and_check(self, run: Run, check: str, watch: Watch, deadline: float, *, needs_setup: bool) -> Verdict:
-        def execute(step: str, line: str, *, pipefail: bool) -> Result:
+        def execute(step: str, line: str, *, may_cut: bool) -> Result:
             if not line:
                 return Result(0, "")
             watch.report(step, "")
             limit_s = min(run.options.idle_timeout_s, deadline - time.monotonic())
-            return self._run(run, line, limit_s, must_stop, pipefail=pipefail, max_output=watch.max_output)
+            return self._run(run, line, limit_s, must_stop, may_cut=may_cut, max_output=watch.max_output)
 
         def must_stop() -> bool:
             return is_disk_full(self._store.folder) or watch.is_cancelled()
 
-        result = execute("setup", run.options.setup, pipefail=False)
+        result = execute("setup", run.options.setup, may_cut=True)
         if result.code is None or (result.code and needs_setup):
             return Verdict("setup-error", result.output, result.code is None)
         # Without a check of the base, nobody knows which files the check always changes.
         modified = [] if run.options.base_check and check else self.checkout.modified()
         if check:
             with self.checkout.checking():
-                result = execute("check", check, pipefail=run.has_pipefail)
+                result = execute("check", check, may_cut=False)  # tests that were cut short have not passed
             modified = self.checkout.modified() if run.options.base_check and result.code == 0 else modified
         outcome = {0: "passed", None: "check-error"}.get(result.code, "check-failed")
         return Verdict(outcome, result.output, result.code is None, tuple(modified))
@@ -199,7 +200,7 @@ class Workspace:
     def _tear_down(self, run: Run) -> None:
         try:
             if run.extra.teardown:
-                result = self._run(run, run.extra.teardown, _TEARDOWN_S, lambda: False, pipefail=False)
+                result = self._run(run, run.extra.teardown, _TEARDOWN_S, lambda: False, may_cut=True)
                 self.teardown_failure = "" if result.code == 0 else result.output or f"exit code {result.code}"
         finally:
             self._end_commands()
@@ -250,13 +251,14 @@ class Workspace:
         limit_s: float,
         must_stop: Callable[[], bool],
         *,
-        pipefail: bool,
+        may_cut: bool,
         max_output: int = MAX_OUTPUT,
     ) -> Result:
-        wrapper = self._wrapper(run, run.shell_argv(pipefail=pipefail))
+        wrapper = self._wrapper(run, run.shell_argv(pipefail=run.has_pipefail))
+        script = strict(line, may_cut=may_cut) if run.has_pipefail else line
         _block_if_halting()
         self._may_have_processes = True
-        result = run_command(line, self.cwd, wrapper, limit_s, must_stop, keep=True, max_output=max_output)
+        result = run_command(script, self.cwd, wrapper, limit_s, must_stop, keep=True, max_output=max_output)
         _block_if_halting()
         return Result(result.code, result.output + (_NOT_FOUND_HINT if result.code == _NOT_FOUND else ""))
 
