@@ -228,3 +228,20 @@ def test_codex_continues_once_after_its_context_has_overflowed(converse):
     overflow = turn("completed", status="failed", error={"message": "full", "codexErrorInfo": "contextWindowExceeded"})
     done = converse("codex", overflow, overflow)
     assert (done.requests.count("turn/start"), done.results) == (2, ["full"])
+
+
+@pytest.mark.parametrize("last_phase", ["final_answer", "partial_answer", None])
+def test_codex_answers_with_its_partial_answers_and_its_last_message(converse, last_phase):
+    def message(text, phase, thread="t"):
+        item = {"type": "agentMessage", "text": text, "phase": phase}
+        return {"method": "item/completed", "params": {"threadId": thread, "item": item}}
+
+    done = converse(
+        "codex",
+        message("Not done: the printer.", "partial_answer"),
+        message("Running the check.", "commentary"),
+        message("A subagent's part.", "partial_answer", "other"),
+        message("It passes.", last_phase),
+        turn("completed", status="completed"),
+    )
+    assert done.results == ["Not done: the printer.\n\nIt passes."]

@@ -17,6 +17,7 @@ from fleettrio.acp.lines import record
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import outage_in_retry
 from fleettrio.integrations.harnesses.allowed import DECIDE
+from fleettrio.integrations.harnesses.codex.answers import PARTIAL, joined
 from fleettrio.integrations.harnesses.codex.launch import thread_options
 from fleettrio.integrations.harnesses.outages import classify
 
@@ -41,6 +42,8 @@ class Codex(Driver):
         super().__init__(agent, supervisor, spawn)
         self._model = ""
         self._answer = ""
+        self._partial_answers: list[str] = []
+        """The parts of the answer that later messages continue, and do not replace."""
         self._running: dict[str, str] = {}
         """The running turn of each thread."""
         self._subagents: set[str] = set()
@@ -92,6 +95,7 @@ class Codex(Driver):
 
     async def _prompt(self, text: str) -> None:
         self._answer = ""
+        self._partial_answers = []
         self._prompted = text
         await self._agent.call("turn/start", threadId=self.session, input=[{"type": "text", "text": text}])
 
@@ -140,7 +144,7 @@ class Codex(Driver):
         elif self._in_turn and self._subagents:
             self._is_waiting = True
         elif self._in_turn:
-            self._finish(self._answer, "", None)
+            self._finish(joined(self._partial_answers, self._answer), "", None)
 
     def _fail(self, error: Json) -> None:
         code = error.get("codexErrorInfo")
@@ -158,6 +162,8 @@ class Codex(Driver):
         match item:
             case {"type": "agentMessage", "text": str(text)} if is_own and is_over:
                 self._answer = text
+                if item.get("phase") == PARTIAL:
+                    self._partial_answers.append(text)
                 record(text)
             case {"type": "commandExecution"} if is_over:
                 record(f"  -> {shorten(str(item.get('aggregatedOutput') or item.get('status')).strip(), _MAX_SUMMARY)}")

@@ -1,5 +1,6 @@
 """Read the rollout that Codex keeps for each session. It records an API error, after which no hook runs."""
 
+import math
 from datetime import datetime
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import msgspec
 
 from fleettrio._util.files import read_tail
 from fleettrio.core.model.outage import Outage
+from fleettrio.integrations.harnesses.codex.answers import with_partial_answers
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Report, wall_of
 
@@ -55,7 +57,10 @@ def last_turn(path: Path, _session: str) -> Report | None:
     how = "interrupt" if turn.type == "turn_aborted" else "done" if is_complete else "error"
     ended_at = wall_of(line.timestamp)
     problem, outage = _failure(turn.error, data[:at], line.timestamp) if turn.error else ("", None)
-    return Report(AgentState.IDLE, ended_at, turn.turn_id, how, turn.last_agent_message, problem, outage)
+    output = turn.last_agent_message
+    if output is not None:
+        output = with_partial_answers(data, math.inf, output)
+    return Report(AgentState.IDLE, ended_at, turn.turn_id, how, output, problem, outage)
 
 
 def _failure(error: object, earlier: bytes, at: datetime) -> tuple[str, Outage | None]:

@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator
 
 from fleettrio._util.answers import omission
+from fleettrio.integrations.harnesses.codex.answers import with_partial_answers
 from fleettrio.integrations.harnesses.codex.plans import with_plan
 from fleettrio.integrations.harnesses.final_message import records_before, text_of
 from fleettrio.integrations.harnesses.reports import Prompt
@@ -45,8 +46,8 @@ def prompts(rollout: bytes, until: float) -> Iterator[Prompt]:
 
 
 def whole_output(rollout: bytes, until: float, output: str) -> str:
-    """Add the turn's plan to its output, and a mark if it has left a command running."""
-    output = with_plan(rollout, until, output)
+    """Add the turn's partial answers and its plan to its output, and a mark if it has left a command running."""
+    output = with_plan(rollout, until, with_partial_answers(rollout, until, output))
     ended: set[str] = set()
     for payload in _payloads(rollout, until) if output else ():
         match payload:
