@@ -4,6 +4,7 @@ import contextlib
 import gc
 import itertools
 import os
+import shutil
 import signal
 import tempfile
 import time
@@ -66,8 +67,8 @@ def pytest_runtest_setup(item: pytest.Function) -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def _homes_in_memory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Put the homes of fleets and the broker's data in memory. `tmp_path` stays on the disk."""
-    tmp_path_factory.getbasetemp()
+    """Put the homes of fleets and the broker's data in memory. `tmp_path_in_memory` does that for `tmp_path`."""
+    tmp_path_factory.getbasetemp()  # first, so that pytest's own folder is on the disk
     with pytest.MonkeyPatch.context() as patch:
         if uses_memory():
             patch.setattr(tempfile, "tempdir", MEMORY)
@@ -105,15 +106,24 @@ def home() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="session")
-def broker() -> Iterator[BrokerNode]:
-    """One broker per pytest worker, with TLS on a second port. A test that stops or freezes it must restore it."""
+def broker(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerNode]:
+    """One broker per pytest worker, with TLS on a second port. A test that stops or freezes it must restore it.
+
+    After a failure, `broker.log` is kept in pytest's temporary folder.
+    """
     with tempfile.TemporaryDirectory(prefix="broker-") as folder:
         node = BrokerNode(Path(folder), tls=True)
         (node.folder / "rabbitmq-env.conf").write_text(f'SERVER_ADDITIONAL_ERL_ARGS="{_ONE_SCHEDULER}"\n')
-        with node:
-            _BROKERS.append(node)
-            yield node
-            node.kill()  # a clean shutdown takes seconds, and the data is not needed
+        try:
+            with node:
+                _BROKERS.append(node)
+                yield node
+                node.kill()  # a clean shutdown takes seconds, and the data is not needed
+        finally:
+            has_started = node in _BROKERS
+            if request.session.testsfailed or not has_started:
+                for log in node.folder.glob("*.log"):
+                    shutil.copy(log, tmp_path_factory.getbasetemp())
 
 
 @pytest.fixture(scope="module", autouse=True)

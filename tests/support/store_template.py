@@ -6,7 +6,7 @@ import sqlite3
 from pathlib import Path
 from unittest import mock
 
-from fleettrio.daemon.store import schema, store
+from fleettrio.daemon.store import schema, space, store
 
 
 def copied_stores():
@@ -16,7 +16,7 @@ def copied_stores():
 
 def copy_stores_from_now_on():
     """Prepare a fork server, whose daemons then need not build the empty store."""
-    _empty_store(8192)  # the size of the daemon's pages
+    _empty_store(store.PAGE_SIZE)
     copied_stores().start()
 
 
@@ -36,6 +36,6 @@ def _copy_or_migrate(connection, path, migrations, at):
 def _empty_store(page_size):
     with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
         connection.execute(f"PRAGMA page_size = {page_size}")
-        connection.execute("PRAGMA auto_vacuum = INCREMENTAL")  # or the daemon rewrites the file to turn it on
+        connection.execute(f"PRAGMA auto_vacuum = {space._INCREMENTAL}")  # or the daemon rewrites the file
         schema.migrate(connection, Path("template"), schema.MIGRATIONS, 0)
         return connection.serialize()

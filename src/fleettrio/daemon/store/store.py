@@ -46,9 +46,11 @@ from fleettrio.errors import StoreError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs, short_id
 
+PAGE_SIZE = 8192
+"""For new files. Most pages hold rows that were written together."""
 _WRITER_PRAGMAS = (
     "PRAGMA busy_timeout = 2000",
-    "PRAGMA page_size = 8192",  # for new files; most pages hold rows that were written together
+    f"PRAGMA page_size = {PAGE_SIZE}",
     "PRAGMA journal_mode = WAL",
     *SQLITE_DURABILITY,
     "PRAGMA wal_autocheckpoint = 2048",  # pages (16 MiB); an idle writer checkpoints sooner
